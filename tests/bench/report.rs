@@ -9,9 +9,28 @@ use tests::meter::median;
 
 use crate::run::Figures;
 
-/// One line: a scenario as one system does it.
+/// The names under which a row shows how it compares with another.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RatioNames {
+    rate: &'static str,
+    cpu: &'static str,
+}
+
+/// Postrider, compared with Postfix.
+pub(crate) const TO_POSTFIX: RatioNames = RatioNames {
+    rate: "times_postfix_msgs_per_s",
+    cpu: "part_of_postfix_cpu",
+};
+
+/// Calls with idempotency keys, compared with calls without.
+pub(crate) const TO_UNKEYED: RatioNames = RatioNames {
+    rate: "part_of_unkeyed_msgs_per_s",
+    cpu: "times_unkeyed_cpu",
+};
+
+/// One row of the table: the results of one system in one scenario.
 #[derive(Debug, Clone)]
-pub(crate) struct Line {
+pub(crate) struct Row {
     pub(crate) scenario: String,
     pub(crate) system: &'static str,
     pub(crate) runs: usize,
@@ -23,8 +42,8 @@ pub(crate) struct Line {
     pub(crate) more: Vec<(&'static str, f64)>,
 }
 
-impl Line {
-    /// A line without figures yet.
+impl Row {
+    /// A row without figures yet.
     pub(crate) fn new(scenario: impl Into<String>, system: &'static str, runs: usize) -> Self {
         Self {
             scenario: scenario.into(),
@@ -63,6 +82,16 @@ impl Line {
         }
     }
 
+    /// Adds this row's rate and CPU, each divided by that of `other`, under `names`.
+    pub(crate) fn compare_with(&mut self, other: &Self, names: RatioNames) {
+        let ratios = [
+            (names.rate, self.msgs_per_s, other.msgs_per_s),
+            (names.cpu, self.cpu_s_per_1000, other.cpu_s_per_1000),
+        ];
+        let ratios = ratios.map(|(name, own, other)| Some((name, own? / other?)));
+        self.more.splice(0..0, ratios.into_iter().flatten());
+    }
+
     fn json(&self) -> Value {
         let more: Map<String, Value> = self
             .more
@@ -84,33 +113,33 @@ fn rounded(value: f64) -> Value {
     json!((value * 1000.0).round() / 1000.0)
 }
 
-/// All lines so far.
+/// All rows so far.
 #[derive(Debug, Default)]
-pub(crate) struct Table(Vec<Line>);
+pub(crate) struct Table(Vec<Row>);
 
 impl Table {
-    /// Adds a line and shows it.
-    pub(crate) fn add(&mut self, line: Line) {
-        eprintln!("{line}");
-        self.0.push(line);
+    /// Adds a row and shows it.
+    pub(crate) fn add(&mut self, row: Row) {
+        eprintln!("{row}");
+        self.0.push(row);
     }
 
     /// Writes the list.
     pub(crate) fn store(&self, file: &Path) -> anyhow::Result<()> {
-        let list: Vec<Value> = self.0.iter().map(Line::json).collect();
+        let list: Vec<Value> = self.0.iter().map(Row::json).collect();
         let text = serde_json::to_string_pretty(&list).context("write the results")?;
         std::fs::write(file, text + "\n").with_context(|| format!("write {}", file.display()))
     }
 }
 
-impl fmt::Display for Line {
+impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let figure = |value: Option<f64>, decimals: usize| {
             value.map_or_else(|| "-".to_owned(), |value| format!("{value:.decimals$}"))
         };
         write!(
             f,
-            "{:<22} {:<9} {:>9} {:>10} {:>8} {:>9} {:>5} ",
+            "{:<22} {:<12} {:>9} {:>10} {:>8} {:>9} {:>5} ",
             self.scenario,
             self.system,
             figure(self.msgs_per_s, 0),
@@ -130,9 +159,9 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{:<22} {:<9} {:>9} {:>10} {:>8} {:>9} {:>5}",
+            "{:<22} {:<12} {:>9} {:>10} {:>8} {:>9} {:>5}",
             "scenario", "system", "msgs/s", "CPU s/1000", "RSS MB", "p99 ms", "runs"
         )?;
-        self.0.iter().try_for_each(|line| writeln!(f, "{line}"))
+        self.0.iter().try_for_each(|row| writeln!(f, "{row}"))
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::cell::{Cell, Layout};
-use crate::report::{Line, Table};
+use crate::report::{Row, Table};
 use crate::run::{self, Load};
 use crate::scenarios::{Bench, ONE_PROVIDER, WARM_UP, providers};
 use crate::sink::Sink;
@@ -71,12 +71,12 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     run::settle(&cell.pids()).await?;
     let all = meter::cpu(&cell.pids())? - before;
     let thousands = jobs as f64 / 1000.0;
-    let mut line = Line::new("burst of deferred", "postrider", 1);
-    line.msgs_per_s = Some(fired.msgs_per_s);
-    line.cpu_s_per_1000 = Some(all.as_secs_f64() / thousands);
-    line.rss_mb = Some(fired.rss_mb);
-    line.p99_ms = fired.fresh["latency_ms"]["p99"].as_f64();
-    line.more = vec![
+    let mut row = Row::new("burst of deferred", "postrider", 1);
+    row.msgs_per_s = Some(fired.msgs_per_s);
+    row.cpu_s_per_1000 = Some(all.as_secs_f64() / thousands);
+    row.rss_mb = Some(fired.rss_mb);
+    row.p99_ms = fired.fresh["latency_ms"]["p99"].as_f64();
+    row.more = vec![
         (
             "part_of_what_goes_at_once",
             fired.msgs_per_s / normal.msgs_per_s,
@@ -98,7 +98,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
                 .unwrap_or_default(),
         ),
     ];
-    table.add(line);
+    table.add(row);
     cell.print_cpu()?;
     cell.check()?;
     cell.stop().await?;

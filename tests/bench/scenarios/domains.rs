@@ -1,7 +1,7 @@
 //! 100,000 messages to as many domains over 2,000 sets of exchangers, and the same number to one domain.
 
 use crate::cell::{Cell, Layout};
-use crate::report::{Line, Table};
+use crate::report::{Row, Table};
 use crate::run::{self, Figures, Load};
 use crate::scenarios::{Bench, WARM_UP, providers};
 use crate::sink::Sink;
@@ -14,10 +14,10 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     let many = through(bench, "d{100000}.p{2000}.bench.example").await?;
     let one = through(bench, "p0.bench.example").await?;
     let part = many.msgs_per_s / one.msgs_per_s;
-    table.add(Line::of("one domain", "postrider", &[one]));
-    let mut line = Line::of("100,000 domains", "postrider", &[many]);
-    line.more.push(("part_of_one_domain", part));
-    table.add(line);
+    table.add(Row::of("one domain", "postrider", &[one]));
+    let mut row = Row::of("100,000 domains", "postrider", &[many]);
+    row.more.push(("part_of_one_domain", part));
+    table.add(row);
     Ok(())
 }
 

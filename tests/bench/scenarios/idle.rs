@@ -9,7 +9,7 @@ use tests::Api;
 use tokio::time::{Instant, sleep};
 
 use crate::cell::{Cell, KEY, Layout};
-use crate::report::{Line, Table};
+use crate::report::{Row, Table};
 use crate::scenarios::{Bench, WARM_UP, providers, sync_ms};
 use crate::sink::Sink;
 use tests::meter::{self, median, quantile};
@@ -44,10 +44,10 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     let at = |part: f64, of: fn(&Run) -> &Vec<f64>| {
         middle(&|run| quantile(&mut of(run).clone(), part)).unwrap_or_default()
     };
-    let mut line = Line::new("idle, one message", "postrider", bench.runs);
-    line.p99_ms = Some(at(0.99, |run| &run.arrived));
-    line.rss_mb = middle(&|run| run.memory_mb);
-    line.more = vec![
+    let mut row = Row::new("idle, one message", "postrider", bench.runs);
+    row.p99_ms = Some(at(0.99, |run| &run.arrived));
+    row.rss_mb = middle(&|run| run.memory_mb);
+    row.more = vec![
         ("p50_ms", at(0.5, |run| &run.arrived)),
         ("max_ms", at(1.0, |run| &run.arrived)),
         ("accepted_p50_ms", at(0.5, |run| &run.accepted)),
@@ -59,7 +59,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
             middle(&|run| run.idle_cores).unwrap_or_default(),
         ),
     ];
-    table.add(line);
+    table.add(row);
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 
 use crate::cell::{Cell, Layout};
-use crate::report::{Line, Table};
+use crate::report::{Row, Table};
 use crate::run::{self, Load};
 use crate::scenarios::{Bench, ONE_PROVIDER, providers};
 use tests::meter;
@@ -24,14 +24,14 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
                 to: ONE_PROVIDER,
                 flags,
             };
-            let line = Line::new(format!("ingest {way}, {name}"), "postrider", 1);
-            table.add(measured(bench, &load, line).await?);
+            let row = Row::new(format!("ingest {way}, {name}"), "postrider", 1);
+            table.add(measured(bench, &load, row).await?);
         }
     }
     Ok(())
 }
 
-async fn measured(bench: &Bench, load: &Load<'_>, mut line: Line) -> anyhow::Result<Line> {
+async fn measured(bench: &Bench, load: &Load<'_>, mut row: Row) -> anyhow::Result<Row> {
     let dir = bench.fresh()?;
     let layout = Layout {
         nodes: 1,
@@ -47,13 +47,13 @@ async fn measured(bench: &Bench, load: &Load<'_>, mut line: Line) -> anyhow::Res
     run::load_only(run::postrider_load(&cell, &warm_up)?, &dir).await?;
     let before = meter::cpu(&cell.pids())?;
     let report = run::load_only(run::postrider_load(&cell, load)?, &dir).await?;
-    line.rss_mb = Some(meter::memory_mb(&cell.pids())?);
+    row.rss_mb = Some(meter::memory_mb(&cell.pids())?);
     run::settle(&cell.pids()).await?;
     let used = meter::cpu(&cell.pids())? - before;
-    line.msgs_per_s = Some(report["msgs_per_s"].as_f64().context("read the rate")?);
-    line.p99_ms = report["latency_ms"]["p99"].as_f64();
-    line.cpu_s_per_1000 = Some(used.as_secs_f64() * 1000.0 / load.messages as f64);
+    row.msgs_per_s = Some(report["msgs_per_s"].as_f64().context("read the rate")?);
+    row.p99_ms = report["latency_ms"]["p99"].as_f64();
+    row.cpu_s_per_1000 = Some(used.as_secs_f64() * 1000.0 / load.messages as f64);
     cell.check()?;
     cell.stop().await?;
-    Ok(line)
+    Ok(row)
 }

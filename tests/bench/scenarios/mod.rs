@@ -54,7 +54,7 @@ impl Scenario {
             .collect()
     }
 
-    /// Runs it and adds its lines to `table`.
+    /// Runs it and adds its rows to `table`.
     pub(crate) async fn run(self, bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
         match self {
             Self::Single => throughput::run(bench, 1, table).await,

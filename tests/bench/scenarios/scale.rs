@@ -9,7 +9,7 @@ use anyhow::Context as _;
 
 use crate::cell::{Cell, Layout};
 use crate::distance::Distance;
-use crate::report::{Line, Table};
+use crate::report::{Row, Table};
 use crate::run::{self, Figures, Load};
 use crate::scenarios::{Bench, WARM_UP, providers};
 use crate::sink::Sink;
@@ -21,7 +21,7 @@ const MESSAGES: usize = 8000;
 const SUBMITTED: usize = 200;
 const PROVIDERS: usize = 4;
 
-/// The numbers of workers take turns; each line is the median of its runs.
+/// The numbers of workers take turns; each row is the median of its runs.
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     let mut all = WORKERS.map(|_| Vec::new());
     for _ in 0..bench.runs {
@@ -31,11 +31,11 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     }
     let mut alone = None;
     for (workers, runs) in WORKERS.into_iter().zip(&all) {
-        let mut line = Line::of(&format!("{workers} workers, 50 ms"), "postrider", runs);
-        let rate = line.msgs_per_s.context("nothing was measured")?;
-        line.more
+        let mut row = Row::of(&format!("{workers} workers, 50 ms"), "postrider", runs);
+        let rate = row.msgs_per_s.context("nothing was measured")?;
+        row.more
             .push(("times_one_worker", rate / *alone.get_or_insert(rate)));
-        table.add(line);
+        table.add(row);
     }
     Ok(())
 }

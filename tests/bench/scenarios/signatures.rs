@@ -14,7 +14,7 @@ use tests::meter::median;
 use tokio::time::Instant;
 
 use crate::cell::{Cell, Layout};
-use crate::report::{Line, Table};
+use crate::report::{Row, Table};
 use crate::run::{self, Figures, Load};
 use crate::scenarios::{Bench, ONE_PROVIDER, WARM_UP, providers};
 use crate::sink::Sink;
@@ -66,10 +66,10 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         ("part_of_unsigned_msgs_per_s", ratio(|run| run.msgs_per_s)),
         ("times_unsigned_cpu", ratio(|run| run.cpu_s_per_1000)),
     ];
-    table.add(Line::of("unsigned", "postrider", &unsigned));
-    let mut line = Line::of("signed", "postrider", &signed);
-    line.more.splice(0..0, more);
-    table.add(line);
+    table.add(Row::of("unsigned", "postrider", &unsigned));
+    let mut row = Row::of("signed", "postrider", &signed);
+    row.more.splice(0..0, more);
+    table.add(row);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::cell::{Cell, Layout};
 use crate::postfix;
-use crate::report::{Line, Table};
+use crate::report::{Row, TO_POSTFIX, Table};
 use crate::run::{self, Figures, Load};
 use crate::scenarios::{Bench, ONE_PROVIDER, providers};
 use crate::sink::Sink;
@@ -35,22 +35,13 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         }
         postrider.push(through_postrider(bench).await?);
     }
-    let mut ours = Line::of("submission by SMTP", "postrider", &postrider);
+    let mut ours = Row::of("submission by SMTP", "postrider", &postrider);
     if bench.alone {
         table.add(ours);
         return Ok(());
     }
-    let theirs = Line::of("submission by SMTP", "postfix", &postfix);
-    let ratio = |one: Option<f64>, other: Option<f64>| Some(one? / other?);
-    let rate = ratio(ours.msgs_per_s, theirs.msgs_per_s);
-    let cpu = ratio(ours.cpu_s_per_1000, theirs.cpu_s_per_1000);
-    ours.more.splice(
-        0..0,
-        [
-            ("times_postfix_msgs_per_s", rate.unwrap_or_default()),
-            ("part_of_postfix_cpu", cpu.unwrap_or_default()),
-        ],
-    );
+    let theirs = Row::of("submission by SMTP", "postfix", &postfix);
+    ours.compare_with(&theirs, TO_POSTFIX);
     table.add(ours);
     table.add(theirs);
     Ok(())

@@ -9,7 +9,7 @@ use tests::meter::median;
 use tokio::net::TcpListener;
 
 use crate::cell::{Cell, Layout};
-use crate::report::{Line, Table};
+use crate::report::{Row, Table};
 use crate::run::{self, Figures, Load};
 use crate::scenarios::{Bench, ONE_PROVIDER, WARM_UP, providers};
 use crate::sink::Sink;
@@ -69,10 +69,10 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
             ("worker_ends_s", end),
         ];
         let figures: Vec<Figures> = with.iter().map(|run| run.figures.clone()).collect();
-        let mut line = Line::of(name, "postrider", &figures);
+        let mut row = Row::of(name, "postrider", &figures);
         let more = more.map(|(name, value)| (name, value.unwrap_or_default()));
-        line.more.splice(0..0, more);
-        table.add(line);
+        row.more.splice(0..0, more);
+        table.add(row);
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use tests::{Disk, Order};
 use crate::cell::{Cell, Layout};
 use crate::postfix;
 use crate::probe;
-use crate::report::{Line, Table};
+use crate::report::{Row, TO_POSTFIX, TO_UNKEYED, Table};
 use crate::run::{self, Figures, Load};
 use crate::scenarios::{Bench, ONE_PROVIDER, providers, sync_ms};
 use crate::sink::Sink;
@@ -67,12 +67,15 @@ async fn compare(bench: &Bench, nodes: usize, table: &mut Table) -> anyhow::Resu
         }
     }
     let scenario = if nodes == 1 { "single" } else { "cluster" };
-    table.add(Line::of(scenario, "postrider", &postrider));
-    if !unkeyed.is_empty() {
-        table.add(Line::of(scenario, "without keys", &unkeyed));
-    }
-    if !bench.alone {
-        table.add(Line::of(scenario, "postfix", &postfix));
+    let mut postrider = Row::of(scenario, "postrider", &postrider);
+    let unkeyed = Row::of(scenario, "without keys", &unkeyed);
+    let postfix = Row::of(scenario, "postfix", &postfix);
+    postrider.compare_with(&unkeyed, TO_UNKEYED);
+    postrider.compare_with(&postfix, TO_POSTFIX);
+    for row in [postrider, unkeyed, postfix] {
+        if row.runs > 0 {
+            table.add(row);
+        }
     }
     Ok(())
 }
