@@ -45,7 +45,11 @@ dashboards: ## Write docs/metrics.md, the dashboards, the alerts and their runbo
 test: tools ## Run all tests, with small numbers of messages
 	RUST_TEST_THREADS=4 cargo test --workspace
 
-proof: tools ## Run the cluster tests with many messages, and measure. TESTS="a_killed_ a_full_" selects tests
+# The files of the cluster tests that have a larger size for `make proof` (tests/src/fault.rs). `make test` runs the others in full.
+LARGE_TESTS = grep -lE '([^:._a-z]|tests::)(sized|messages|standstill|backlog|Pair::start)\(' tests/e2e/*.rs
+TESTS ?= $(patsubst tests/e2e/%.rs,%::,$(shell $(LARGE_TESTS)))
+
+proof: tools ## Run the long and large cluster tests, on an idle machine. TESTS="a_killed_ a_full_" selects tests
 	GOGC=400 POSTRIDER_PROOF=1 cargo test --release --package tests --test e2e -- --include-ignored --nocapture --test-threads 1 $(TESTS)
 
 sabotage: tools ## Break the product's promises one by one, and check that a test notices each. SABOTAGE="NoQuotas" selects some
