@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Breaks one promise after the other and runs the test that must notice; fails where one does not (docs/sabotage.md).
-# usage: sabotage.sh [sabotage ...]; all without a name
+# usage: sabotage.sh [sabotage ...]; runs all by default
 set -uo pipefail
 cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}/sabotage"
@@ -9,17 +9,17 @@ caught_by=(
   "AnswerBeforeStored a_killed_ingest_accepts_nothing_twice"
   "NoLeaseCheck a_stopped_worker_sends_nothing_late"
   "OpenThrottle limits_hold_when_redis_dies"
-  "NoCompletionRecord a_worker_that_dies_unsettled_sends_nothing_twice"
+  "NoCompletionRecord unsettled_jobs_are_not_sent_twice"
   "ScheduleWithId a_job_deferred_often_is_delivered"
-  "AnswerBeforeStored what_was_answered_250_survives_a_kill"
+  "AnswerBeforeStored smtp_mail_survives_a_killed_ingest"
   "UnsignedMail no_mail_of_a_sending_domain_leaves_unsigned::no_mail"
   "SuppressedMail a_suppressed_address_gets_no_mail"
-  "ForgedReturnPath what_comes_back_is_told"
+  "ForgedReturnPath bounces_and_complaints_become_events"
   "NoQuotas quotas_hold_over_all_ingests"
 )
 
 run() { # <sabotage or nothing> <test>
-  # What was answered for and lost is waited for no longer than this.
+  # The tests wait at most 60 seconds for a lost message.
   POSTRIDER_TEST_PATIENCE=60 POSTRIDER_SABOTAGE="$1" RUST_BACKTRACE=0 cargo test --quiet --package tests --features sabotage --test e2e -- "$2"
 }
 

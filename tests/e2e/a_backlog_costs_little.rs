@@ -1,8 +1,9 @@
-//! A million messages wait for a provider that has stopped: the worker's memory stays bounded, waiting costs little, and
-//! mail to other providers goes out at nine tenths of the rate that it has where nothing waits.
+//! A large backlog for a stopped provider costs little. The worker's memory stays bounded, and mail
+//! to other providers keeps 90 % of its rate.
 //!
-//! A measurement, which `make proof` does. `POSTRIDER_BACKLOG_MESSAGES` says how many wait, and `POSTRIDER_BACKLOG_PROVIDER` how
-//! the provider has stopped: "hang" takes connections and never greets, "refuse" takes none, "421" greets with that.
+//! Only `make proof` runs this measurement. `POSTRIDER_BACKLOG_MESSAGES` sets the size of the
+//! backlog. `POSTRIDER_BACKLOG_PROVIDER` sets how the provider has stopped: "hang" accepts
+//! connections and never greets, "refuse" accepts none, and "421" greets with that code.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -48,7 +49,7 @@ async fn a_backlog_costs_little() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .tenant("globex")
         .configured(|config| *config = world(stopped, backlog))
-        // The broker is busy forgetting what was postponed.
+        // The nats-server is busy removing the postponed jobs.
         .allowing("job leases not confirmed by the nats-server")
         .storing_at_most(ByteSize(room(backlog) * 4));
     let (mut cluster, quiet) = setup.start_pair(1).await?;
@@ -116,7 +117,7 @@ fn world(stopped: RawProvider, backlog: usize) -> RawConfig {
     config
 }
 
-/// Octets for all ready streams together: 12 with the default lanes.
+/// Bytes for all ready streams together. The default lanes have 12 streams.
 fn room(backlog: usize) -> u64 {
     (backlog as u64 * (11 << 10) * 12).max(8 << 30)
 }

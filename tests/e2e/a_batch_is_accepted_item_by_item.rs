@@ -1,4 +1,4 @@
-//! Of many messages handed in at once each is accepted or refused for itself, and its caller told which.
+//! Ingest accepts or refuses each message of a batch separately, and returns a result for each.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ async fn a_bad_item_is_refused_alone() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_batch_of_none_or_of_too_many_is_refused_as_a_whole() -> anyhow::Result<()> {
+async fn empty_and_oversized_batches_are_refused() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let api = cluster.api(0)?;
     let full = vec![letter("ann@gmail.example"); 500];

@@ -1,5 +1,5 @@
-//! A big provider's mail has lanes of its own (ADR 3): it stands in these and in no others, ready or deferred, and every worker
-//! sends some of it. Mail from before the provider had any is not forgotten, nor is what stands there when they are taken away.
+//! A big provider has lanes of its own (ADR 3). Its ready and deferred mail waits only there, and
+//! every worker sends some of it. Adding or removing these lanes loses no mail.
 
 use api::v1::{EventKind, SubmitRequest};
 use jiff::SignedDuration;
@@ -15,7 +15,7 @@ const FEW: usize = 40;
 const FAR_AHEAD: SignedDuration = SignedDuration::from_hours(1);
 
 #[tokio::test]
-async fn its_mail_stands_in_its_own_lanes_and_every_worker_sends_some() -> anyhow::Result<()> {
+async fn own_lanes_spread_mail_over_all_workers() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
     });
@@ -96,10 +96,10 @@ async fn deferred_mail_waits_in_own_lanes() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// What was deferred is delivered, and what waits for its time is cancelled at once, although both stand in the lane that
-/// their domain had.
+/// Deferred mail is delivered, and scheduled mail is cancelled at once, although both are in the
+/// domain's previous lane.
 #[tokio::test]
-async fn mail_from_before_it_had_any_is_delivered_and_found() -> anyhow::Result<()> {
+async fn adding_own_lanes_keeps_queued_mail() -> anyhow::Result<()> {
     let setup =
         Setup::new(PROGRAM).configured(|config| config.delivery.retry_delays = vec!["15s".into()]);
     let mut cluster = setup.start_with(1).await?;
@@ -144,7 +144,7 @@ async fn mail_from_before_it_had_any_is_delivered_and_found() -> anyhow::Result<
 }
 
 #[tokio::test]
-async fn its_lanes_cannot_be_configured_away_while_they_hold_mail() -> anyhow::Result<()> {
+async fn own_lanes_with_mail_cannot_be_removed() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .allowing("error: prepare the queue")
         .configured(|config| {
@@ -164,7 +164,7 @@ async fn its_lanes_cannot_be_configured_away_while_they_hold_mail() -> anyhow::R
     cluster.finish().await
 }
 
-/// A letter for a time that does not come.
+/// A message scheduled for long after the test.
 fn far_ahead(to: &str) -> anyhow::Result<SubmitRequest> {
     let send_at = SystemClock.now().checked_add(FAR_AHEAD)?;
     Ok(SubmitRequest {

@@ -1,7 +1,8 @@
-//! One tenant queues a campaign to a provider that takes little in a second: another tenant's messages to others in the
-//! same lane come as soon as if nothing was queued, and those to the same provider come when it is their turn.
+//! One tenant queues a campaign for a rate-limited provider. Another tenant's mail to other
+//! providers in the lane is not delayed. Its mail to the same provider gets a fair share.
 //!
-//! A measurement, which `make proof` does; `POSTRIDER_BACKLOG_MESSAGES` is the size of the campaign.
+//! Only `make proof` runs this measurement. `POSTRIDER_BACKLOG_MESSAGES` sets the size of the
+//! campaign.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::{PROGRAM, broker};
 /// Messages a second that the provider takes.
 const RATE: u32 = 50;
 const FEW: usize = 100;
-/// Until a site is known to be slow, and what stands in front of the few in the lane has passed by.
+/// Time to detect the slow site, and to pull the jobs that are ahead in the lane.
 const NOTICE: Duration = Duration::from_secs(20);
 
 #[tokio::test]
@@ -56,7 +57,7 @@ async fn a_campaign_delays_no_other_tenant() -> anyhow::Result<()> {
     pair.finish().await
 }
 
-/// Octets for the four ready streams together.
+/// Bytes for the four ready streams together.
 fn room(campaign: usize) -> u64 {
     (campaign as u64 * (11 << 10) * 4).max(8 << 30)
 }

@@ -1,5 +1,6 @@
-//! The ready streams are at their limit, the nats-server is at its own, or its disk is full: ingest refuses and says what
-//! is full and what helps, what was accepted before is delivered once, and with room again everything goes on.
+//! The ready streams, the nats-server's storage or its disk are full. Ingest refuses mail, and
+//! names the cause and the remedy. Accepted mail is delivered once. Work resumes when there is room
+//! again.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ const MESSAGES: usize = 700;
 /// Messages that come when a stream is full.
 const MORE: usize = 200;
 const CONNECTIONS: u32 = 6;
-/// Four streams of half a MiB, each of which takes some 400 letters.
+/// Four streams of half a MiB, each of which takes some 400 messages.
 const READY_BYTES: &str = "2MiB";
 /// What a nats-server stores at most that is to be filled.
 const STORE: u64 = 128 << 20;
@@ -36,7 +37,7 @@ const ACK_WAIT: Duration = Duration::from_secs(5);
 /// Its shortest is twice [`ACK_WAIT`].
 const RETRY: &str = "13s";
 const RATE: &str = "150/s";
-/// Longer than ingest takes to hear how the nats-server is.
+/// Longer than ingest needs to learn the nats-server's state.
 const ASKED_EVERY: Duration = Duration::from_secs(6);
 /// Longer than a worker takes to renew the completion records of jobs that it cannot settle.
 const RENEWED_EVERY: Duration = Duration::from_secs(6);
@@ -102,7 +103,7 @@ async fn a_full_store_loses_nothing() -> anyhow::Result<()> {
     println!("full, {} arrived", cluster.ledger()?.len());
 
     // No event and no schedule can be stored. What can be sent is sent, and its worker dies unsettled.
-    everything_in_hand_arrives(&cluster, &books).await?;
+    all_active_jobs_arrive(&cluster, &books).await?;
     let redis = cluster.stack()?.redis().url.clone();
     flush_all(&redis).await?;
     completions_are_renewed(&redis).await?;
@@ -123,10 +124,10 @@ async fn a_full_store_loses_nothing() -> anyhow::Result<()> {
     end(cluster, &books, count).await
 }
 
-/// What is to be sent later, and is refused before ingest has heard that a nats-server is full, may be stored all the same, with
-/// others in whose middle storage filled up.
+/// Storage fills up in the middle of a batch, before ingest notices. A refused scheduled message
+/// may then have been stored.
 #[tokio::test]
-async fn a_full_store_leaves_in_doubt_what_is_to_be_sent_later() -> anyhow::Result<()> {
+async fn a_full_store_leaves_schedules_in_doubt() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).storing_at_most(ByteSize(STORE));
     let mut cluster = unhurried(setup).start().await?;
     let monitor = cluster.stack()?.nats()[0].monitor.clone();
@@ -239,7 +240,7 @@ fn unhurried(setup: Setup) -> Setup {
 
 /// Waits until everything accepted has arrived that its provider takes at the first attempt, or, where that is more than the
 /// worker's window holds, until no more comes.
-async fn everything_in_hand_arrives(cluster: &Cluster, books: &Books) -> anyhow::Result<()> {
+async fn all_active_jobs_arrive(cluster: &Cluster, books: &Books) -> anyhow::Result<()> {
     let taken = (0..books.accepted_count())
         .filter(|number| !is_greylisted(*number))
         .count();
@@ -274,7 +275,7 @@ async fn completions_are_renewed(redis: &str) -> anyhow::Result<()> {
     .await
 }
 
-/// How many letters stand in mailboxes.
+/// The number of messages in mailboxes.
 fn arrived(cluster: &Cluster) -> anyhow::Result<usize> {
     let entries = cluster.ledger()?.into_iter();
     let accepted = entries.filter(|entry| entry.outcome == Outcome::Accepted);
@@ -325,12 +326,12 @@ fn letter(number: usize) -> SubmitRequest {
     keyed(&to, &format!("letter/{number}"))
 }
 
-/// Whether a letter's provider defers it once.
+/// Whether a message's provider defers it once.
 fn is_greylisted(number: usize) -> bool {
     number.is_multiple_of(4)
 }
 
-/// Submits the next letters, one after the other, until one is refused.
+/// Submits the next messages, one after the other, until one is refused.
 async fn submit_until_refused(api: &Api, books: &mut Books) -> anyhow::Result<Status> {
     eventually("a letter is refused", PATIENCE, async || {
         loop {
@@ -343,7 +344,7 @@ async fn submit_until_refused(api: &Api, books: &mut Books) -> anyhow::Result<St
     .await
 }
 
-/// Submits what is missing of the first `count` letters, however often each is refused.
+/// Submits the rest of the first `count` messages, and retries after refusals.
 async fn submit_up_to(api: &Api, books: &mut Books, count: usize) -> anyhow::Result<()> {
     let letters = (books.accepted_count()..count).map(letter);
     submit_stubbornly(api, letters, |answer| books.accepted(answer.response)).await

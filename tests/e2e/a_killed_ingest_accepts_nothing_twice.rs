@@ -1,4 +1,5 @@
-//! Ingest dies again and again under its callers: what they send again under the same keys is one message each.
+//! Ingest is killed repeatedly. Clients retry with the same idempotency keys, and each message is
+//! accepted once.
 
 use tests::{Setup, messages, sized};
 
@@ -13,7 +14,7 @@ async fn a_killed_ingest_accepts_nothing_twice() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_killed_ingest_accepts_nothing_twice_from_a_stream() -> anyhow::Result<()> {
+async fn streamed_messages_are_accepted_once() -> anyhow::Result<()> {
     kill_under(Clients::Stream).await
 }
 

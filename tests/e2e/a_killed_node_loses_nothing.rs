@@ -1,5 +1,6 @@
-//! Three nats-servers: one is killed again and again, the leader of a stream that is written to, then all of them at once.
-//! What was acknowledged is there, and every job still comes to one end. Nobody thins out the copies by mistake.
+//! Of three nats-servers, the leader of a busy stream is killed repeatedly. Then all are killed at
+//! once. No acknowledged job is lost, and each has one outcome. No process lowers the number of
+//! replicas.
 
 use anyhow::Context as _;
 use async_nats::jetstream;
@@ -46,7 +47,7 @@ async fn a_killed_node_loses_nothing() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn no_process_lowers_the_number_of_copies() -> anyhow::Result<()> {
+async fn no_process_lowers_the_replica_count() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).on_three_nodes().saying_anything();
     let mut cluster = setup.start_with(0).await?;
     cluster.start_service(&Service {

@@ -1,5 +1,5 @@
-//! The one nats-server dies again and again and comes back with its data: what it acknowledged is there, and every job
-//! still comes to one end.
+//! The only nats-server is killed repeatedly, and restarts with its data. No acknowledged job is
+//! lost, and each has one outcome.
 
 use tests::{Setup, messages, sized};
 

@@ -1,5 +1,6 @@
-//! Workers die in the middle of everything, again and again: every job still comes to one end, what was delivered did
-//! arrive, and what arrived twice did so because a session was cut between the final dot and the completion record.
+//! Busy workers are killed repeatedly. Every job has one outcome, and every delivered message is in
+//! its mailbox. A message arrives twice only if its worker died between the final dot and the
+//! completion record.
 
 use std::time::Duration;
 
@@ -16,10 +17,10 @@ const WORKERS: usize = 3;
 const PROVIDERS: usize = 5;
 const CONNECTIONS: u32 = 15;
 /// Longer than it takes to write a completion record, from the provider's reply on, on a machine that has other things to do.
-const MARKER_WRITTEN: SignedDuration = SignedDuration::from_secs(10);
+const COMPLETION_WRITTEN: SignedDuration = SignedDuration::from_secs(10);
 const ACK_WAIT: &str = "5s";
-/// Its shortest, 20 % less, is twice [`ACK_WAIT`]: where that is not kept, a deferred job and the redelivery of its last
-/// attempt may be in hand at once.
+/// With 20 % jitter this is still twice [`ACK_WAIT`]. Otherwise a deferred job and the redelivery
+/// of its last attempt could be in progress together.
 const RETRY: &str = "13s";
 const PATIENCE: Duration = Duration::from_secs(600);
 /// What a worker says then, which writes no completion records for a while.
@@ -98,7 +99,7 @@ async fn a_killed_worker_loses_no_job() -> anyhow::Result<()> {
 fn is_excusable(duplicate: &Duplicate, killed: &[Timestamp], went_without_redis: bool) -> bool {
     let is_cut = |taken: &Timestamp| {
         let mut since = killed.iter().map(|killed| killed.duration_since(*taken));
-        since.any(|since| since.abs() < MARKER_WRITTEN)
+        since.any(|since| since.abs() < COMPLETION_WRITTEN)
     };
     let cut = duplicate.taken_at.split_last();
     (duplicate.follows_cuts || went_without_redis)

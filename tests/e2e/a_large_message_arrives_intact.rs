@@ -1,5 +1,5 @@
-//! A message too large for a job goes through the object store, one that has to wait waits outside of its job, and both
-//! arrive as they were written.
+//! A large body goes through the object store. The body of a deferred job is stored outside the
+//! job. Both arrive unchanged.
 
 use anyhow::Context as _;
 use api::v1::submit_request::Content;
@@ -17,7 +17,7 @@ use super::broker;
 const SIZE: usize = 2 << 20;
 
 #[tokio::test]
-async fn a_large_raw_message_arrives_octet_by_octet() -> anyhow::Result<()> {
+async fn a_large_raw_message_arrives_unchanged() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let raw = message_of(SIZE);
@@ -76,7 +76,7 @@ async fn a_large_attachment_is_encoded_and_arrives() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_body_waits_outside_of_its_job_and_leaves_nothing_behind() -> anyhow::Result<()> {
+async fn a_deferred_body_is_stored_apart_and_removed() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .configured(|config| config.delivery.retry_delays = ["5s", "1s"].map(String::from).into());
     let cluster = setup.start_with(1).await?;
@@ -90,9 +90,9 @@ async fn a_body_waits_outside_of_its_job_and_leaves_nothing_behind() -> anyhow::
     let url = cluster.nats_url()?;
     let (job, body) = eventually("the job waits", PATIENCE, async || {
         let streams = broker::streams(url).await?;
-        let octets = |name: &str| streams.get(name).map_or(0, |info| info.state.bytes);
-        let job = octets("DT-default-h0") + octets("DT-default-h1");
-        Ok((job > 0).then_some((job, octets("BODIES"))))
+        let bytes = |name: &str| streams.get(name).map_or(0, |info| info.state.bytes);
+        let job = bytes("DT-default-h0") + bytes("DT-default-h1");
+        Ok((job > 0).then_some((job, bytes("BODIES"))))
     })
     .await?;
     assert!(job < 2048 && body > 10 << 10, "job {job}, body {body}");

@@ -1,5 +1,5 @@
-//! A provider keeps a message and closes before it says so, again and again: each such message arrives once more for
-//! each time, and no other does.
+//! A provider stores a message, and closes the connection before it replies. Each lost reply causes
+//! one duplicate. There are no other duplicates.
 
 use std::collections::HashMap;
 

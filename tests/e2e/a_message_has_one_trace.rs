@@ -1,5 +1,5 @@
-//! What a client's trace leads to: one trace from the call to the last reply, also of a message that was greylisted. What comes back later is
-//! linked to it.
+//! One trace covers a message from the client's call to the last reply, even after greylisting.
+//! Later reports link to this trace.
 
 use api::v1::EventKind;
 use tests::{
@@ -18,7 +18,7 @@ async fn a_message_has_one_trace() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn what_comes_back_is_linked_to_the_trace_of_its_message() -> anyhow::Result<()> {
+async fn a_report_links_to_its_message_trace() -> anyhow::Result<()> {
     let (collector, url) = Collector::start().await?;
     let mut cluster = traced(Setup::new(PROGRAM), &url).start_with(1).await?;
     cluster.stack()?.start_feedback().await?;

@@ -93,7 +93,7 @@ async fn a_message_in_parts_reaches_its_mailbox() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_raw_message_arrives_octet_by_octet_as_it_was_written() -> anyhow::Result<()> {
+async fn a_raw_message_arrives_unchanged() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let raw = "From: Ann <ann@acme.example>\r\nTo: bob@gmail.example\r\nSubject: =?utf-8?q?Gr=C3=BC=C3=9Fe?=\r\n\
                Date: Sun, 22 Nov 2026 12:00:00 +0000\r\nMessage-ID: <my.own@acme.example>\r\n\r\n\
@@ -129,7 +129,7 @@ async fn a_raw_message_arrives_octet_by_octet_as_it_was_written() -> anyhow::Res
 }
 
 #[tokio::test]
-async fn watchers_see_it_happen() -> anyhow::Result<()> {
+async fn watchers_receive_the_events() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let verbs = cluster.verbs()?;
     let mut watching = verbs

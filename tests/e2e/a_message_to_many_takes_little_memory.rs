@@ -1,4 +1,5 @@
-//! Each recipient's job has a copy of the message, but not all at once: ingest may have little memory.
+//! Each recipient's job contains the message. Ingest does not keep all these jobs in memory at
+//! once.
 
 use anyhow::{Context as _, ensure};
 use api::v1::{SubmitBatchRequest, SubmitRequest};
@@ -7,7 +8,7 @@ use tests::{Setup, letter_of, meter};
 use super::PROGRAM;
 
 const MESSAGES: usize = 24;
-/// Octets: stored in each job, and not once for all.
+/// In bytes. A body of this size is stored in each job.
 const SIZE: usize = 200 << 10;
 const RECIPIENTS: usize = 64;
 /// MiB above what an idle ingest has. All copies together have 300.

@@ -1,5 +1,6 @@
-//! Providers fall silent in every state of the dialogue, one defers everything and one turns every connection away, all in one
-//! lane: mail to others goes on at its usual pace, and the one that turns away is left alone.
+//! In one lane, providers hang in every state of the SMTP session, one defers all mail, and one
+//! refuses all connections. Other mail keeps its usual pace. Workers back off from the provider
+//! that refuses.
 
 use anyhow::ensure;
 use mailsim::config::Policy;

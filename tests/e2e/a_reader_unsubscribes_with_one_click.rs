@@ -1,4 +1,5 @@
-//! Who unsubscribes from a newsletter, or reports it as spam, gets no more of it, and still gets receipts.
+//! A reader unsubscribes from a newsletter, or reports it as spam. The newsletter stops, and
+//! receipts still arrive.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::PROGRAM;
-use super::what_comes_back_is_told::Server;
+use super::bounces_and_complaints_become_events::Server;
 
 const READER: &str = "reader@gmail.example";
 /// The simulator's provider reports its mail as spam.
@@ -61,7 +62,7 @@ async fn a_reader_unsubscribes_with_one_click() -> anyhow::Result<()> {
     assert!(!is_suppressed(&api, &bulk(READER)).await?);
     assert!(!is_suppressed(&api, &letter(READER)).await?);
 
-    // The report behind a complaint can be told.
+    // The report that caused a suppression can be looked up.
     api.submit(letter(ANGRY)).await?;
     suppressed(&api, &bulk(ANGRY)).await?;
     assert!(!is_suppressed(&api, &letter(ANGRY)).await?);
@@ -75,7 +76,7 @@ async fn a_reader_unsubscribes_with_one_click() -> anyhow::Result<()> {
 struct Link {
     /// The path of the page.
     page: String,
-    /// Whom to write to, and what.
+    /// The address and subject of an unsubscribe mail.
     address: String,
     subject: String,
 }

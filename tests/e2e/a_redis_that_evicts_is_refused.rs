@@ -1,4 +1,5 @@
-//! A Redis that may drop completion records and limits when its memory is full: nothing starts with it.
+//! Services refuse to start if Redis may evict keys, because it could drop completion records and
+//! limits.
 
 use postrider::local::Service;
 use tests::{Setup, evict_above};
@@ -6,7 +7,7 @@ use tests::{Setup, evict_above};
 use super::PROGRAM;
 
 #[tokio::test]
-async fn a_redis_that_evicts_is_refused_with_the_remedy() -> anyhow::Result<()> {
+async fn a_redis_that_evicts_is_refused() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).allowing("error: the Redis at redis.url drops keys");
     let mut cluster = setup.start().await?;
     evict_above(&cluster.stack()?.redis().url, "100mb").await?;

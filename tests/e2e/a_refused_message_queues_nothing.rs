@@ -1,4 +1,4 @@
-//! What is wrong is refused with the field and the remedy, and leaves nothing behind.
+//! Ingest refuses an invalid message, names the field and the remedy, and queues nothing.
 
 use api::v1::submit_request::Content;
 use api::v1::{Attachment, HeaderField, MessageParts, SubmitRequest};

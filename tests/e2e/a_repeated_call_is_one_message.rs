@@ -20,7 +20,7 @@ const KEY: &str = "receipt/order-4711";
 const RECIPIENT: &str = "ann@gmail.example";
 
 #[tokio::test]
-async fn a_repeated_call_is_answered_with_the_same_ids_and_sent_once() -> anyhow::Result<()> {
+async fn a_repeat_has_the_same_ids_and_is_sent_once() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let mut request = keyed(RECIPIENT, KEY);
@@ -47,7 +47,7 @@ async fn a_repeated_call_is_answered_with_the_same_ids_and_sent_once() -> anyhow
 }
 
 #[tokio::test]
-async fn a_key_that_was_used_for_another_message_is_refused() -> anyhow::Result<()> {
+async fn a_key_reused_for_other_mail_is_refused() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     api.submit(keyed(RECIPIENT, KEY)).await?;
@@ -79,7 +79,7 @@ async fn twenty_calls_at_once_are_one_message() -> anyhow::Result<()> {
 
 /// As if each of them came in a call of its own, one after the other.
 #[tokio::test]
-async fn messages_of_one_call_under_one_key_are_the_first_or_refused() -> anyhow::Result<()> {
+async fn the_first_use_of_a_key_in_a_call_wins() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let same_key = |recipient: &str, key: &str| {
@@ -112,7 +112,7 @@ async fn messages_of_one_call_under_one_key_are_the_first_or_refused() -> anyhow
 }
 
 #[tokio::test]
-async fn a_redis_that_forgot_the_key_does_not_make_it_two() -> anyhow::Result<()> {
+async fn a_key_lost_by_redis_causes_no_duplicate() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let first = api.submit(keyed(RECIPIENT, KEY)).await?;
@@ -127,7 +127,7 @@ async fn a_redis_that_forgot_the_key_does_not_make_it_two() -> anyhow::Result<()
 
 /// Ids are of the day on which a key was first used, so that it has others once it is forgotten.
 #[tokio::test]
-async fn a_call_of_yesterday_is_answered_with_the_ids_it_had() -> anyhow::Result<()> {
+async fn a_repeat_on_the_next_day_has_the_same_ids() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let today = api.submit(keyed(RECIPIENT, KEY)).await?;
@@ -164,7 +164,7 @@ async fn tenants_do_not_share_keys() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// Who has mail once the queue is empty, once for each copy.
+/// Waits until the queue is empty. Returns the recipient of each message that arrived.
 async fn arrived(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     drained(cluster.nats_url()?).await?;
     let ledger = cluster.ledger()?.into_iter();
@@ -174,7 +174,7 @@ async fn arrived(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     Ok(recipients)
 }
 
-/// Of three messages the second has other content.
+/// The second of three messages has different content.
 fn assert_first_decides(results: Vec<SubmitResult>) {
     let outcomes = results.into_iter().filter_map(|result| result.outcome);
     let outcomes: Vec<Answer> = outcomes.collect();

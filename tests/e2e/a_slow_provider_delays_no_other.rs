@@ -1,5 +1,5 @@
-//! One provider takes next to nothing while a small window could be filled with its mail many times over: another
-//! tenant's mail to others of the same lane passes by, and what waits is not lost.
+//! Mail for a very slow provider could fill the window many times. Another tenant's mail to other
+//! providers in the lane overtakes it. No waiting mail is lost.
 
 use std::time::Duration;
 

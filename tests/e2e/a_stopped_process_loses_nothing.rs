@@ -1,5 +1,5 @@
-//! Ingest, the nats-server, Redis, and the leader of three nats-servers stand still for a while, as on a machine that is
-//! paused, and go on: every job comes to one end, and nothing is sent twice.
+//! Ingest, the only nats-server, Redis and the leader of three nats-servers are paused and resumed.
+//! Every job has one outcome, and nothing is sent twice.
 
 use std::time::Duration;
 

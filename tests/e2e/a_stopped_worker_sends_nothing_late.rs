@@ -1,5 +1,5 @@
-//! A worker stands still for longer than the queue waits for it: what it held was given to another meanwhile, and it
-//! sends none of it when it goes on.
+//! A worker is paused for longer than `ack_wait`, so another worker gets its jobs. It sends none of
+//! them after it resumes.
 
 use std::time::Duration;
 
@@ -26,11 +26,11 @@ const SAID_AFTER_A_STANDSTILL: [&str; 8] = [
     "suppression list not followed, trying again",
     "records not followed, trying again",
 ];
-/// So many that in some a message is under way and not past its final dot when the worker is stopped.
+/// Enough connections that some are before their final dot when the worker is paused.
 const CONNECTIONS: u32 = 32;
 /// What a message takes from its final dot to its completion record, at most. What the worker sends late is sent first by another, after the
 /// 10 s that the queue waits.
-const MARKER_WRITTEN: SignedDuration = SignedDuration::from_secs(8);
+const COMPLETION_WRITTEN: SignedDuration = SignedDuration::from_secs(8);
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn a_stopped_worker_sends_nothing_late() -> anyhow::Result<()> {
         let mut unhurried = provider("gmail");
         unhurried.latency = "50ms".into();
         config.mailsim.providers = vec![unhurried];
-        // The one that stands still has its part of them, too.
+        // With one lane, the worker to be paused gets jobs too.
         config.nats.lanes = 1;
         config.delivery.limits.connections = CONNECTIONS;
     });
@@ -89,5 +89,5 @@ fn was_past_the_dot(duplicate: &Duplicate, stopped_at: Timestamp) -> bool {
     let [first, _] = duplicate.taken_at[..] else {
         return false;
     };
-    stopped_at.duration_since(first).abs() < MARKER_WRITTEN
+    stopped_at.duration_since(first).abs() < COMPLETION_WRITTEN
 }

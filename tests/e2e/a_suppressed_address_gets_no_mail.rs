@@ -1,4 +1,4 @@
-//! An address that bounced, or that somebody suppressed, gets no more of that mail from any process, whatever becomes of Redis.
+//! No process sends to an address that a bounce or a user has suppressed, even if Redis fails.
 
 use api::v1::{Event, EventKind, SubmitRequest};
 use futures_util::{Stream, StreamExt as _};
@@ -42,7 +42,7 @@ async fn a_suppressed_address_gets_no_mail() -> anyhow::Result<()> {
 
     cluster.stack()?.redis().child().signal(Signal::KILL)?;
     a_list_s_suppression_stops_the_list_alone(&acme, &other).await?;
-    what_was_accepted_before_is_not_sent(&mut cluster, &acme).await?;
+    queued_mail_is_not_sent_afterwards(&mut cluster, &acme).await?;
     let removed = acme.run(&["suppression", "remove", DEAD]).await?;
     assert_eq!(removed.out, format!("{DEAD} is no longer suppressed\n"));
     assert_eq!(send(&acme, &[DEAD]).await?.code, Some(0));
@@ -72,8 +72,8 @@ async fn a_list_s_suppression_stops_the_list_alone(
     Ok(())
 }
 
-/// Who is suppressed while the message waits does not get it.
-async fn what_was_accepted_before_is_not_sent(
+/// A recipient that is suppressed while the message waits does not get it.
+async fn queued_mail_is_not_sent_afterwards(
     cluster: &mut Cluster,
     acme: &Verbs,
 ) -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
-//! Nothing runs on a queue that acknowledges before it has synced, or would not come back to it, unless it is told to, and then
-//! it says so.
+//! Services refuse a queue that acknowledges before it syncs, or that might not recover from a
+//! power cut. If the configuration allows lazy sync, they log a warning.
 
 use postrider::local::Service;
 use tests::{Books, PATIENCE, Setup, letter};
@@ -9,7 +9,7 @@ use super::PROGRAM;
 const SERVICES: [&str; 2] = ["ingest", "delivery"];
 
 #[tokio::test]
-async fn a_queue_that_syncs_when_it_likes_is_refused_with_the_remedy() -> anyhow::Result<()> {
+async fn lazy_sync_is_refused() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .syncing_lazily()
         .allowing("error: prepare the queue");
@@ -26,7 +26,7 @@ async fn a_queue_that_syncs_when_it_likes_is_refused_with_the_remedy() -> anyhow
 }
 
 #[tokio::test]
-async fn for_development_it_is_taken_and_warned_of() -> anyhow::Result<()> {
+async fn allowed_lazy_sync_logs_a_warning() -> anyhow::Result<()> {
     let warning = "nats.sync is allow-lazy: a power cut can lose accepted mail";
     let setup = Setup::new(PROGRAM).syncing_lazily().allowing(warning);
     let mut cluster = setup.start().await?;
@@ -51,7 +51,7 @@ async fn for_development_it_is_taken_and_warned_of() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn copies_need_ordered_disks() -> anyhow::Result<()> {
+async fn replicas_need_ordered_disks() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).allowing("error: prepare the queue");
     let mut cluster = setup.start().await?;
     for verb in SERVICES {

@@ -1,4 +1,4 @@
-//! `postrider all --embedded`, as a developer runs it: one on a directory, and whoever will not wait for its end leaves no server behind.
+//! Only one `postrider all --embedded` runs on a directory. A forced exit leaves no server running.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Tenants do not see each other: not by id, not by watching.
+//! A tenant can neither look up nor watch another tenant's messages.
 
 use anyhow::Context as _;
 use api::v1::CancelRequest;
@@ -59,7 +59,7 @@ async fn a_watcher_sees_its_own_tenants_events_alone() -> anyhow::Result<()> {
 
 /// Workers remember each unknown id for weeks, so a tenant may cancel a thousand of them a day.
 #[tokio::test]
-async fn unknown_ids_are_cancelled_a_thousand_times() -> anyhow::Result<()> {
+async fn cancelling_unknown_ids_is_limited() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).tenant("globex").start_with(0).await?;
     let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
     let old = |number| CancelRequest {

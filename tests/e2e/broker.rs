@@ -1,4 +1,4 @@
-//! A look into JetStream, past the product.
+//! Inspects and changes JetStream directly, bypassing Postrider.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +59,7 @@ pub(crate) async fn ready_jobs(url: &str, name: &str) -> anyhow::Result<u64> {
     let state = stream.info().await?.state.clone();
     let mut jobs = 0;
     for sequence in state.first_sequence..=state.last_sequence {
-        // What has been removed stands there no more.
+        // Removed messages leave gaps in the sequence.
         let Ok(message) = stream.get_raw_message(sequence).await else {
             continue;
         };
@@ -69,7 +69,7 @@ pub(crate) async fn ready_jobs(url: &str, name: &str) -> anyhow::Result<u64> {
     Ok(jobs)
 }
 
-/// The subjects under which something stands in the streams of deferred jobs.
+/// The subjects that have messages in the streams of deferred jobs.
 pub(crate) async fn subjects(url: &str) -> anyhow::Result<Vec<String>> {
     let context = connect(url).await?;
     let mut found = Vec::new();
@@ -167,7 +167,8 @@ pub(crate) async fn messages(url: &str, kinds: &[&str]) -> anyhow::Result<u64> {
     Ok(those.map(|(_, info)| info.state.messages).sum())
 }
 
-/// How many jobs the broker has yet to hand out, or has handed out and not heard of.
+/// How many jobs the nats-server has not delivered yet, or has delivered without an
+/// acknowledgement.
 pub(crate) async fn unsettled(url: &str) -> anyhow::Result<u64> {
     let jetstream = connect(url).await?;
     let mut unsettled = 0;
@@ -180,7 +181,7 @@ pub(crate) async fn unsettled(url: &str) -> anyhow::Result<u64> {
     Ok(unsettled)
 }
 
-/// Stores what is not ours until the broker takes no more, as another user of the same servers does.
+/// Fills the nats-server with foreign data, as another user of the server might.
 pub(crate) async fn fill(url: &str) -> anyhow::Result<()> {
     let jetstream = connect(url).await?;
     let config = Config {

@@ -1,4 +1,4 @@
-//! Waits until the queue holds no job: what is in the mailboxes then is all that will ever be there.
+//! Waits until the queue holds no job. After that, no more mail can arrive.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A script learns from the exit code whether to repeat a verb as it is, 75, or to change it first, 2; also where nobody reads what
-//! the verb prints.
+//! Exit code 75 means that a script can retry the command. Code 2 means that it must change the
+//! command first. Exit codes are also right if the output is not read.
 
 use anyhow::Context as _;
 use tests::{PATIENCE, Setup, eventually, letter};
@@ -55,7 +55,7 @@ async fn exit_codes_tell_whether_to_try_again() -> anyhow::Result<()> {
 
 /// As in `postrider events | head -1`.
 #[tokio::test]
-async fn events_end_in_peace_when_nobody_reads_on() -> anyhow::Result<()> {
+async fn events_exits_cleanly_on_a_closed_pipe() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let (api, verbs) = (cluster.api(0)?, cluster.verbs()?);
     let mut events = verbs

@@ -1,4 +1,4 @@
-//! Which domains wait in one line.
+//! Finds domains that share a lane.
 
 use anyhow::Context as _;
 use model::{Domain, EgressGroup, JobId};

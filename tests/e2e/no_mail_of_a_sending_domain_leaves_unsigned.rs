@@ -1,5 +1,6 @@
-//! Neither while its keys are changed nor while they cannot be used does a message of a sending domain leave without a good
-//! signature, however odd it is. `make peers` has dkimpy look at 2,000 odd ones.
+//! Mail of a sending domain never leaves without a valid signature. This holds during key rotation,
+//! while keys are unusable, and for unusual messages. `make peers` checks 2,000 unusual messages
+//! with dkimpy.
 
 use std::io::Write as _;
 
@@ -21,7 +22,7 @@ const AT_START: &str =
     "mail of sending domains waits: set domains.secret_file to the secret of their DKIM keys";
 /// Odd messages, half of them to a server without 8BITMIME.
 const ODD: usize = 60;
-/// Told by every process, as one has another secret.
+/// Every process logs this, because one has a different secret.
 const DIFFERS: &str =
     "a setting differs between processes, and mail may wait until it is the same in all";
 const WHEN_DUE: &str = "mail of this domain waits: it cannot be signed";
@@ -101,7 +102,7 @@ async fn no_mail_of_a_sending_domain_leaves_unsigned() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn mail_waits_while_its_keys_are_damaged_or_missing() -> anyhow::Result<()> {
+async fn mail_waits_while_its_keys_are_unusable() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).allowing(WHEN_DUE).start_with(1).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
@@ -136,9 +137,9 @@ async fn damage_keys(
         (damaged, "damaged@gmail.example"),
         (missing, "missing@gmail.example"),
     ] {
-        let octets = api::encode_domain(&domain);
-        revision = directory.put(&key, octets, Some(revision)).await?;
-        // The worker may hear of the change a moment later.
+        let bytes = api::encode_domain(&domain);
+        revision = directory.put(&key, bytes, Some(revision)).await?;
+        // The worker may see the change a moment later.
         eventually("its mail waits with a reason", PATIENCE, async || {
             let submitted = api.submit(letter(recipient)).await?;
             let waits = has_event(&api, &submitted.message_id, "DKIM key").await?;

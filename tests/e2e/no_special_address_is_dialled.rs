@@ -1,4 +1,4 @@
-//! Wherever a domain's owner points his names, nothing inside is ever connected to.
+//! Workers never connect to an internal address, whatever a domain's DNS records say.
 
 use anyhow::{Context as _, bail, ensure};
 use api::v1::EventKind;
@@ -10,12 +10,12 @@ use tokio::time::timeout;
 
 use super::PROGRAM;
 
-/// What stands for the Internet here.
+/// The network that simulates the Internet.
 const PUBLIC: &str = "127.0.1.0/24";
-/// Inside, where somebody listens.
+/// An internal address with a listener.
 const INSIDE: &str = "127.9.9.9";
 
-/// Names by what they answer. An alias, and all that loopback can be called, would reach who listens.
+/// The DNS answers. An alias, or any spelling of loopback, would reach the internal listener.
 const ANSWERS: [&str; 38] = [
     INSIDE,
     "127.0.0.1",
@@ -58,7 +58,7 @@ const ANSWERS: [&str; 38] = [
 ];
 
 #[tokio::test]
-async fn addresses_inside_get_no_connection_by_whatever_name() -> anyhow::Result<()> {
+async fn internal_addresses_are_never_dialled() -> anyhow::Result<()> {
     let (cluster, record) = world(ANSWERS.map(|answer| vec![answer])).await?;
     let deferred = deferrals(&cluster, ANSWERS.len()).await?;
     for (number, answer) in ANSWERS.into_iter().enumerate() {
@@ -69,9 +69,10 @@ async fn addresses_inside_get_no_connection_by_whatever_name() -> anyhow::Result
     cluster.finish().await
 }
 
-/// An address is judged when it is dialled: behind one that is public may stand one that is not.
+/// Each address is checked when it is dialled, because a name can have public and internal
+/// addresses.
 #[tokio::test]
-async fn an_address_inside_beside_a_public_one_gets_no_connection() -> anyhow::Result<()> {
+async fn only_the_public_address_is_dialled() -> anyhow::Result<()> {
     // Nobody listens at the public one.
     let both = [
         "127.0.1.50 127.9.9.9",
@@ -87,7 +88,7 @@ async fn an_address_inside_beside_a_public_one_gets_no_connection() -> anyhow::R
 
 /// The same for a name that changes its mind between two attempts (DNS rebinding).
 #[tokio::test]
-async fn an_address_that_moves_inside_gets_no_connection() -> anyhow::Result<()> {
+async fn dns_rebinding_reaches_no_internal_address() -> anyhow::Result<()> {
     let (cluster, record) = world([vec!["127.0.1.50", INSIDE]]).await?;
     let first = &deferrals(&cluster, 1).await?["ann@p0.example"];
     assert!(first.starts_with("connect to mx1.p0.example"), "{first}");
@@ -133,7 +134,7 @@ async fn world<const N: usize>(
     Ok((cluster, record))
 }
 
-/// What was said of each of `count` jobs when it was deferred; and that mail to the outside arrives.
+/// Returns why each of `count` jobs was deferred. Checks that mail to public addresses arrives.
 async fn deferrals(cluster: &Cluster, count: usize) -> anyhow::Result<BTreeMap<String, String>> {
     let api = cluster.api(0)?;
     let inward = (0..count).map(|number| letter(&format!("ann@p{number}.example")));
@@ -156,7 +157,7 @@ async fn deferrals(cluster: &Cluster, count: usize) -> anyhow::Result<BTreeMap<S
                 );
                 is_delivered = true;
             }
-            // Who listens inside takes no mail for these domains.
+            // The internal listener refuses mail for these domains.
             EventKind::Bounced => bail!("reached: {event:?}"),
             _ => {}
         }

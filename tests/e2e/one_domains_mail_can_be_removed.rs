@@ -1,5 +1,5 @@
-//! Every subject in the queue names the recipients' domain (ADR 3): what waits for one can be counted and removed with any NATS tool, whatever
-//! it waits for, and nobody else's is touched.
+//! The subject of every job names the recipient's domain (ADR 3). Any NATS tool can count and
+//! remove one domain's ready and scheduled mail, without touching other domains.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::drained::drained;
 /// To each of two domains: so many at once, and so many later.
 const MESSAGES: usize = 50;
 const LATER: Duration = Duration::from_secs(15);
-/// What stands under the domain that is removed: ready jobs, and those that wait.
+/// The subjects of the removed domain: ready jobs and schedules.
 const REMOVED: [&str; 2] = ["*.*.*.*.gmail_example", "*.*.*.*.gmail_example.>"];
 const LEFT: [&str; 2] = ["*.*.*.*.yahoo_example", "*.*.*.*.yahoo_example.>"];
 
@@ -64,7 +64,7 @@ async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// How many messages stand under these subjects, in all streams of jobs.
+/// Counts the messages with these subjects, in all streams of jobs.
 async fn count(url: &str, subjects: &[&str]) -> anyhow::Result<usize> {
     let mut count = 0;
     for stream in streams(url).await? {

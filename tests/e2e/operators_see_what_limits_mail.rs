@@ -72,7 +72,7 @@ async fn operators_see_what_limits_mail() -> anyhow::Result<()> {
 
 /// What scales workers: mail that waits for a provider is none that another worker could send.
 #[tokio::test]
-async fn mail_that_no_worker_has_taken_is_told_apart() -> anyhow::Result<()> {
+async fn unpulled_mail_is_shown_separately() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.window = ROOM;
         config.mailsim.providers = vec![RawProvider {

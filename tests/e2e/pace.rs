@@ -1,4 +1,4 @@
-//! How fast mail goes out, and how soon: from the call to the mailbox.
+//! Measures throughput, and latency from the call to the mailbox.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,7 +13,8 @@ use tests::meter::{median, quantile};
 use tests::{Arrivals, Cluster, PATIENCE, Setup, eventually, letter, raw, sized};
 use tokio::time::Instant;
 
-/// What a busy machine may add to any message, in milliseconds: whoever has to wait for a provider's timeout waits for minutes.
+/// The delay that a busy machine may add, in milliseconds. Mail that waited for a provider's
+/// timeout would take minutes.
 const NOISE: f64 = 20_000.0;
 /// Runs that `make proof` measures.
 const MANY_RUNS: usize = 15;
@@ -144,7 +145,7 @@ pub(crate) async fn ways(
     Ok(calls.into_iter().filter_map(way).collect())
 }
 
-/// Two clusters of the same kind. In one somebody makes trouble; the other is quiet, and shows what the machine does.
+/// Two equal clusters. One gets the fault. The other stays quiet, as the baseline.
 pub(crate) struct Pair {
     pub(crate) troubled: Cluster,
     pub(crate) quiet: Cluster,
@@ -170,9 +171,10 @@ impl Waits {
 }
 
 impl Pair {
-    /// Two clusters with one worker each, and two tenants: the second is to hear nothing of what the first does.
+    /// Starts two clusters with one worker each, and two tenants. The first tenant must not affect
+    /// the second.
     ///
-    /// `make proof` measures to the millisecond, on a machine that does nothing else; `make test` looks for mail that stands still.
+    /// `make proof` measures milliseconds, on an idle machine. `make test` only detects stuck mail.
     pub(crate) async fn start(setup: Setup) -> anyhow::Result<Self> {
         let noise = sized(NOISE, 0.0);
         let (troubled, quiet) = setup.start_pair(1).await?;

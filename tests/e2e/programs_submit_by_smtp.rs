@@ -22,10 +22,10 @@ type Client = AsyncSmtpTransport<Tokio1Executor>;
 
 /// Clients that send while ingest is killed.
 const CLIENTS: usize = 20;
-/// How long the queue stands still before it is killed.
+/// How long the queue is paused before it is killed.
 const STANDSTILL: Duration = Duration::from_secs(1);
 
-/// Sends to three over each kind of port, by each mechanism and under each version of TLS; prints what was said of whom.
+/// Sends to three recipients with each kind of port, mechanism and TLS version. Prints the results.
 const SMTPLIB: &str = r#"
 import smtplib, ssl, sys
 starttls, implicit, certificate, password = sys.argv[1:]
@@ -130,7 +130,7 @@ async fn programs_submit_by_smtp() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// Sends one message for each kind of port and each mechanism, and answers to whom.
+/// Sends one message for each kind of port and each mechanism. Returns the recipients.
 async fn submitted_by_lettre(cluster: &Cluster) -> anyhow::Result<BTreeSet<String>> {
     let mut recipients = BTreeSet::new();
     for kind in [ListenerTls::Starttls, ListenerTls::Implicit] {
@@ -147,7 +147,7 @@ async fn submitted_by_lettre(cluster: &Cluster) -> anyhow::Result<BTreeSet<Strin
     Ok(recipients)
 }
 
-/// The same by Python, which can be told not to speak TLS 1.3.
+/// The same with Python, which can disable TLS 1.3.
 async fn submitted_by_smtplib(cluster: &Cluster) -> anyhow::Result<BTreeSet<String>> {
     let port = |kind| anyhow::Ok(cluster.smtp_by(kind)?.port().to_string());
     let python = Command::new("python3")
@@ -200,14 +200,14 @@ async fn a_revoked_key_sends_nothing(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn what_was_answered_250_survives_a_kill() -> anyhow::Result<()> {
+async fn smtp_mail_survives_a_killed_ingest() -> anyhow::Result<()> {
     let cluster = cluster().await?;
     survives(cluster, async |cluster| cluster.kill("ingest").await).await
 }
 
 /// What ingest had answered before the queue had it on its disk would be lost.
 #[tokio::test]
-async fn what_was_answered_250_survives_the_queue_as_well() -> anyhow::Result<()> {
+async fn smtp_mail_survives_a_killed_queue() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).taking_smtp(&[ListenerTls::Starttls]);
     let cluster = setup.saying_anything().start_with(1).await?;
     survives(cluster, async |cluster| {

@@ -1,5 +1,5 @@
-//! Who sends by SMTP is told by mail of every recipient that gets nothing: once, also where ingest dies meanwhile, and in one mail for those that
-//! fail at about the same time.
+//! An SMTP sender gets bounce mail about each failed recipient once, even if ingest dies. Failures
+//! at about the same time share one mail.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ const FAILURES: [&str; 1] = ["FAILURES"];
 async fn senders_learn_of_failures() -> anyhow::Result<()> {
     let mut cluster = cluster().await?;
 
-    // Two are refused at once, one is taken and comes back, and ingest dies before it has told of any.
+    // Two recipients are refused at once, and one bounces later. Ingest dies before it sends bounce
+    // mail.
     let first = send(
         &cluster,
         SENDER,
@@ -54,7 +55,8 @@ async fn senders_learn_of_failures() -> anyhow::Result<()> {
     .await?;
     bounce_mails(&cluster, 2).await?;
 
-    // Nobody is told whose address it is not, who has none, who can follow events, and who does not want it.
+    // No bounce mail goes to a null sender, a foreign address, a gRPC client, or a tenant that
+    // turned it off.
     send(&cluster, "<>", &["bounce+1@gmail.example"]).await?;
     send(&cluster, "eve@gmail.example", &["bounce+2@gmail.example"]).await?;
     cluster
@@ -146,7 +148,7 @@ async fn bounce_mails(cluster: &Cluster, count: usize) -> anyhow::Result<Vec<Ent
     .await
 }
 
-/// Waits until every failure was told, or was not to be.
+/// Waits until every failure has been reported or skipped.
 async fn nothing_is_left(cluster: &Cluster) -> anyhow::Result<()> {
     eventually("all failures are told", PATIENCE, async || {
         let left = broker::messages(cluster.nats_url()?, &FAILURES).await?;

@@ -1,4 +1,4 @@
-//! A worker that is asked to end does so at once and cleanly: what it had in hand is finished or given back.
+//! On SIGTERM a worker finishes or releases its jobs in progress, and exits promptly.
 
 use std::os::unix::process::ExitStatusExt as _;
 
@@ -51,9 +51,9 @@ async fn sigterm_drains_without_duplicates() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-/// What it has in hand it cannot give back: that comes to others by itself.
+/// The worker cannot release its jobs in progress. The queue redelivers them later.
 #[tokio::test]
-async fn without_a_queue_it_ends_all_the_same() -> anyhow::Result<()> {
+async fn a_worker_exits_while_the_queue_is_down() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).saying_anything();
     let mut cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;

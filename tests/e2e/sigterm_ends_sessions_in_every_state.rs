@@ -1,5 +1,5 @@
-//! A worker is asked to end with 200 connections open, each provider silent at another state of the dialogue: it waits for
-//! none of them, and what was past its final dot arrives once.
+//! A worker gets SIGTERM with 200 open connections. Each provider hangs in a different state of the
+//! session. The worker waits for none of them. Messages past their final dot arrive once.
 
 use std::collections::HashSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! An operator holds mail back: it waits, whichever worker runs, until the operator lets it go or cancels it.
+//! Suspended mail waits in every worker, until the operator resumes or cancels it.
 
 use api::v1::{EventKind, SubmitRequest};
 use ingest::config::key_sha256;
@@ -29,7 +29,7 @@ async fn suspended_mail_waits() -> anyhow::Result<()> {
     })
     .await?;
 
-    // Another worker has never heard of it but from the queue.
+    // A new worker learns of the suspension only from the queue.
     let stopped = cluster.take("worker-1")?.stop(PATIENCE).await?;
     assert!(stopped.success(), "{stopped}");
     cluster.stack()?.start_worker("worker-2")?;
@@ -59,7 +59,7 @@ fn to_gmail(cluster: &Cluster) -> anyhow::Result<usize> {
     Ok(offered.count())
 }
 
-/// A message that was sent before the worker heard of the order is delivered, and another takes its place.
+/// Submits messages until one waits. Mail is delivered until the worker sees the suspension.
 async fn send_until_it_waits(cluster: &Cluster, admin: &Verbs) -> anyhow::Result<String> {
     let (api, mut number) = (cluster.api(0)?, 0);
     eventually("a message waits", PATIENCE, async || {
@@ -112,7 +112,7 @@ async fn a_campaign_is_cancelled(cluster: &Cluster, admin: &Verbs) -> anyhow::Re
         .await?;
         delivered += usize::from(!is_cancelled);
     }
-    // The first may have been sent before the worker heard of the suspension.
+    // Some may have been sent before the worker saw the suspension.
     assert!(delivered < MAILS, "{delivered} of {MAILS} were sent");
     let later = api
         .submit(SubmitRequest {

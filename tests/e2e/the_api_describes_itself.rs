@@ -1,4 +1,4 @@
-//! A client that knows nothing but the address finds out whether the server serves, and what.
+//! A client needs only the address to check the server's health and to list its services.
 
 use anyhow::Context as _;
 use futures_util::stream;

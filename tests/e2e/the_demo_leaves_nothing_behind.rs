@@ -1,4 +1,4 @@
-//! `postrider demo`, the first thing that anybody runs: its books balance, and however it ends, so does all that it started.
+//! `postrider demo` accounts for every message. It stops all its child processes when it ends.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -39,7 +39,7 @@ pub(crate) fn running_in(dir: &Path) -> anyhow::Result<usize> {
 }
 
 #[tokio::test]
-async fn its_books_balance_although_a_worker_is_killed() -> anyhow::Result<()> {
+async fn the_demo_survives_a_killed_worker() -> anyhow::Result<()> {
     install().await?;
     let dir = tempfile::tempdir()?;
     let args = ["--messages", "400", "--workers", "2", "--kill"];
@@ -56,7 +56,7 @@ async fn its_books_balance_although_a_worker_is_killed() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn it_ends_what_it_started_when_it_is_ended() -> anyhow::Result<()> {
+async fn the_demo_stops_its_child_processes() -> anyhow::Result<()> {
     install().await?;
     let dir = tempfile::tempdir()?;
     let demo = demo(&dir.path().join("demo"), &["--messages", "100000"]).spawn()?;

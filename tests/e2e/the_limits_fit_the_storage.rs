@@ -1,4 +1,4 @@
-//! What the streams may hold fits into half of every server's storage, or nothing starts.
+//! Services start only if the streams' size limits fit into half of every server's storage.
 
 use postrider::local::Service;
 use tests::Setup;

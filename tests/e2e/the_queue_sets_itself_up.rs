@@ -1,4 +1,4 @@
-//! Whoever starts first makes the streams; starting again changes nothing, or exactly what the configuration changed.
+//! The first process creates the streams. A later start applies only changes of the configuration.
 
 use postrider::local::Service;
 use tests::{Api, Books, PATIENCE, Setup, letter, own_lanes};
@@ -7,7 +7,7 @@ use super::PROGRAM;
 use super::broker;
 
 #[tokio::test]
-async fn services_that_start_together_on_an_empty_queue_all_come_up() -> anyhow::Result<()> {
+async fn services_start_together_on_an_empty_queue() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start().await?;
     let second = postrider::local::free_port()?.to_string();
     let elsewhere = [("POSTRIDER__INGEST__LISTEN", second.as_str())];
@@ -77,7 +77,7 @@ async fn changed_settings_reach_the_streams() -> anyhow::Result<()> {
 const KEPT: [&str; 3] = ["BODIES", "KV_cancelled", "OBJ_bodies"];
 
 #[tokio::test]
-async fn a_process_that_knows_of_shorter_lives_takes_no_bodies_away() -> anyhow::Result<()> {
+async fn no_process_shortens_body_retention() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
     let before = broker::streams(cluster.nats_url()?).await?;
     cluster.start_service(&Service {
@@ -99,7 +99,7 @@ async fn a_process_that_knows_of_shorter_lives_takes_no_bodies_away() -> anyhow:
 }
 
 #[tokio::test]
-async fn a_lane_that_still_holds_mail_cannot_be_configured_away() -> anyhow::Result<()> {
+async fn a_lane_with_mail_cannot_be_removed() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).allowing("error: prepare the queue");
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
@@ -122,7 +122,7 @@ async fn a_lane_that_still_holds_mail_cannot_be_configured_away() -> anyhow::Res
     cluster.finish().await
 }
 
-/// Equal shares may leave an octet for each stream.
+/// Rounding to equal shares may lose one byte for each stream.
 fn assert_about(bytes: i64, wanted: i64) {
     assert!(
         (wanted - 64..=wanted).contains(&bytes),

@@ -1,4 +1,5 @@
-//! `postrider top` answers within a second, however much waits, and also while the queue is too busy to be counted.
+//! `postrider top` answers within a second, even with a large backlog or a queue that is too busy
+//! to count.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ const ALL_MAILS: usize = 100_000;
 const ALL_DOMAINS: usize = 5000;
 /// At full size, on a machine that does nothing else.
 const SOON: Duration = Duration::from_secs(1);
-/// Whoever waits longer has waited for new figures in vain.
+/// A slower answer means that the wait for new figures timed out.
 const IN_VAIN: Duration = Duration::from_millis(400);
 const ROUNDS: usize = 4;
 const LOOK: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! A run during which something strikes again and again: clients that do not give up, and books that balance in the end.
+//! Injects a fault repeatedly while clients submit and retry. Then accounts for every message.
 
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ pub(crate) enum Clients {
     Stream,
 }
 
-/// What is left of a run: no fault, and every job delivered.
+/// The result of a run in which every job was delivered.
 #[derive(Debug)]
 pub(crate) struct Survived {
     /// Messages that took more than one call, or streams beyond the first.
     pub(crate) repeated: usize,
-    /// What stands in a mailbox more than once.
+    /// Messages that arrived more than once.
     pub(crate) duplicates: Vec<Duplicate>,
 }
 

@@ -1,4 +1,4 @@
-//! A connection to a server that can be made deaf and cut, at a moment that a test chooses.
+//! A TCP proxy. A test can make it drop the server's answers, or cut the connection.
 
 use anyhow::Context as _;
 use runtime::{Shutdown, Tasks};
@@ -84,7 +84,7 @@ async fn carry(client: TcpStream, port: u16, states: watch::Receiver<State>) -> 
     Ok(())
 }
 
-/// Carries what is said, but what comes while `states` says that nobody hears it.
+/// Forwards data in one direction. Drops it while `states` says that the wire is deaf.
 async fn one_way(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,

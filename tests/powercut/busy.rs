@@ -1,11 +1,11 @@
-//! A machine that has much else to do: what one server shows then is behind what another gives out.
+//! Loads the CPU, so that one nats-server lags behind another.
 
 use std::hint::spin_loop;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-/// So many want each core.
+/// Busy threads for each core.
 const FOR_EACH_CORE: usize = 3;
 
 /// Keeps the machine busy until it is dropped.

@@ -1,9 +1,9 @@
-//! Accepted means synced: the power is cut under the nats-servers while messages are accepted, sent and deferred, some with
-//! bodies that are kept apart from their jobs; again and again, on a machine that has much else to do, and nothing that was accepted
-//! is lost.
+//! No accepted message is lost in a power cut. The nats-servers lose power repeatedly, on a busy
+//! machine, while messages are accepted, sent and deferred. Some bodies are stored outside their
+//! jobs.
 //!
-//! Needs root, for a disk that can lose its power: `make powercut`. A control run, in which the servers sync when they
-//! like, must lose something; otherwise the disks did not lose their power and the test shows nothing.
+//! Run `make powercut` as root, which the simulated disks need. A control run with lazy sync must
+//! lose messages. Otherwise the disks did not lose power, and the test is void.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -33,14 +33,14 @@ const MESSAGES: usize = 20_000;
 const CUTS: u32 = 3;
 /// More than are ever submitted between two cuts.
 const NUMBERS: u32 = 1_000_000;
-/// Octets of each disk: room for some tens of thousands of messages.
+/// Bytes of each disk: room for some tens of thousands of messages.
 const SIZE: u64 = 2 << 30;
 const IN_FLIGHT: usize = 64;
 const WORKERS: usize = 2;
 /// What the workers may send in a second, all together: less than is accepted, so that much is still to be sent when the
 /// power is cut.
 const RATE: &str = "500/s";
-/// One message in so many has a body that is too large to stand in its job.
+/// One in this many messages has a body that is too large for its job.
 const LARGE_EVERY: u32 = 200;
 const LARGE: usize = 300 << 10;
 const SMALL: usize = 2600;
@@ -71,7 +71,7 @@ impl Sync {
     fn cuts(self) -> u32 {
         match self {
             Self::Always => CUTS,
-            // What is lost at once need not be lost again.
+            // One cut is enough for the control run.
             Self::WhenItLikes => 1,
         }
     }
@@ -109,7 +109,7 @@ async fn compare(nodes: usize) -> anyhow::Result<()> {
 
 /// How many accepted messages never arrive when the power is cut while they are accepted.
 async fn lost(nodes: usize, sync: Sync) -> anyhow::Result<usize> {
-    // What copies need (ADR 28); one server comes back from any disk.
+    // Replicas need ordered disks (ADR 28). A single server recovers on any disk.
     let needs_order = nodes > 1 && runtime::environment(ANY_DISK).is_none();
     let order = if needs_order { Order::Kept } else { Order::Any };
     let disks: Vec<Disk> = (0..nodes)
@@ -191,7 +191,7 @@ async fn start(nodes: usize, sync: Sync, disks: &[Disk]) -> anyhow::Result<Clust
     setup.start_with(WORKERS).await
 }
 
-/// Submits until the power is cut for the `cut`th time, and adds to whom messages were accepted.
+/// Submits until power cut number `cut`. Adds the accepted recipients to `accepted`.
 async fn accept_until_cut(
     cluster: &mut Cluster,
     disks: &[Disk],
@@ -224,7 +224,7 @@ async fn accept_until_cut(
         if accepted.len() >= cut_at && !is_cut {
             let (batches, bodies) = set_aside(cluster.nats_url()?).await?;
             if batches == 0 || bodies == 0 {
-                // What is deferred is at stake as well.
+                // The cut must hit deferred jobs too.
                 cut_at += IN_FLIGHT;
                 continue;
             }
@@ -261,7 +261,7 @@ async fn give_power_back(cluster: &mut Cluster, disks: &[Disk]) -> anyhow::Resul
     Ok(())
 }
 
-/// To whom message `number` goes, and its size.
+/// The recipient and size of message `number`.
 fn mail(number: u32) -> (String, usize) {
     if number.is_multiple_of(LARGE_EVERY) {
         (format!("{LARGE_TO}{number}@gmail.example"), LARGE)
@@ -300,7 +300,7 @@ async fn streams(url: &str) -> anyhow::Result<(jetstream::Context, Vec<String>)>
     Ok((context, names))
 }
 
-/// To whom mail came, once nothing more comes although the last provider `opens`.
+/// The recipients that got mail. Waits until the last provider `opens` and no more mail arrives.
 async fn arrived(
     cluster: &Cluster,
     accepted: &HashSet<String>,

@@ -1,4 +1,4 @@
-//! What the queue still knows of mail that did not arrive: whether it is gone, stuck or late, and what was the last of it.
+//! Prints the queue's data about missing mail, to show whether it is lost, stuck or late.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The admin port of a service, asked as an operator asks it.
+//! A client for the admin port of a service.
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -27,7 +27,7 @@ impl Cluster {
 /// What an HTTP server answers at `path`: status and text.
 pub async fn get(address: &str, path: &str) -> anyhow::Result<(u16, String)> {
     let mut stream = TcpStream::connect(address).await?;
-    // Of version 1.0, so that the answer comes in one piece and ends the connection.
+    // HTTP/1.0, so that the answer is not chunked and ends the connection.
     let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = String::new();

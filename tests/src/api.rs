@@ -1,4 +1,4 @@
-//! A client of the API that knows nothing but the wire.
+//! An API client that uses only the wire types.
 
 use std::collections::HashSet;
 

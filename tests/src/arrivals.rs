@@ -1,4 +1,4 @@
-//! What has come to the mailboxes since a moment, read as it comes: a ledger grows long.
+//! Reads only the new entries of the ledger, because a ledger grows long.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _, Seek as _, SeekFrom};
@@ -11,7 +11,7 @@ use mailsim::ledger::Entry;
 #[derive(Debug)]
 pub struct Arrivals {
     ledger: PathBuf,
-    /// Octets that were read, all of whole lines.
+    /// Bytes read so far, in whole lines.
     read: u64,
 }
 
@@ -23,7 +23,7 @@ impl Arrivals {
         Ok(arrivals)
     }
 
-    /// What was decided since the last call.
+    /// The new entries since the last call.
     pub fn more(&mut self) -> anyhow::Result<Vec<Entry>> {
         let mut file = match File::open(&self.ledger) {
             Ok(file) => file,

@@ -1,4 +1,4 @@
-//! Clients that try to take a server's memory: each of these calls is cheap for who makes it.
+//! gRPC clients that try to exhaust a server's memory. Each call is cheap for the client.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -23,32 +23,32 @@ const CALLS: usize = 64;
 /// Connections over which nothing is said: more than the server takes.
 const SILENT: usize = 600;
 /// How long a call that is answered by nobody is held open.
-const HELD: Duration = Duration::from_secs(5);
+const KEPT_OPEN: Duration = Duration::from_secs(5);
 /// The priority of what runs where nobody else has anything to do.
 const LAST: i32 = 19;
 const MIB: usize = 1 << 20;
 
-/// What is sent, in which way.
+/// One hostile request.
 #[derive(Clone)]
-struct Blow {
+struct Attack {
     path: &'static str,
     has_key: bool,
     headers: Vec<(&'static str, String)>,
-    /// The frame's length, of which nothing is sent beyond `octets`.
+    /// The frame's length, of which nothing is sent beyond `payload`.
     claimed: usize,
-    octets: Bytes,
+    payload: Bytes,
     is_compressed: bool,
 }
 
-impl Blow {
-    fn new(path: &'static str, octets: impl Into<Bytes>) -> Self {
-        let octets = octets.into();
+impl Attack {
+    fn new(path: &'static str, payload: impl Into<Bytes>) -> Self {
+        let payload = payload.into();
         Self {
             path,
             has_key: true,
             headers: Vec::new(),
-            claimed: octets.len(),
-            octets,
+            claimed: payload.len(),
+            payload,
             is_compressed: false,
         }
     }
@@ -68,10 +68,10 @@ impl Blow {
         }
         let mut header = vec![u8::from(self.is_compressed)];
         header.extend(u32::try_from(self.claimed)?.to_be_bytes());
-        let frames = [Bytes::from(header), self.octets.clone()];
+        let frames = [Bytes::from(header), self.payload.clone()];
         let frames =
             stream::iter(frames.map(|data| Ok::<_, Status>(hyper::body::Frame::data(data))));
-        let is_whole = self.claimed == self.octets.len();
+        let is_whole = self.claimed == self.payload.len();
         let body = match is_whole {
             true => Body::new(StreamBody::new(frames)),
             false => Body::new(StreamBody::new(frames.chain(stream::pending()))),
@@ -81,50 +81,50 @@ impl Blow {
 }
 
 /// Everything that is tried, each over connections of its own.
-fn blows() -> anyhow::Result<Vec<Blow>> {
+fn attacks() -> anyhow::Result<Vec<Attack>> {
     const SUBMIT: &str = "/postrider.v1.Submission/Submit";
     const BATCH: &str = "/postrider.v1.Submission/SubmitBatch";
     const STREAM: &str = "/postrider.v1.Submission/SubmitStream";
     const WATCH: &str = "/postrider.v1.Messages/Watch";
     const HEALTH: &str = "/grpc.health.v1.Health/Check";
     const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
-    let half = |blow: Blow| Blow {
-        claimed: blow.octets.len() + 1,
-        ..blow
+    let half = |attack: Attack| Attack {
+        claimed: attack.payload.len() + 1,
+        ..attack
     };
-    let stranger = |blow: Blow| Blow {
+    let stranger = |attack: Attack| Attack {
         has_key: false,
-        ..blow
+        ..attack
     };
-    let bomb = |path| -> anyhow::Result<Blow> {
+    let bomb = |path| -> anyhow::Result<Attack> {
         let mut packed = GzEncoder::new(Vec::new(), Compression::best());
         packed.write_all(&field(4, vec![0; 30 * MIB]))?;
-        Ok(Blow {
+        Ok(Attack {
             is_compressed: true,
-            ..Blow::new(path, packed.finish()?)
+            ..Attack::new(path, packed.finish()?)
         })
     };
     let metadata = (0..100).map(|_| ("x-filler", "x".repeat(100)));
     Ok(vec![
-        Blow::new(BATCH, b"\x0a\x00".repeat(12 * MIB)),
-        Blow::new(SUBMIT, field(5, b"\x42\x00".repeat(12 * MIB))),
-        Blow::new(SUBMIT, b"\x1a\x00".repeat(9999)),
-        Blow::new(SUBMIT, field(4, vec![b'x'; 24 * MIB])),
-        half(Blow::new(SUBMIT, vec![0; 24 * MIB])),
-        half(Blow::new(STREAM, vec![0; 24 * MIB])),
-        half(stranger(Blow::new(SUBMIT, vec![0; 24 * MIB]))),
-        half(stranger(Blow::new(HEALTH, vec![0; 3 * MIB]))),
-        half(stranger(Blow::new(REFLECTION, vec![0; 3 * MIB]))),
-        Blow {
+        Attack::new(BATCH, b"\x0a\x00".repeat(12 * MIB)),
+        Attack::new(SUBMIT, field(5, b"\x42\x00".repeat(12 * MIB))),
+        Attack::new(SUBMIT, b"\x1a\x00".repeat(9999)),
+        Attack::new(SUBMIT, field(4, vec![b'x'; 24 * MIB])),
+        half(Attack::new(SUBMIT, vec![0; 24 * MIB])),
+        half(Attack::new(STREAM, vec![0; 24 * MIB])),
+        half(stranger(Attack::new(SUBMIT, vec![0; 24 * MIB]))),
+        half(stranger(Attack::new(HEALTH, vec![0; 3 * MIB]))),
+        half(stranger(Attack::new(REFLECTION, vec![0; 3 * MIB]))),
+        Attack {
             headers: metadata.collect(),
-            ..stranger(Blow::new(HEALTH, Bytes::new()))
+            ..stranger(Attack::new(HEALTH, Bytes::new()))
         },
-        Blow::new(WATCH, field(2, vec![1; 3 * MIB])),
-        Blow::new(WATCH, b"\x22\x00".to_vec()),
+        Attack::new(WATCH, field(2, vec![1; 3 * MIB])),
+        Attack::new(WATCH, b"\x22\x00".to_vec()),
         bomb(SUBMIT)?,
         bomb(STREAM)?,
-        Blow::new(SUBMIT, Bytes::new()),
-        Blow::new(
+        Attack::new(SUBMIT, Bytes::new()),
+        Attack::new(
             "/postrider.v1.Messages/Get",
             field(1, b"0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f".to_vec()),
         ),
@@ -132,7 +132,7 @@ fn blows() -> anyhow::Result<Vec<Blow>> {
 }
 
 /// Long lists, to be taken in and to be given out.
-fn lists() -> Vec<Blow> {
+fn lists() -> Vec<Attack> {
     const IMPORT: &str = "/postrider.v1.Suppressions/Import";
     // Thousands of addresses, and the beginning of another message that never comes.
     let address = field(
@@ -141,16 +141,16 @@ fn lists() -> Vec<Blow> {
     );
     let addresses = address.repeat(4000);
     vec![
-        Blow::new(IMPORT, b"\x1a\x00".repeat(3 * MIB / 2)),
-        Blow {
+        Attack::new(IMPORT, b"\x1a\x00".repeat(3 * MIB / 2)),
+        Attack {
             claimed: addresses.len(),
-            ..Blow::new(IMPORT, [&addresses[..], &[0, 0, 0, 0, 9]].concat())
+            ..Attack::new(IMPORT, [&addresses[..], &[0, 0, 0, 0, 9]].concat())
         },
-        Blow::new("/postrider.v1.Admin/ListKeys", Bytes::new()),
+        Attack::new("/postrider.v1.Admin/ListKeys", Bytes::new()),
     ]
 }
 
-/// A field that has a length, as it stands on the wire.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, mut content: Vec<u8>) -> Vec<u8> {
     let mut length = content.len();
     let mut field = vec![number << 3 | 2];
@@ -163,7 +163,8 @@ fn field(number: u8, mut content: Vec<u8>) -> Vec<u8> {
     field
 }
 
-/// An attack that goes on until it is dropped, on threads of its own: whoever measures beside it is not to wait for these.
+/// An attack that runs until it is dropped. It has its own threads, so that it does not delay the
+/// measuring code.
 pub struct Assault(Option<Runtime>);
 
 impl Drop for Assault {
@@ -183,11 +184,11 @@ impl Assault {
             loop {
                 let connecting = stream::iter(0..SILENT).then(|_| TcpStream::connect(&address));
                 let silent: Vec<_> = connecting.collect().await;
-                tokio::time::sleep(HELD).await;
+                tokio::time::sleep(KEPT_OPEN).await;
                 drop(silent);
             }
         });
-        strike_with(&runtime, blows()?, url, key, connections)?;
+        strike_with(&runtime, attacks()?, url, key, connections)?;
         Ok(Self(Some(runtime)))
     }
 
@@ -199,7 +200,7 @@ impl Assault {
         smtp: SocketAddr,
     ) -> anyhow::Result<Self> {
         let runtime = background()?;
-        runtime.spawn(assault_by_smtp::strike(smtp, HELD));
+        runtime.spawn(assault_by_smtp::strike(smtp, KEPT_OPEN));
         strike_with(&runtime, lists(), url, key, connections)?;
         Ok(Self(Some(runtime)))
     }
@@ -219,25 +220,25 @@ fn background() -> anyhow::Result<Runtime> {
 
 fn strike_with(
     runtime: &Runtime,
-    blows: Vec<Blow>,
+    attacks: Vec<Attack>,
     url: &str,
     key: &str,
     connections: usize,
 ) -> anyhow::Result<()> {
-    for blow in blows {
+    for attack in attacks {
         for _ in 0..connections {
             let endpoint = Endpoint::from_shared(url.to_owned())?;
-            let (blow, key) = (blow.clone(), key.to_owned());
-            runtime.spawn(async move { strike(endpoint, &blow, &key).await });
+            let (attack, key) = (attack.clone(), key.to_owned());
+            runtime.spawn(async move { strike(endpoint, &attack, &key).await });
         }
     }
     Ok(())
 }
 
 /// Makes the same call over one connection, many at a time, for ever.
-async fn strike(endpoint: Endpoint, blow: &Blow, key: &str) -> anyhow::Result<()> {
+async fn strike(endpoint: Endpoint, attack: &Attack, key: &str) -> anyhow::Result<()> {
     let channel = endpoint.connect_lazy();
-    let calls = stream::repeat(()).map(|()| once(channel.clone(), blow, key));
+    let calls = stream::repeat(()).map(|()| once(channel.clone(), attack, key));
     let mut calls = std::pin::pin!(calls.buffer_unordered(CALLS));
     while let Some(made) = calls.next().await {
         made?;
@@ -246,19 +247,19 @@ async fn strike(endpoint: Endpoint, blow: &Blow, key: &str) -> anyhow::Result<()
 }
 
 /// The answer, if any, is held and never read.
-async fn once(mut channel: Channel, blow: &Blow, key: &str) -> anyhow::Result<()> {
-    let request = blow.request(key)?;
+async fn once(mut channel: Channel, attack: &Attack, key: &str) -> anyhow::Result<()> {
+    let request = attack.request(key)?;
     let called = async {
         std::future::poll_fn(|context| channel.poll_ready(context)).await?;
         let answer = channel.call(request).await?;
         let is_refused = answer.headers().contains_key("grpc-status");
         if !is_refused {
-            tokio::time::sleep(HELD).await;
+            tokio::time::sleep(KEPT_OPEN).await;
         }
         Ok::<_, tonic::transport::Error>(())
     };
     // Whether it was refused, broken off or not answered is all the same.
-    let _ = tokio::time::timeout(HELD, called).await;
+    let _ = tokio::time::timeout(KEPT_OPEN, called).await;
     tokio::task::yield_now().await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The books of a test: what was accepted, what the events say, and what the ledger says.
+//! Reconciles the accepted messages with the events and the simulator's ledger.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl Copy {
     }
 }
 
-/// What is known of every job.
+/// The state of every job.
 #[derive(Debug, Default)]
 pub struct Books {
     pages: HashMap<String, Page>,
@@ -40,7 +40,7 @@ pub struct Books {
     accepted: usize,
 }
 
-/// A message that stands in a mailbox more than once.
+/// A message that arrived more than once.
 #[derive(Debug)]
 pub struct Duplicate {
     /// Whose mailbox.
@@ -66,7 +66,7 @@ struct Copy {
 pub struct Reconciled {
     /// What does not fit, in words.
     pub faults: Vec<String>,
-    /// What was received more than once.
+    /// Messages that arrived more than once.
     pub duplicates: Vec<Duplicate>,
     /// Jobs by how they ended.
     pub endings: BTreeMap<&'static str, usize>,
@@ -249,7 +249,7 @@ mod tests {
 
     const ANN: &str = "ann@gmail.example";
 
-    /// A letter to Ann that was taken in `session`.
+    /// A message to Ann that was taken in `session`.
     fn taken(message: &str, session: &str) -> Entry {
         let entry = serde_json::json!({
             "time": "2026-01-01T00:00:00Z",
@@ -268,7 +268,7 @@ mod tests {
         serde_json::from_value(entry).unwrap()
     }
 
-    /// One letter for each of `messages`, accepted and delivered.
+    /// One message for each of `messages`, accepted and delivered.
     fn books(messages: &[&str]) -> Books {
         let mut books = Books::default();
         for message in messages {

@@ -250,7 +250,7 @@ impl Cluster {
         })
     }
 
-    /// The client verbs of whoever has that API key.
+    /// The client commands, run with this API key.
     pub fn verbs_with(&self, key: &str) -> anyhow::Result<Verbs> {
         let key = key.to_owned();
         Ok(Verbs {
@@ -335,7 +335,7 @@ impl Cluster {
         std::fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))
     }
 
-    /// Waits until `text` stands in a service's log.
+    /// Waits until a service's log contains `text`.
     pub async fn logged(&self, name: &str, text: &str) -> anyhow::Result<()> {
         eventually(&format!("{name} logs {text:?}"), PATIENCE, async || {
             Ok(self.log(name)?.contains(text).then_some(()))

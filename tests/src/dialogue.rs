@@ -1,4 +1,4 @@
-//! SMTP spoken line by line, by clients that do what no mail program does.
+//! A line-by-line SMTP client, for tests that must break the protocol.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -89,7 +89,7 @@ impl Dialogue {
         }
     }
 
-    /// Sends `octets` and answers the reply.
+    /// Sends `octets` and returns the reply.
     pub async fn ask(&mut self, octets: impl AsRef<[u8]>) -> anyhow::Result<String> {
         self.say(octets).await?;
         self.answer().await

@@ -47,13 +47,13 @@ impl Disk {
         rustix::process::geteuid().is_root()
     }
 
-    /// A new one of `size` octets, mounted.
+    /// A new one of `size` bytes, mounted.
     pub fn new(size: u64, order: Order) -> anyhow::Result<Self> {
         Self::make(&std::env::temp_dir(), size, order, Pace::Twice)
     }
 
-    /// One for measuring, in a file below `parent`: a sync takes about as long as on the disk on which that stands. Its power must not
-    /// be cut.
+    /// A disk for measurements, in a file below `parent`. A sync takes about as long as on the
+    /// underlying disk. Do not cut its power.
     pub fn fast_in(parent: &Path, size: u64, order: Order) -> anyhow::Result<Self> {
         Self::make(parent, size, order, Pace::AsBeneath)
     }
@@ -75,7 +75,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Where files are put that are to stand on it.
+    /// The directory for files on this disk.
     pub fn store(&self) -> PathBuf {
         self.mount_point().join("store")
     }
@@ -85,7 +85,8 @@ impl Disk {
         run(Command::new("sync").arg("-f").arg(self.mount_point()))
     }
 
-    /// Fills it to the last octet, as another program on the machine does; once more, what was freed since.
+    /// Fills the disk completely, as another program might. A second call fills the space freed
+    /// since.
     pub fn fill(&self) -> anyhow::Result<()> {
         let mut file = File::options()
             .append(true)

@@ -1,4 +1,4 @@
-//! How large a test is, and when faults strike: at random, but at the same moments again under the same seed.
+//! The sizes of tests, and the random times of faults. The same seed gives the same times.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub fn messages(small: usize) -> usize {
     sized(small, MESSAGES)
 }
 
-/// How long a stopped process stands still.
+/// How long a process is paused.
 pub fn standstill(short: Duration) -> Duration {
     sized(short, STANDSTILL)
 }

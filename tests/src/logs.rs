@@ -1,4 +1,4 @@
-//! The services' logs: what must not stand in them, and their ends for whoever looks into a failure.
+//! Checks the services' logs for unexpected lines, and shows the last lines after a failure.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use serde_json::Value;
 /// Lines of each log that are shown when a test fails.
 const TAIL: usize = 12;
 
-/// What a slow machine makes a service say, which no test can announce: Redis has a quarter of a second to answer, the
-/// broker five seconds.
+/// Warnings that a slow machine can cause in any test, when Redis or the nats-server misses a
+/// deadline.
 const SLOW_MACHINE: [&str; 7] = [
     "events not stored yet, publishing again",
     "job leases not confirmed by the nats-server",
@@ -25,7 +25,7 @@ const TOO_LATE: [&str; 5] = [
     "connection closed",
     "in time",
     "no answer within",
-    "redis is away",
+    "redis is unavailable",
     "timed out",
 ];
 
@@ -91,14 +91,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_test_announced_may_be_loud() {
-        let warn = r#"{"level":"WARN","message":"redis is away"}"#;
+    fn only_expected_warnings_are_allowed() {
+        let warn = r#"{"level":"WARN","message":"redis is unavailable"}"#;
         assert!(is_unexpected(warn, &[]));
-        assert!(!is_unexpected(warn, &["redis is away"]));
+        assert!(!is_unexpected(warn, &["redis is unavailable"]));
         assert!(!is_unexpected(r#"{"level":"INFO","message":"up"}"#, &[]));
         assert!(is_unexpected(
             "thread 'main' panicked at",
-            &["redis is away"]
+            &["redis is unavailable"]
         ));
     }
 }

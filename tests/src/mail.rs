@@ -22,7 +22,7 @@ const BATCH: usize = 500;
 
 const LINE: usize = 70;
 
-/// A letter to one recipient.
+/// A message to one recipient.
 pub fn letter(to: &str) -> SubmitRequest {
     letter_to(&[to])
 }
@@ -35,7 +35,7 @@ pub fn bulk(to: &str) -> SubmitRequest {
     }
 }
 
-/// A letter of at least `size` octets, which no packing makes fewer.
+/// A message of at least `size` bytes that does not compress.
 pub fn letter_of(size: usize, to: &str) -> SubmitRequest {
     let mut request = letter(to);
     if let Some(Content::Parts(parts)) = &mut request.content {
@@ -49,7 +49,7 @@ pub fn letter_of(size: usize, to: &str) -> SubmitRequest {
     request
 }
 
-/// A letter to several recipients.
+/// A message to several recipients.
 pub fn letter_to(recipients: &[&str]) -> SubmitRequest {
     SubmitRequest {
         class: Class::Transactional.into(),

@@ -94,7 +94,7 @@ fn processes() -> anyhow::Result<HashMap<u32, Stat>> {
     Ok(pids.filter_map(stat).collect())
 }
 
-/// The fields behind the name, which stands in parentheses and may hold anything (proc(5)).
+/// Parses the fields after the name. The name is in parentheses and may contain anything (proc(5)).
 fn parse(line: &str) -> Option<Stat> {
     let (_, fields) = line.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
@@ -116,7 +116,7 @@ pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
     Ok(status(pid, "VmRSS:")? / 1024.0)
 }
 
-/// Units of 1,024 octets, from the line of /proc/<pid>/status that begins with `field`.
+/// Units of 1,024 bytes, from the line of /proc/<pid>/status that begins with `field`.
 fn status(pid: u32, field: &str) -> anyhow::Result<f64> {
     let file = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?;

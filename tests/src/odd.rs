@@ -1,10 +1,10 @@
-//! Messages that are allowed, and odd: what signatures and 7-bit servers have to cope with.
+//! Valid but unusual messages, to test signatures and 7-bit servers.
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-/// How people and programs write who a message is from.
+/// Forms of the From field.
 const AUTHORS: [&str; 7] = [
     "Shop <orders@>",
     "orders@",

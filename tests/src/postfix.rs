@@ -1,5 +1,5 @@
-//! Postfix as Debian ships it, as an instance of its own beside the machine's: it takes mail from this machine, and relays it where it is
-//! told. Needs root.
+//! Runs a private instance of Debian's Postfix. It accepts local mail and passes it to a given
+//! relay. Needs root.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -79,7 +79,7 @@ impl Postfix {
 }
 
 impl Drop for Postfix {
-    /// Its master leaves the group of the child we know, so that it has to be told.
+    /// Postfix's master leaves our child's process group, so it needs a command to stop.
     fn drop(&mut self) {
         if self.child.is_some()
             && let Err(error) = order(&self.etc, "abort")

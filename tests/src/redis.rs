@@ -1,4 +1,4 @@
-//! A word with redis-server, past the product.
+//! Sends commands directly to redis-server, bypassing Postrider.
 
 use std::time::Duration;
 
@@ -46,13 +46,10 @@ pub async fn set(url: &str, key: &str, value: &str, ttl: Duration) -> anyhow::Re
     order(url, &format!("SET {key} {value} PX {}", ttl.as_millis())).await
 }
 
-/// Writes `octets` over the beginning of the value of `key`, which is of a length of two digits.
-pub async fn overwrite(url: &str, key: &str, octets: &[u8]) -> anyhow::Result<()> {
-    let octets: String = octets
-        .iter()
-        .map(|octet| format!("\\x{octet:02x}"))
-        .collect();
-    let answer = ask(url, &format!("SETRANGE {key} 0 \"{octets}\"")).await?;
+/// Writes `bytes` over the beginning of the value of `key`, which is of a length of two digits.
+pub async fn overwrite(url: &str, key: &str, bytes: &[u8]) -> anyhow::Result<()> {
+    let bytes: String = bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
+    let answer = ask(url, &format!("SETRANGE {key} 0 \"{bytes}\"")).await?;
     ensure!(answer.starts_with(':'), "Redis answered {answer:?}");
     Ok(())
 }

@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Passes octets on, to and fro, until dropped.
+/// Forwards bytes in both directions until it is dropped.
 #[derive(Debug)]
 pub struct Relay {
     address: SocketAddr,

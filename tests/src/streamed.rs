@@ -1,5 +1,5 @@
-//! A client that streams: what was not answered when a stream ended it sends again through another one, under the same
-//! idempotency keys.
+//! A streaming client. When a stream ends, it resends unanswered messages on a new stream, with the
+//! same idempotency keys.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::stubborn::{PAUSE, is_worth_another_call};
 use crate::{Api, PATIENCE};
 
-/// What was not answered yet, by reference.
+/// The unanswered requests, by reference.
 type Open = BTreeMap<String, SubmitRequest>;
 
 /// Submits all of `requests`, tells `accepted` of each answer, and says how many streams that took.
@@ -61,7 +61,7 @@ async fn stream_once(
     let answers = submission.submit_stream(stream::iter(requests)).await?;
     let mut answers = answers.into_inner();
     while let Some(answer) = answers.message().await? {
-        // What is refused for now stays open; what can never be accepted is not submitted by tests.
+        // A refused request stays open for a retry. Tests submit nothing that is refused for good.
         if let Some(Outcome::Accepted(response)) = answer.result.and_then(|result| result.outcome) {
             open.remove(&answer.reference);
             accepted(response);

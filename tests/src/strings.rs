@@ -1,4 +1,4 @@
-//! Strings that have made two messages of one elsewhere.
+//! Strings that have caused SMTP smuggling in other servers.
 
 /// Commands that must stay content.
 const COMMANDS: &[u8] =

@@ -1,4 +1,4 @@
-//! A client as the API asks for one: what was not answered it sends again, under the same idempotency key.
+//! A client that retries unanswered calls with the same idempotency key, as the API requires.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const CALL: Duration = Duration::from_secs(10);
 /// Between one call and the next.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
-/// A letter with an idempotency key.
+/// A message with an idempotency key.
 pub fn keyed(to: &str, key: &str) -> SubmitRequest {
     SubmitRequest {
         idempotency_key: key.into(),

@@ -1,4 +1,4 @@
-//! What a collector is told of messages: a collector in this process, and the spans that it was sent, as a tree.
+//! An in-process trace collector. It shows the received spans as a tree.
 
 use std::cmp::Reverse;
 use std::fmt::Write as _;
@@ -34,8 +34,8 @@ use crate::{Cluster, PATIENCE, Setup, eventually, letter};
 /// The trace of the client that calls.
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-/// All that is told of a message that was greylisted once, within the client's call. The second attempt uses the connection again, or needs
-/// another, depending on how soon it comes: that one is left out.
+/// The spans below the client's call, for a message that was greylisted once. The second attempt
+/// may or may not reconnect, so that span is left out.
 const GREYLISTED_ONCE: &str = "\
 store
   attempt
@@ -132,7 +132,7 @@ pub fn traced(setup: Setup, url: &str) -> Setup {
     })
 }
 
-/// Submits `letter` as a client that traces the call, and answers the message's id.
+/// Submits `letter` in a traced call. Returns the message's id.
 pub async fn submit_traced(cluster: &Cluster, letter: SubmitRequest) -> anyhow::Result<String> {
     let mut call = Request::new(letter);
     let traceparent = format!("00-{TRACE}-00f067aa0ba902b7-01");
@@ -196,7 +196,7 @@ fn has_failed(span: &Span) -> bool {
     status.is_some_and(|status| status.code() == StatusCode::Error)
 }
 
-/// What is within the span `parent`, in order.
+/// The spans below `parent`, in order.
 fn tree(spans: &[Span], parent: &[u8], depth: usize) -> String {
     let within = spans.iter().filter(|span| span.parent_span_id == parent);
     let line = |span: &Span| {
@@ -214,9 +214,9 @@ fn without_second_connection(tree: &str) -> String {
     }
 }
 
-fn hex(octets: &[u8]) -> String {
-    octets.iter().fold(String::new(), |mut text, octet| {
-        let _ = write!(text, "{octet:02x}");
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
         text
     })
 }

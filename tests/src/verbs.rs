@@ -1,4 +1,4 @@
-//! The program's client verbs, run as a person would.
+//! Runs the program's client commands, as a user would.
 
 use std::path::PathBuf;
 use std::process::{Output, Stdio};

@@ -1,4 +1,4 @@
-//! The world the tests send to, and settings that make hours pass in seconds.
+//! The simulated providers, and settings that shorten hours to seconds.
 
 use delivery::config::RawProviderLimits;
 use mailsim::config::{Policy, RawDownWindow, RawMx, RawProvider, Tls};
@@ -53,7 +53,7 @@ pub fn provider(name: &str) -> RawProvider {
     }
 }
 
-/// What our side is told of it: that it takes `rate` messages a second.
+/// Delivery settings that limit a provider to `rate` messages a second.
 pub fn limited(name: &str, rate: u32) -> delivery::config::RawProvider {
     delivery::config::RawProvider {
         name: name.into(),
@@ -76,7 +76,7 @@ pub fn odd_provider(name: &str, tls: Tls, manners: &str) -> RawProvider {
     }
 }
 
-/// What all services are told of a provider with `lanes` lanes of its own.
+/// Settings that give a provider `lanes` lanes of its own.
 pub fn own_lanes(name: &str, domains: &[&str], lanes: u32) -> RawOwnLanes {
     RawOwnLanes {
         name: name.into(),

@@ -167,6 +167,6 @@ impl TryFrom<String> for Reason {
         let found = Self::ALL.iter().find(|reason| reason.name() == name);
         found
             .copied()
-            .ok_or_else(|| format!("{name:?} is no reason"))
+            .ok_or_else(|| format!("{name:?} is not a known reason"))
     }
 }

@@ -12,8 +12,8 @@ use model::{JobId, Sabotage};
 use crate::{History, HistoryError};
 
 impl History {
-    /// Remembers for `ttl` that `job` ended with `event`, unless it had ended before: then the event that ended it
-    /// is answered, and stays. This process remembers it even if that fails.
+    /// Writes the completion record of `job`, with `event` and `ttl`. If a record exists, keeps it
+    /// and returns its event. This process remembers the record even if the write fails.
     pub async fn mark_done(
         &self,
         job: JobId,
@@ -35,7 +35,7 @@ impl History {
         }
         match recent.set_first(job, Bytes::copy_from_slice(event)) {
             Some(earlier) => {
-                // Redis has lost its memory, or is away.
+                // Redis has lost its data, or is down.
                 if let Err(error) = self.keep_done(job, &earlier, ttl).await {
                     tracing::debug!(%job, %error, "completion record not written");
                 }
@@ -86,7 +86,7 @@ impl History {
         Ok(event)
     }
 
-    /// Writes the completion record of `job`, to live for `ttl`.
+    /// Builds the command that writes the completion record of `job`.
     fn set_done(&self, job: JobId, event: &[u8], ttl: Duration) -> redis::Cmd {
         let mut set = redis::cmd("SET");
         set.arg(self.inner.keys.done(job))

@@ -5,31 +5,31 @@ use redis::RedisError;
 /// A call to the history failed. Mail is sent anyway.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// The configured address is not one.
+    /// The configured address is not a valid Redis URL.
     #[error("is not the address of a Redis; write redis://host:port")]
     Address(#[source] RedisError),
     /// The configured address has a user without a password.
     #[error("has a user without a password; write redis://user:password@host:port")]
     NoPassword,
     /// Redis failed a moment ago, and it is not yet time to try again.
-    #[error("redis is away")]
-    Away,
+    #[error("redis is unavailable")]
+    Unavailable,
     /// Redis did not answer in time. A write may have happened or may yet happen.
     #[error("redis did not answer in time")]
-    Late,
+    Timeout,
     /// Redis refused, or the connection broke. A write may have happened.
     #[error("redis failed")]
     Failed(#[source] RedisError),
-    /// What is stored is not what this crate writes.
+    /// A stored value has an unexpected format.
     #[error("stored value is not readable: {0}")]
     Unreadable(&'static str),
 }
 
 impl HistoryError {
-    /// Whether the same call may well succeed a little later.
-    pub fn is_passing(&self) -> bool {
+    /// Whether a retry may succeed.
+    pub fn is_transient(&self) -> bool {
         match self {
-            Self::Away | Self::Late | Self::Failed(_) => true,
+            Self::Unavailable | Self::Timeout | Self::Failed(_) => true,
             Self::Address(_) | Self::NoPassword | Self::Unreadable(_) => false,
         }
     }

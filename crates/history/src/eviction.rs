@@ -4,10 +4,10 @@ use redis::InfoDict;
 
 use crate::{History, HistoryError};
 
-/// The only policy under which nothing is dropped before its time.
-const KEEPS: &str = "noeviction";
+/// The only policy that never drops a key before it expires.
+const NO_EVICTION: &str = "noeviction";
 /// The first major version with `SET NX GET` and `PEXPIRE NX`.
-const OLDEST: u32 = 7;
+const MIN_MAJOR_VERSION: u32 = 7;
 
 impl History {
     /// The policy by which Redis drops keys when its memory is full. `None`: it drops none.
@@ -17,9 +17,9 @@ impl History {
         let mut ask = redis::pipe();
         ask.cmd("INFO").arg("memory");
         let (memory,): (InfoDict,) = self.inner.link.run(&ask).await?;
-        let is_bounded = memory.get::<u64>("maxmemory").is_none_or(|most| most > 0);
+        let is_bounded = memory.get::<u64>("maxmemory").is_none_or(|limit| limit > 0);
         let policy = memory.get::<String>("maxmemory_policy");
-        Ok(policy.filter(|policy| is_bounded && policy != KEEPS))
+        Ok(policy.filter(|policy| is_bounded && policy != NO_EVICTION))
     }
 
     /// The version of Redis, if it lacks necessary commands. `None`: it has them.
@@ -34,7 +34,9 @@ impl History {
 
 fn is_outdated(version: &str) -> bool {
     let major = version.split('.').next().unwrap_or_default();
-    major.parse::<u32>().is_ok_and(|major| major < OLDEST)
+    major
+        .parse::<u32>()
+        .is_ok_and(|major| major < MIN_MAJOR_VERSION)
 }
 
 #[cfg(test)]
@@ -42,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_versions_that_lack_what_is_needed_are_known() {
+    fn versions_before_7_are_outdated() {
         for (version, outdated) in [
             ("6.0.16", true),
             ("6.2.14", true),

@@ -12,15 +12,15 @@ use model::Tenant;
 use crate::completion::milliseconds;
 use crate::{History, HistoryError};
 
-/// How long a key is remembered: a day, and an hour for clocks that differ, so that who uses it again does so on another day.
-const KEPT: Duration = Duration::from_secs(25 * 3600);
-/// What stands at the end where the request was carried out.
+/// A day, plus an hour for clock skew. So an expired key is always reused on a later day.
+const KEY_TTL: Duration = Duration::from_secs(25 * 3600);
+/// The last byte of the value, if the request has finished.
 const DONE: u8 = b'+';
 
 /// The request for which a key is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyUse {
-    /// SHA-256 over what tells the request from others.
+    /// SHA-256 of the fields that identify the request.
     pub fingerprint: [u8; 32],
     /// The day of the first use, counted from 1970-01-01.
     pub day: u32,
@@ -31,7 +31,8 @@ impl KeyUse {
         [&self.day.to_be_bytes()[..], &self.fingerprint].concat()
     }
 
-    /// The use in a stored value, and whether it was carried out; `None` where the value is none of ours.
+    /// Returns the stored use, and whether its request has finished. `None` if the value is
+    /// malformed.
     fn decode(value: &[u8]) -> Option<(Self, bool)> {
         let (day, rest) = value.split_first_chunk()?;
         let (fingerprint, rest) = rest.split_first_chunk()?;
@@ -46,14 +47,14 @@ impl KeyUse {
 /// The state of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
-    /// Nothing: it is ours now.
+    /// The key was unused, and the caller has now claimed it.
     Fresh,
-    /// It was first used for the same request on this day, which may or may not have been carried out.
+    /// The same request first used the key on this day. It may not have finished.
     Unfinished(u32),
-    /// It was first used for the same request on this day, which was carried out.
+    /// The same request first used the key on this day, and has finished.
     Done(u32),
-    /// It was used for another request.
-    Taken,
+    /// A different request has used the key.
+    Conflict,
 }
 
 impl History {
@@ -70,7 +71,7 @@ impl History {
             .arg(self.inner.keys.idempotency(tenant, key))
             .arg(wanted.encode())
             .arg("PX")
-            .arg(milliseconds(KEPT))
+            .arg(milliseconds(KEY_TTL))
             .arg("NX")
             .arg("GET");
         let (earlier,): (Option<Vec<u8>>,) = self.inner.link.run(&claim).await?;
@@ -82,11 +83,11 @@ impl History {
                 true => Claim::Done(used.day),
                 false => Claim::Unfinished(used.day),
             },
-            _ => Claim::Taken,
+            _ => Claim::Conflict,
         })
     }
 
-    /// Notes that the request `key` was claimed for has been carried out; later, where Redis does not answer now.
+    /// Records that the request of `key` has finished. If the write fails, it is repeated later.
     pub async fn complete(
         &self,
         tenant: &Tenant,
@@ -99,7 +100,7 @@ impl History {
         set.arg(self.inner.keys.idempotency(tenant, key))
             .arg(value)
             .arg("PX")
-            .arg(milliseconds(KEPT));
+            .arg(milliseconds(KEY_TTL));
         let mut complete = redis::pipe();
         complete.add_command(set.clone()).ignore();
         let completed = self.inner.link.run(&complete).await;

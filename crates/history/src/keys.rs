@@ -20,13 +20,13 @@ impl Keys {
         format!("{}:done:{job}", self.prefix)
     }
 
-    /// A string: the process that has reserved the job.
-    pub(crate) fn reserved(&self, job: JobId) -> String {
+    /// A string: the process that has the job's send lock.
+    pub(crate) fn send_lock(&self, job: JobId) -> String {
         format!("{}:reserved:{job}", self.prefix)
     }
 
     /// A set: the processes that began to attempt the job and did not end.
-    pub(crate) fn intent(&self, job: JobId) -> String {
+    pub(crate) fn poison_guard(&self, job: JobId) -> String {
         format!("{}:intent:{job}", self.prefix)
     }
 
@@ -65,17 +65,18 @@ impl Keys {
         format!("{}:quota:{tenant}:second", self.prefix)
     }
 
-    /// A number: what the message has cost of a quota.
+    /// A number: the count already charged to the quota for this message.
     pub(crate) fn paid(&self, tenant: &Tenant, message: MessageId) -> String {
         format!("{}:paid:{tenant}:{message}", self.prefix)
     }
 
-    /// A number: the last of the message's failures that its sender is being told of.
-    pub(crate) fn told(&self, message: MessageId) -> String {
+    /// A number: the last failure that the message's current bounce mail covers.
+    pub(crate) fn bounce_mail(&self, message: MessageId) -> String {
         format!("{}:told:{message}", self.prefix)
     }
 
-    /// A sorted set: the jobs of the message by when they were accepted, but for the one that its id tells (ADR 12).
+    /// A sorted set: the message's jobs by time of acceptance. It omits the first job, whose id
+    /// derives from the message's id (ADR 12).
     pub(crate) fn message(&self, tenant: &Tenant, message: MessageId) -> String {
         format!("{}:msg:{tenant}:{message}", self.prefix)
     }

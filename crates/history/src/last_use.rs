@@ -6,12 +6,12 @@ use model::Timestamp;
 
 use crate::{History, HistoryError};
 
-/// How long it is remembered.
-const KEPT: Duration = Duration::from_secs(366 * 86_400);
+/// How long the time of the last use is kept.
+const LAST_USE_TTL: Duration = Duration::from_secs(366 * 86_400);
 
 impl History {
     /// Records that the API keys with these digests were used at `time`.
-    pub async fn note_uses(
+    pub async fn record_uses(
         &self,
         digests: &[[u8; 32]],
         time: Timestamp,
@@ -19,16 +19,17 @@ impl History {
         if digests.is_empty() {
             return Ok(());
         }
-        let mut note = redis::pipe();
+        let mut write = redis::pipe();
         for digest in digests {
-            note.cmd("SET")
+            write
+                .cmd("SET")
                 .arg(self.inner.keys.last_use(digest))
                 .arg(time.as_second())
                 .arg("EX")
-                .arg(KEPT.as_secs())
+                .arg(LAST_USE_TTL.as_secs())
                 .ignore();
         }
-        self.inner.link.run(&note).await
+        self.inner.link.run(&write).await
     }
 
     /// When each of these API keys was last used. `None`: not known.

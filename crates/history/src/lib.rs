@@ -1,15 +1,16 @@
-//! Stores records of recent jobs in Redis: completion records, marks of risky attempts, timelines, idempotency keys
-//! and quotas.
+//! Stores records of recent jobs in Redis: completion records, send locks, poison-message guards,
+//! timelines, idempotency keys and quotas.
 //!
-//! Owns the keys `{cell}:done:*`, `{cell}:reserved:*`, `{cell}:intent:*`, `{cell}:job:*`, `{cell}:msg:*`, `{cell}:idem:*`, `{cell}:unknown:*`,
-//! `{cell}:last-use:*`, `{cell}:quota:*`, `{cell}:paid:*` and `{cell}:told:*` in Redis. Never decodes an event: the services
-//! hand in bytes and get the same bytes back. Never the only copy of anything: a completion record lost costs at most a
-//! duplicate, a timeline lost an answer (ADR 1). The last ends that a process has marked it also knows by itself.
+//! Owns the keys `{cell}:done:*`, `{cell}:reserved:*`, `{cell}:intent:*`, `{cell}:job:*`,
+//! `{cell}:msg:*`, `{cell}:idem:*`, `{cell}:unknown:*`, `{cell}:last-use:*`, `{cell}:quota:*`,
+//! `{cell}:paid:*` and `{cell}:told:*` in Redis. Stores events as bytes and never decodes them.
+//! Never has the only copy of important data: a lost completion record causes at most a duplicate,
+//! and a lost timeline an unanswered query (ADR 1).
 //!
 //! Promises:
 //!
-//! - No call waits for Redis longer than [`Settings`] allow. While Redis is down, calls fail at once, and callers
-//!   continue. The process still knows its own newest completion records.
+//! - No call waits for Redis longer than [`Settings`] allow. While Redis is down, calls fail at
+//!   once, and callers continue. The process still knows its own newest completion records.
 //! - Writing an entry twice has the same effect as writing it once.
 //! - A tenant can only read its own entries.
 //! - Every key expires, and the records of a job or message have a maximum size.
@@ -19,20 +20,20 @@ mod completion;
 mod error;
 mod eviction;
 mod idempotency;
-mod intent;
 mod keys;
 mod last_use;
 mod link;
+mod pending_writes;
 mod persistence;
+mod poison_guard;
 mod quota;
 mod recent;
 mod send_lock;
 mod settings;
 mod timeline;
 mod unknown;
-mod unwritten;
 
-pub use bounce_mail::Telling;
+pub use bounce_mail::BounceMailClaim;
 pub use error::HistoryError;
 pub use idempotency::{Claim, KeyUse};
 pub use persistence::Persistence;
@@ -45,10 +46,11 @@ use std::time::Duration;
 
 use keys::Keys;
 use link::Link;
-use recent::Recent;
+use recent::RecentCompletions;
 use uuid::Uuid;
 
-/// A handle to what Redis remembers. Clones share one connection, and what this process marked itself.
+/// A handle to the records in Redis. Clones share one connection and the completion records in
+/// memory.
 #[derive(Debug, Clone)]
 pub struct History {
     inner: Arc<Inner>,
@@ -59,8 +61,8 @@ struct Inner {
     link: Link,
     keys: Keys,
     settings: Settings,
-    recent: Recent,
-    /// Tells this process from all others.
+    recent: RecentCompletions,
+    /// The unique id of this process.
     process: String,
 }
 
@@ -75,9 +77,10 @@ pub fn check_url(url: &str) -> Result<(), HistoryError> {
 }
 
 impl History {
-    /// A history in the Redis at `url`, such as `redis://redis:6379`, `rediss://…` or `redis+unix:///run/redis.sock`.
+    /// A history in the Redis at `url`, such as `redis://redis:6379`, `rediss://…` or
+    /// `redis+unix:///run/redis.sock`.
     ///
-    /// Does not connect: the first call does. Fails only where `url` is not one.
+    /// Does not connect: the first call does. Fails only if `url` is not valid.
     pub fn connect(url: &str, settings: Settings) -> Result<Self, HistoryError> {
         let link = Link::open(url, &settings)?;
         let keys = Keys::of(&settings.cell);
@@ -86,25 +89,25 @@ impl History {
                 link,
                 keys,
                 settings,
-                recent: Recent::default(),
+                recent: RecentCompletions::default(),
                 process: Uuid::now_v7().to_string(),
             }),
         })
     }
 
-    /// Tells Redis what it did not hear while it was away, if it answers within `patience`. At the end of a process: whoever goes on where this
-    /// one has ended would not know of it.
+    /// Sends the pending writes to Redis, and tries for at most `patience`. Call it at shutdown, or
+    /// other processes never see these records.
     pub async fn catch_up(&self, patience: Duration) {
         let link = &self.inner.link;
-        let telling = async {
-            while link.has_unwritten() && link.ping().await.is_err() {
+        let flushing = async {
+            while link.has_pending_writes() && link.ping().await.is_err() {
                 tokio::time::sleep(self.inner.settings.pause).await;
             }
         };
-        if tokio::time::timeout(patience, telling).await.is_err() {
-            // That it does not answer was a warning already.
+        if tokio::time::timeout(patience, flushing).await.is_err() {
+            // The outage was already logged as a warning.
             tracing::info!(
-                "redis was not told of every job that has ended, repeated jobs may be sent twice"
+                "pending records were not written to redis, redelivered jobs may be sent twice"
             );
         }
     }

@@ -11,12 +11,12 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, Pipeline, RedisError};
 use tokio::time::{Instant, timeout};
 
-use crate::unwritten::Unwritten;
+use crate::pending_writes::PendingWrites;
 use crate::{HistoryError, Settings};
 
 /// Requests that may wait to be written; the default of 50 makes bursts queue behind each other.
 const PIPELINE_BUFFER: usize = 1024;
-const COMPLAINTS_APART: Duration = Duration::from_secs(60);
+const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Link {
     client: Client,
@@ -26,10 +26,10 @@ pub(crate) struct Link {
     pause: Duration,
     state: Mutex<State>,
     dialling: tokio::sync::Mutex<()>,
-    unwritten: Unwritten,
+    pending_writes: PendingWrites,
 }
 
-/// A connection, and which one it is: a late failure must not close its successor.
+/// A connection with its generation, so that a late failure does not close a newer connection.
 #[derive(Clone)]
 struct Connection {
     redis: MultiplexedConnection,
@@ -40,9 +40,9 @@ struct Connection {
 struct State {
     connection: Option<Connection>,
     generation: u64,
-    away_until: Option<Instant>,
+    retry_at: Option<Instant>,
     /// When the log last said that Redis is full.
-    complained: Option<Instant>,
+    warned_full_at: Option<Instant>,
 }
 
 impl Link {
@@ -60,38 +60,40 @@ impl Link {
             pause: settings.pause,
             state: Mutex::default(),
             dialling: tokio::sync::Mutex::default(),
-            unwritten: Unwritten::default(),
+            pending_writes: PendingWrites::default(),
         })
     }
 
-    /// Sends all commands in one write and waits for all answers, within the deadline.
+    /// Sends the pending writes, and then `commands` as one pipeline. The deadline applies to each
+    /// pipeline.
     pub(crate) async fn run<T: FromRedisValue>(
         &self,
         commands: &Pipeline,
     ) -> Result<T, HistoryError> {
         let mut connection = self.connection().await?;
         loop {
-            let unwritten = self.unwritten.take();
-            if unwritten.is_empty() {
+            let pending_writes = self.pending_writes.take();
+            if pending_writes.is_empty() {
                 return self.send(&mut connection, commands).await;
             }
-            let told: Result<(), _> = self.send(&mut connection, &unwritten.together()).await;
-            match told {
-                Ok(()) => unwritten.forget(),
-                // A full one still tells what it has.
-                Err(HistoryError::Failed(error)) if is_full(&error) => unwritten.forget(),
+            let written: Result<(), _> =
+                self.send(&mut connection, &pending_writes.pipeline()).await;
+            match written {
+                Ok(()) => pending_writes.forget(),
+                // A full Redis still answers reads, so these writes must not block them.
+                Err(HistoryError::Failed(error)) if is_full(&error) => pending_writes.forget(),
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Has `command` written once Redis answers again. Nobody needs its answer.
+    /// Queues `command` until Redis answers again. Its reply is ignored.
     pub(crate) fn write_later(&self, command: Cmd) {
-        self.unwritten.keep(command);
+        self.pending_writes.keep(command);
     }
 
-    pub(crate) fn has_unwritten(&self) -> bool {
-        !self.unwritten.is_empty()
+    pub(crate) fn has_pending_writes(&self) -> bool {
+        !self.pending_writes.is_empty()
     }
 
     pub(crate) async fn ping(&self) -> Result<(), HistoryError> {
@@ -108,23 +110,24 @@ impl Link {
         let answer = timeout(self.deadline, commands.query_async(&mut connection.redis)).await;
         let failure = match answer {
             Ok(Ok(value)) => return Ok(value),
-            Ok(Err(error)) if is_full(&error) => return Err(self.complain(error)),
-            Ok(Err(error)) if error.is_timeout() => HistoryError::Late,
+            Ok(Err(error)) if is_full(&error) => return Err(self.warn_full(error)),
+            Ok(Err(error)) if error.is_timeout() => HistoryError::Timeout,
             Ok(Err(error)) => HistoryError::Failed(error),
-            Err(_elapsed) => HistoryError::Late,
+            Err(_elapsed) => HistoryError::Timeout,
         };
-        self.give_up(connection.generation, &failure);
+        self.disconnect(connection.generation, &failure);
         Err(failure)
     }
 
-    /// A full Redis takes nothing new, and still tells what it has: the connection stays. Said once in a while.
-    fn complain(&self, error: RedisError) -> HistoryError {
+    /// Warns that Redis is full, at most once a minute. The connection stays, because reads still
+    /// work.
+    fn warn_full(&self, error: RedisError) -> HistoryError {
         let mut state = self.state();
         if state
-            .complained
-            .is_none_or(|at| at.elapsed() > COMPLAINTS_APART)
+            .warned_full_at
+            .is_none_or(|at| at.elapsed() > FULL_WARNING_INTERVAL)
         {
-            state.complained = Some(Instant::now());
+            state.warned_full_at = Some(Instant::now());
             tracing::warn!("redis is full, completion records and timelines are not kept");
         }
         HistoryError::Failed(error)
@@ -136,22 +139,23 @@ impl Link {
         }
         let _dialling = timeout(self.deadline, self.dialling.lock())
             .await
-            .map_err(|_elapsed| HistoryError::Away)?;
+            .map_err(|_elapsed| HistoryError::Unavailable)?;
         match self.current()? {
             Some(connection) => Ok(connection),
-            // Seldom, and large: not to be a part of whatever asks.
+            // Boxed, so that this large and rare future does not enlarge every caller's future.
             None => Box::pin(self.dial()).await,
         }
     }
 
-    /// The connection there is; none where it is time to dial; an error where it is not.
+    /// Returns the connection, `None` if it is time to connect, or an error during the pause after
+    /// a failure.
     fn current(&self) -> Result<Option<Connection>, HistoryError> {
         let state = self.state();
         if let Some(connection) = &state.connection {
             return Ok(Some(connection.clone()));
         }
-        match state.away_until {
-            Some(until) if Instant::now() < until => Err(HistoryError::Away),
+        match state.retry_at {
+            Some(until) if Instant::now() < until => Err(HistoryError::Unavailable),
             Some(_) | None => Ok(None),
         }
     }
@@ -163,17 +167,17 @@ impl Link {
         let failure = match timeout(self.connect_timeout, dialled).await {
             Ok(Ok(redis)) => return Ok(self.keep(redis)),
             Ok(Err(error)) => HistoryError::Failed(error),
-            Err(_elapsed) => HistoryError::Late,
+            Err(_elapsed) => HistoryError::Timeout,
         };
         let generation = self.state().generation;
-        self.give_up(generation, &failure);
+        self.disconnect(generation, &failure);
         Err(failure)
     }
 
     fn keep(&self, redis: MultiplexedConnection) -> Connection {
         let mut state = self.state();
         state.generation += 1;
-        if state.away_until.take().is_some() {
+        if state.retry_at.take().is_some() {
             tracing::info!("redis answers again, histories are available again");
         }
         let connection = Connection {
@@ -185,17 +189,17 @@ impl Link {
     }
 
     /// Drops connection number `generation`, if it is still the one in use.
-    fn give_up(&self, generation: u64, failure: &HistoryError) {
+    fn disconnect(&self, generation: u64, failure: &HistoryError) {
         let mut state = self.state();
         if state.generation != generation {
             return;
         }
         state.connection = None;
-        if state.away_until.is_none() {
+        if state.retry_at.is_none() {
             let cause = std::error::Error::source(failure).map(ToString::to_string);
             tracing::warn!(error = %failure, cause, "redis does not answer, going on without histories");
         }
-        state.away_until = Some(Instant::now() + self.pause);
+        state.retry_at = Some(Instant::now() + self.pause);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

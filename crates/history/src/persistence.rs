@@ -7,11 +7,11 @@ use crate::{History, HistoryError};
 /// What Redis keeps on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Persistence {
-    /// It was started just now and reads its disk: until that is done it answers nothing else.
+    /// Redis is loading its data from disk, and refuses reads and writes until it has finished.
     Loading,
-    /// Every write, by an append-only file.
+    /// Redis logs every write in an append-only file.
     Kept,
-    /// Nothing, or a copy now and then: a restart costs what was written since.
+    /// Redis keeps at most snapshots. A restart loses the writes since the last one.
     Lost,
 }
 
@@ -20,9 +20,9 @@ impl History {
     pub async fn persistence(&self) -> Result<Persistence, HistoryError> {
         let mut ask = redis::pipe();
         ask.cmd("INFO").arg("persistence");
-        let (told,): (InfoDict,) = self.inner.link.run(&ask).await?;
-        let says = |field| told.get::<u8>(field) == Some(1);
-        Ok(match (says("loading"), says("aof_enabled")) {
+        let (info,): (InfoDict,) = self.inner.link.run(&ask).await?;
+        let is_set = |field| info.get::<u8>(field) == Some(1);
+        Ok(match (is_set("loading"), is_set("aof_enabled")) {
             (true, _) => Persistence::Loading,
             (false, true) => Persistence::Kept,
             (false, false) => Persistence::Lost,

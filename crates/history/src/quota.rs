@@ -9,15 +9,15 @@ use crate::{History, HistoryError};
 /// Decides and counts in one step.
 const SPEND: &str = include_str!("spend.lua");
 const TAKE_BACK: &str = include_str!("take_back.lua");
-/// How long a day's count is kept: the day, and another for clocks that differ.
-const DAYS: Duration = Duration::from_secs(2 * 86_400);
-/// How long it is known what a message with an idempotency key has cost: as long as the key.
-const PAID: Duration = Duration::from_secs(25 * 3600);
+/// How long a day's count is kept: the day, and another day for clock skew.
+const DAY_COUNT_TTL: Duration = Duration::from_secs(2 * 86_400);
+/// How long the charge for a message with an idempotency key is kept: as long as the key.
+const PAID_TTL: Duration = Duration::from_secs(25 * 3600);
 
-/// Messages that a tenant wants to send. A quota of 0 is none.
+/// Messages that a tenant wants to send. A quota of 0 means unlimited.
 #[derive(Debug, Clone, Copy)]
 pub struct Spending<'a> {
-    /// Who pays.
+    /// The tenant whose quotas apply.
     pub tenant: &'a Tenant,
     /// How many: one for each recipient.
     pub count: u64,
@@ -38,11 +38,11 @@ pub struct Spending<'a> {
 /// What Redis decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spent {
-    /// They may be sent.
+    /// The messages are counted and may be sent.
     Granted,
-    /// They may be sent after a while.
+    /// The messages exceed the quota per second. Retry after this time.
     TooFast(Duration),
-    /// The day has no room for them.
+    /// The messages exceed the quota per day.
     DayIsFull,
 }
 
@@ -73,7 +73,7 @@ impl History {
             .arg(keys.quota_of_second(tenant))
             .arg(paid)
             .arg(&[count, per_day, per_second.into(), known, uncounted])
-            .arg(&[DAYS.as_secs(), PAID.as_secs()]);
+            .arg(&[DAY_COUNT_TTL.as_secs(), PAID_TTL.as_secs()]);
         let ((verdict, counted, wait),): ((u8, u64, u64),) = self.inner.link.run(&spend).await?;
         let spent = match verdict {
             0 => Spent::Granted,

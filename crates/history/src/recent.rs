@@ -10,67 +10,67 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use model::JobId;
 
-/// Octets that all of it takes at most: some 30,000 ends.
-const ROOM: usize = 12 << 20;
-/// Octets that an end takes beside its event, about.
-const ENTRY: usize = 128;
+/// The maximum size of all records: enough for about 30,000.
+const MAX_BYTES: usize = 12 << 20;
+/// The approximate size of a record without its event, in bytes.
+const ENTRY_OVERHEAD: usize = 128;
 
 #[derive(Debug, Default)]
-pub(crate) struct Recent(Mutex<Ends>);
+pub(crate) struct RecentCompletions(Mutex<Records>);
 
 #[derive(Debug, Default)]
-struct Ends {
+struct Records {
     events: HashMap<JobId, Bytes>,
     /// The oldest first.
     jobs: VecDeque<JobId>,
-    octets: usize,
+    size: usize,
 }
 
-impl Recent {
-    /// `job` has ended with `event`, whatever was known.
+impl RecentCompletions {
+    /// Stores the record of `job`, and replaces an existing one.
     pub(crate) fn set(&self, job: JobId, event: Bytes) {
         self.lock().set(job, event);
     }
 
-    /// The same, unless an end of it is known: that is answered, and stays.
+    /// Stores the record of `job`. If one exists, keeps it and returns its event.
     pub(crate) fn set_first(&self, job: JobId, event: Bytes) -> Option<Bytes> {
-        let mut ends = self.lock();
-        let known = ends.events.get(&job).cloned();
+        let mut records = self.lock();
+        let known = records.events.get(&job).cloned();
         if known.is_none() {
-            ends.set(job, event);
+            records.set(job, event);
         }
         known
     }
 
-    /// The event that ended `job`, if this process had it end lately.
+    /// The event that ended `job`, if its record is still in memory.
     pub(crate) fn get(&self, job: JobId) -> Option<Bytes> {
         self.lock().events.get(&job).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Ends> {
+    fn lock(&self) -> MutexGuard<'_, Records> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Ends {
+impl Records {
     fn set(&mut self, job: JobId, event: Bytes) {
-        self.octets += octets(&event);
+        self.size += size(&event);
         match self.events.insert(job, event) {
-            Some(earlier) => self.octets -= octets(&earlier),
+            Some(earlier) => self.size -= size(&earlier),
             None => self.jobs.push_back(job),
         }
-        while self.octets > ROOM {
+        while self.size > MAX_BYTES {
             let oldest = self.jobs.pop_front();
             let Some(event) = oldest.and_then(|job| self.events.remove(&job)) else {
                 break;
             };
-            self.octets -= octets(&event);
+            self.size -= size(&event);
         }
     }
 }
 
-fn octets(event: &Bytes) -> usize {
-    ENTRY + event.len()
+fn size(event: &Bytes) -> usize {
+    ENTRY_OVERHEAD + event.len()
 }
 
 #[cfg(test)]
@@ -78,21 +78,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_are_remembered_and_take_no_more_than_their_room() {
-        let (recent, event) = (Recent::default(), Bytes::from(vec![b'.'; 512]));
+    fn the_oldest_records_are_evicted_at_the_size_limit() {
+        let (recent, event) = (RecentCompletions::default(), Bytes::from(vec![b'.'; 512]));
         let jobs: Vec<JobId> = (0..40_000).map(|_| JobId::fresh()).collect();
         for job in &jobs {
             recent.set(*job, event.clone());
         }
-        let kept = ROOM / (ENTRY + event.len());
+        let kept = MAX_BYTES / (ENTRY_OVERHEAD + event.len());
         let (forgotten, last) = jobs.split_at(jobs.len() - kept);
         assert!(forgotten.iter().all(|job| recent.get(*job).is_none()));
         assert!(last.iter().all(|job| recent.get(*job).is_some()));
     }
 
     #[test]
-    fn the_first_end_stands_unless_it_is_replaced() {
-        let (recent, job) = (Recent::default(), JobId::fresh());
+    fn set_first_keeps_a_record_and_set_replaces_it() {
+        let (recent, job) = (RecentCompletions::default(), JobId::fresh());
         assert_eq!(recent.set_first(job, "bounced".into()), None);
         let first = recent.set_first(job, "expired".into());
         assert_eq!(first, Some("bounced".into()));

@@ -1,4 +1,4 @@
-//! Reservations: if several processes have the same job, only one of them sends it.
+//! Send locks: if several processes have the same job, only one of them sends it.
 
 use std::time::Duration;
 
@@ -8,36 +8,37 @@ use crate::completion::milliseconds;
 use crate::{History, HistoryError};
 
 impl History {
-    /// Reserves `job` for this process for `ttl` from now, and answers whether it has it and the job has not ended.
-    pub async fn reserve(&self, job: JobId, ttl: Duration) -> Result<bool, HistoryError> {
+    /// Acquires or renews the send lock of `job` for `ttl`. Returns true if this process has the
+    /// lock and the job has not ended.
+    pub async fn acquire_send_lock(&self, job: JobId, ttl: Duration) -> Result<bool, HistoryError> {
         let inner = &self.inner;
         if inner.recent.get(job).is_some() {
             return Ok(false);
         }
-        let (key, ttl) = (inner.keys.reserved(job), milliseconds(ttl));
-        let mut reserve = redis::pipe();
-        let set = reserve.cmd("SET").arg(&key).arg(&inner.process);
+        let (key, ttl) = (inner.keys.send_lock(job), milliseconds(ttl));
+        let mut acquire = redis::pipe();
+        let set = acquire.cmd("SET").arg(&key).arg(&inner.process);
         set.arg("NX").arg("PX").arg(ttl);
-        reserve.cmd("GET").arg(&key);
-        // Last, so that whoever has it has ended it before, or not yet.
-        reserve.cmd("EXISTS").arg(inner.keys.done(job));
-        let (made, holder, has_ended): (Option<String>, Option<String>, bool) =
-            inner.link.run(&reserve).await?;
+        acquire.cmd("GET").arg(&key);
+        // Check this last, to see a completion record that the lock's previous owner has written.
+        acquire.cmd("EXISTS").arg(inner.keys.done(job));
+        let (created, holder, has_ended): (Option<String>, Option<String>, bool) =
+            inner.link.run(&acquire).await?;
         let mut is_ours = holder.as_deref() == Some(&*inner.process);
-        if is_ours && made.is_none() {
-            let mut prolong = redis::pipe();
-            prolong.cmd("PEXPIRE").arg(&key).arg(ttl);
-            (is_ours,) = inner.link.run(&prolong).await?;
+        if is_ours && created.is_none() {
+            let mut renew = redis::pipe();
+            renew.cmd("PEXPIRE").arg(&key).arg(ttl);
+            (is_ours,) = inner.link.run(&renew).await?;
         }
         Ok(is_ours && !has_ended)
     }
 
-    /// Releases the reservation of `job`. The caller must know that this process still has it.
-    pub async fn release(&self, job: JobId) -> Result<(), HistoryError> {
+    /// Releases the send lock of `job`. The caller must know that this process still has it.
+    pub async fn release_send_lock(&self, job: JobId) -> Result<(), HistoryError> {
         let mut release = redis::pipe();
         release
             .cmd("DEL")
-            .arg(self.inner.keys.reserved(job))
+            .arg(self.inner.keys.send_lock(job))
             .ignore();
         self.inner.link.run(&release).await
     }

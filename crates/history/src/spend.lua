@@ -1,6 +1,9 @@
 #!lua flags=allow-oom
--- Whether a tenant may send `count` more messages, which are then counted. KEYS: the count of the day, the moment until which the quota of a
--- second is used up, and, for a message with an idempotency key, what it has cost already.
+-- Decides whether a tenant may send `count` more messages, and counts them if so.
+--
+-- KEYS  1 the count of the day
+--       2 the time until which the quota per second is used up
+--       3 only with an idempotency key: the count already charged for this message
 local count, per_day, per_second = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3])
 local known, uncounted = tonumber(ARGV[4]), tonumber(ARGV[5])
 local time = redis.call('TIME')
@@ -15,7 +18,7 @@ local function read(key)
   return key and tonumber(redis.call('GET', key)) or 0
 end
 
--- A Redis that was wiped learns from whoever comes first.
+-- After a wipe, the first caller restores the count.
 local used = (tonumber(redis.call('GET', KEYS[1])) or known) + uncounted
 local owed = math.max(count - math.max(read(KEYS[3]), 0), 0)
 local verdict, wait = 0, 0
@@ -24,7 +27,7 @@ if owed > 0 and per_day > 0 and used + owed > per_day then
   verdict = 2
 elseif owed > 0 and per_second > 0 then
   local cost = owed * SECOND / per_second
-  -- A clock that went back must not hold anybody up for longer than the messages before.
+  -- If the clock went back, the key's TTL still limits the wait.
   local busy = math.max(read(KEYS[2]), now)
   wait = busy - now + math.min(cost, SECOND) - SECOND
   if wait > 0 then

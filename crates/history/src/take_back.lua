@@ -1,9 +1,9 @@
 #!lua flags=allow-oom
--- Takes back `count` messages that were counted and not sent, and what they used of the quota of a second. KEYS: as in spend.lua.
+-- Refunds `count` unsent messages to both quotas. KEYS: as in spend.lua.
 local count, per_second = tonumber(ARGV[1]), tonumber(ARGV[2])
 local SECOND = 1000000
 
--- What is gone by now would come back without an end.
+-- DECRBY would create an expired key again, without a TTL.
 local function lower(key, amount)
   if key and redis.call('EXISTS', key) == 1 then
     redis.call('DECRBY', key, string.format('%.0f', amount))

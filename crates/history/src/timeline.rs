@@ -17,21 +17,21 @@ use model::{JobId, MessageId, Tenant, Timestamp};
 
 /// How many events of a job are kept from its beginning, and how many from its end.
 const KEPT_AT_EACH_END: usize = 32;
-/// How many jobs of a message can be listed, besides the one that its id tells.
+/// How many jobs of a message can be listed, besides its first job.
 const JOBS_OF_A_MESSAGE: usize = 1000;
 
 /// One event, and where it belongs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimelineEntry {
-    /// Whose it is.
+    /// The tenant that owns the job.
     pub tenant: Tenant,
-    /// The message the job was made of.
+    /// The job's message.
     pub message: MessageId,
     /// The job it happened to.
     pub job: JobId,
     /// The attempt it belongs to.
     pub attempt: u32,
-    /// The same however often the event is written.
+    /// The event's id. A repeated event has the same id.
     pub event_id: String,
     /// When it happened: the order of the timeline.
     pub at: Timestamp,
@@ -44,7 +44,7 @@ pub struct TimelineEntry {
 /// The timeline of one job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timeline {
-    /// The message the job was made of.
+    /// The job's message.
     pub message: MessageId,
     /// Its events as they were written, the earliest first.
     pub events: Vec<Bytes>,

@@ -6,11 +6,11 @@ use model::Tenant;
 
 use crate::{History, HistoryError};
 
-/// How long it is counted from the first on.
-const COUNTED: Duration = Duration::from_secs(24 * 3600);
+/// The count expires this long after the first unknown id.
+const COUNT_TTL: Duration = Duration::from_secs(24 * 3600);
 
 impl History {
-    /// Counts one more unknown id that `tenant` has named, and answers how many these are within a day.
+    /// Counts an unknown id that `tenant` has named. Returns the total of the current 24 hours.
     pub async fn count_unknown(&self, tenant: &Tenant) -> Result<u64, HistoryError> {
         let key = self.inner.keys.unknown(tenant);
         let mut count = redis::pipe();
@@ -18,10 +18,10 @@ impl History {
         count
             .cmd("EXPIRE")
             .arg(&key)
-            .arg(COUNTED.as_secs())
+            .arg(COUNT_TTL.as_secs())
             .arg("NX")
             .ignore();
-        let (known,): (u64,) = self.inner.link.run(&count).await?;
-        Ok(known)
+        let (total,): (u64,) = self.inner.link.run(&count).await?;
+        Ok(total)
     }
 }

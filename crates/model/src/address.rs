@@ -10,13 +10,13 @@ pub enum AddressError {
     /// There is no `@`.
     #[error("has no '@'; write local-part@domain")]
     NoAt,
-    /// There is more than the address.
+    /// The text has a display name or angle brackets.
     #[error("has a name or angle brackets; write the address alone")]
-    NotAlone,
+    NotBare,
     /// The local part is not one that RFC 5321 (or RFC 6531) allows.
     #[error("the part before the '@' {0}")]
     LocalPart(&'static str),
-    /// The domain is not a name that can stand in DNS.
+    /// The domain is not a valid DNS name.
     #[error("the domain {0}")]
     Domain(&'static str),
     /// Longer than a path may be.
@@ -24,9 +24,10 @@ pub enum AddressError {
     TooLong,
 }
 
-/// The most octets of a domain name (RFC 1035 section 2.3.4).
+/// The maximum octets of a domain name (RFC 1035 section 2.3.4).
 const DOMAIN_LIMIT: usize = 253;
-/// The most octets of one that is not in ASCII yet: a character has up to four, and at least one in an A-label.
+/// The same before IDNA conversion. A character has up to four octets in UTF-8, and at least one in
+/// an A-label.
 const UNICODE_DOMAIN_LIMIT: usize = 4 * DOMAIN_LIMIT;
 
 /// A domain name as mail uses it: lower-case A-labels (RFC 5890), at least two of them, at most 253 octets.
@@ -53,8 +54,8 @@ impl Domain {
         name.parse().ok()
     }
 
-    /// The domain itself, the one above it, and so on; not the top-level domain.
-    pub fn and_above(&self) -> impl Iterator<Item = Self> {
+    /// The domain and its parents, without the top-level domain.
+    pub fn ancestors(&self) -> impl Iterator<Item = Self> {
         let above = |domain: &Self| {
             let (_, above) = domain.0.split_once('.')?;
             above.contains('.').then(|| Self(above.into()))
@@ -97,7 +98,8 @@ impl FromStr for Domain {
     }
 }
 
-/// The name in lower-case ASCII. IDNA is asked only where it is not ASCII: its rules for hyphens forbid names that exist.
+/// Converts the name to lower-case ASCII. ASCII names skip IDNA, because its rules for hyphens
+/// forbid names that exist.
 fn to_a_labels(text: &str) -> Result<String, AddressError> {
     if text.is_ascii() {
         return Ok(text.to_ascii_lowercase());
@@ -177,7 +179,7 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let (local, domain) = text.rsplit_once('@').ok_or(AddressError::NoAt)?;
         if domain.trim_end().ends_with('>') {
-            return Err(AddressError::NotAlone);
+            return Err(AddressError::NotBare);
         }
         check_local(local)?;
         let domain: Domain = domain.parse()?;
@@ -220,7 +222,7 @@ fn check_local(local: &str) -> Result<(), AddressError> {
     Ok(())
 }
 
-/// What no address has in it. Joiners (U+200C, U+200D) belong to some scripts.
+/// Whether `c` is invisible. Joiners (U+200C, U+200D) are allowed, because some scripts need them.
 fn is_invisible(c: char) -> bool {
     !c.is_ascii() && c.is_whitespace()
         || matches!(c, '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
@@ -324,14 +326,14 @@ mod tests {
     }
 
     #[test]
-    fn an_address_stands_alone() {
+    fn display_names_and_angle_brackets_are_refused() {
         for text in [
             "Ann <ann@example.com>",
             "<ann@example.com>",
             "Ann <ann@example.com> ",
         ] {
             let problem = text.parse::<Address>().unwrap_err();
-            assert_eq!(problem, AddressError::NotAlone, "{text}");
+            assert_eq!(problem, AddressError::NotBare, "{text}");
         }
     }
 

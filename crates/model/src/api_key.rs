@@ -16,19 +16,19 @@ use crate::tenant::{NameError, check_name};
 /// A tenant's API key. Only the digest of its secret is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiKey {
-    /// Whose it is.
+    /// The tenant that owns the key.
     pub tenant: Tenant,
-    /// What people call it; each name once for a tenant.
+    /// The name, unique within the tenant.
     pub name: KeyName,
     /// The SHA-256 of the secret.
     pub digest: [u8; 32],
-    /// What it may do.
+    /// Its permissions.
     pub scopes: BTreeSet<Scope>,
     /// The networks where it can be used. Empty: everywhere.
     pub networks: Vec<IpNet>,
-    /// When it was made; `None` of a key that is in the configuration.
+    /// When it was created. `None`: the key is in the configuration.
     pub created_at: Option<Timestamp>,
-    /// From when on it is refused.
+    /// When it expires.
     pub expires_at: Option<Timestamp>,
 }
 
@@ -63,17 +63,17 @@ impl ApiKey {
     }
 
     /// Checks whether this key may create `new`. A new key must not allow more than the key that creates it.
-    pub fn may_create(&self, new: &Self, now: Timestamp) -> Result<(), Exceeds> {
+    pub fn may_create(&self, new: &Self, now: Timestamp) -> Result<(), EscalationError> {
         if let Some(scope) = new.scopes.difference(&self.scopes).next() {
-            return Err(Exceeds::Scope(*scope));
+            return Err(EscalationError::Scope(*scope));
         }
         let is_within = |network| self.networks.iter().any(|own| own.contains(network));
         if !self.networks.is_empty()
             && (new.networks.is_empty() || !new.networks.iter().all(is_within))
         {
-            return Err(Exceeds::Networks);
+            return Err(EscalationError::Networks);
         }
-        // It may be replaced again and again, and ends soon after the last one who does so.
+        // Compare lifetimes, not expiry times, so that a key can create its own replacement.
         let lifetime = |begin: Option<Timestamp>, end: Timestamp| {
             begin.map_or(Duration::ZERO, |begin| {
                 end.duration_since(begin).unsigned_abs()
@@ -84,21 +84,21 @@ impl ApiKey {
         };
         match new.expires_at {
             Some(end) if lifetime(Some(now), end) <= own => Ok(()),
-            Some(_) | None => Err(Exceeds::Lifetime),
+            Some(_) | None => Err(EscalationError::Lifetime),
         }
     }
 }
 
-/// What a new key would allow that the creating key does not.
+/// A new key would allow more than the key that creates it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Exceeds {
+pub enum EscalationError {
     /// It would have a scope that the other does not have.
     #[error("an API key cannot create one with the scope {0}, which it does not have itself")]
     Scope(Scope),
     /// It could be used from elsewhere.
     #[error("an API key cannot create one for use outside of its own networks")]
     Networks,
-    /// It would live longer than the other does as a whole.
+    /// Its lifetime would be longer.
     #[error("an API key that expires cannot create one that lives longer than it does")]
     Lifetime,
 }
@@ -121,7 +121,7 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
     Ok(network)
 }
 
-/// What people call an API key.
+/// The name of an API key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct KeyName(Arc<str>);
 
@@ -147,7 +147,7 @@ impl FromStr for KeyName {
     }
 }
 
-/// What an API key may do.
+/// A permission of an API key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Scope {
     /// Submit and cancel messages, and change the suppression list.
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_good_within_its_networks() {
+    fn a_key_is_valid_only_in_its_networks() {
         let allowed = |networks: &[&str], client: &str| {
             let networks = networks.iter().map(|text| text.parse().unwrap()).collect();
             let key = ApiKey { networks, ..key() };
@@ -257,21 +257,21 @@ mod tests {
             ..same.clone()
         };
         let refused = own.may_create(&reader, now);
-        assert_eq!(refused, Err(Exceeds::Scope(Scope::Read)));
+        assert_eq!(refused, Err(EscalationError::Scope(Scope::Read)));
         for networks in [Vec::new(), net("192.0.0.0/16")] {
             let elsewhere = ApiKey {
                 networks,
                 ..same.clone()
             };
             let refused = own.may_create(&elsewhere, now);
-            assert_eq!(refused, Err(Exceeds::Networks));
+            assert_eq!(refused, Err(EscalationError::Networks));
         }
         for expires_at in [None, Some(second(151))] {
             let longer = ApiKey {
                 expires_at,
                 ..same.clone()
             };
-            assert_eq!(own.may_create(&longer, now), Err(Exceeds::Lifetime));
+            assert_eq!(own.may_create(&longer, now), Err(EscalationError::Lifetime));
         }
         assert_eq!(key().may_create(&key(), now), Ok(()));
     }

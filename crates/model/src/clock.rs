@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use jiff::{SignedDuration, Timestamp};
 
-/// What the machine's clock is corrected by, in milliseconds. There is one for the process, as there is one clock.
+/// The offset that this process adds to the system time, in milliseconds.
 static CORRECTION: AtomicI64 = AtomicI64::new(0);
 
 /// Returns the wall time. Timers use tokio's monotonic clock instead.
@@ -18,7 +18,7 @@ pub trait Clock: Send + Sync + 'static {
 pub struct SystemClock;
 
 impl SystemClock {
-    /// What the machine says.
+    /// The system time without the correction.
     #[allow(
         clippy::disallowed_methods,
         reason = "the one place that reads the machine's clock"
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_correction_is_added_to_what_the_machine_says() {
+    fn the_correction_is_added_to_the_system_time() {
         let hour = SignedDuration::from_hours(1);
         assert_eq!(SystemClock.correct(hour), SignedDuration::ZERO);
         let before = SystemClock.uncorrected();

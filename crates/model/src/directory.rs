@@ -16,7 +16,7 @@ pub enum DirectoryRecord {
 }
 
 impl DirectoryRecord {
-    /// The domain that it is.
+    /// The sending domain, if the record is one.
     pub fn domain(&self) -> Option<&SendingDomain> {
         match self {
             Self::Domain(domain) => Some(domain),
@@ -77,7 +77,7 @@ pub fn covering_domain<R>(
     is_verified: impl Fn(&R) -> bool,
 ) -> Option<(String, R)> {
     let mut nearest = None;
-    for name in author.and_above() {
+    for name in author.ancestors() {
         let key = domain_key(tenant, &name);
         let Some(record) = get(&key) else {
             continue;
@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(covering(&[("b.example", false)]), key("b.example"));
         let nearest = [("b.example", true), ("a.b.example", true)];
         assert_eq!(covering(&nearest), key("a.b.example"));
-        // One that was added below another is of use once it is verified.
+        // A subdomain replaces its verified parent only after it is verified too.
         let added = [("b.example", true), ("a.b.example", false)];
         assert_eq!(covering(&added), key("b.example"));
     }

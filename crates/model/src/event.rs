@@ -19,7 +19,7 @@ pub enum EventKind {
     Bounced,
     /// Its lifetime ended.
     Expired,
-    /// It was set aside.
+    /// It crashed workers, or its content was damaged.
     Quarantined,
     /// Its sender cancelled it.
     Cancelled,
@@ -45,7 +45,7 @@ impl EventKind {
         }
     }
 
-    /// Whether the message does not reach its recipient, and its sender did not want that.
+    /// Whether the job ended without delivery. A cancellation is not a failure.
     pub fn is_failure(self) -> bool {
         match self {
             Self::Bounced | Self::Expired | Self::Quarantined | Self::Suppressed => true,
@@ -101,13 +101,13 @@ pub struct Event {
     pub occurred_at: Timestamp,
     /// The tenant of the job.
     pub tenant: Tenant,
-    /// Which queue.
+    /// The class of the job.
     pub class: Class,
     /// Which message.
     pub message_id: MessageId,
     /// Which job.
     pub job_id: JobId,
-    /// To whom.
+    /// The recipient of the job.
     pub recipient: Address,
     /// Which attempt, counted from 1; 0 before any.
     pub attempt: u32,
@@ -119,7 +119,7 @@ pub struct Event {
     pub next_attempt_at: Option<Timestamp>,
     /// The reply of the server.
     pub reply: Option<Reply>,
-    /// What a failure was taken to mean.
+    /// The reason for a failure.
     pub bounce_class: Option<BounceClass>,
     /// For [`EventKind::Bounced`]: whether the address does not exist any more.
     pub is_dead_address: bool,
@@ -127,7 +127,7 @@ pub struct Event {
     pub detail: String,
     /// The connection of the attempt.
     pub hop: Option<Hop>,
-    /// The envelope sender, where it is told of failures by mail.
+    /// The envelope sender, if it gets bounce mail.
     pub sender: Option<Address>,
     /// The trace of the message, as the job carries it; empty where it has none.
     pub traceparent: String,

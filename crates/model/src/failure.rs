@@ -1,10 +1,10 @@
-//! What a sender is to be told by mail.
+//! Failures: the input for bounce mail.
 
 use bytes::Bytes;
 
 use crate::Event;
 
-/// A job that failed for good, and whose sender is to be told.
+/// A job that failed permanently, and whose sender gets a bounce mail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// How it ended.
@@ -16,13 +16,14 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The most octets of a header section that a sender is given back.
+    /// The maximum bytes of the original header section in a bounce mail.
     pub const HEADER_LIMIT: usize = 32 << 10;
 
-    /// The failure that `event` tells of, where somebody is to be told. `content` is the message, or the beginning of it.
+    /// Creates the failure for `event`, if it needs a bounce mail. `content` is the message or its
+    /// beginning.
     pub fn new(event: Event, content: &[u8], host: &str) -> Option<Self> {
-        let is_told = event.kind.is_failure() && event.sender.is_some();
-        is_told.then(|| Self {
+        let needs_bounce_mail = event.kind.is_failure() && event.sender.is_some();
+        needs_bounce_mail.then(|| Self {
             event,
             header: Bytes::copy_from_slice(header(content)),
             host: host.to_owned(),
@@ -30,16 +31,16 @@ impl Failure {
     }
 }
 
-/// The header section of `content`, or as many whole fields of it as are given back.
+/// The header section of `content`, truncated to the whole fields that fit in the limit.
 fn header(content: &[u8]) -> &[u8] {
     let begin = &content[..content.len().min(Failure::HEADER_LIMIT)];
-    if let Some(end) = begin.windows(4).position(|octets| octets == b"\r\n\r\n") {
+    if let Some(end) = begin.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
         return &begin[..end + 2];
     }
     if begin.len() == content.len() {
         return begin;
     }
-    let begins_field = |octets: &[u8]| octets.starts_with(b"\r\n") && !b" \t".contains(&octets[2]);
+    let begins_field = |bytes: &[u8]| bytes.starts_with(b"\r\n") && !b" \t".contains(&bytes[2]);
     let last = begin.windows(3).rposition(begins_field);
     &begin[..last.map_or(0, |at| at + 2)]
 }
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_fields_are_given_back() {
+    fn the_header_is_truncated_between_fields() {
         let fields = b"From: a@b.example\r\nSubject: x\r\n y\r\n";
         assert_eq!(header(fields), fields);
         let content = [&fields[..], b"\r\nbody\r\n\r\n"].concat();

@@ -28,7 +28,7 @@ macro_rules! id {
             pub fn derived(parts: &[&[u8]]) -> Self {
                 let mut hash = Sha256::new();
                 for part in parts {
-                    // With its length in front, no part can pass for the end of another.
+                    // The length prefix keeps the boundaries between parts unambiguous.
                     hash.update((part.len() as u64).to_be_bytes());
                     hash.update(part);
                 }
@@ -43,7 +43,7 @@ macro_rules! id {
                 Self(Uuid::from_bytes(bytes))
             }
 
-            /// When it was made; `None` of one that derives from something else.
+            /// When the id was created. `None` for a derived id.
             pub fn made_at(&self) -> Option<Timestamp> {
                 let is_timed = self.0.get_version_num() == 7;
                 let (seconds, nanoseconds) = self.0.get_timestamp().filter(|_| is_timed)?.to_unix();

@@ -93,7 +93,7 @@ pub enum Route {
     SmartHost(String),
 }
 
-/// What the sender asked of delivery status notifications (RFC 3461).
+/// The sender's options for delivery status notifications (RFC 3461).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dsn {
     /// `NEVER`, or any of `SUCCESS`, `FAILURE` and `DELAY`.
@@ -110,7 +110,7 @@ pub struct Dsn {
 /// says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
-    /// Here.
+    /// In the job itself.
     Inline(Bytes),
     /// In the store of bodies, under this name.
     Blob(String),
@@ -123,7 +123,7 @@ pub struct Job {
     pub id: JobId,
     /// Names the message it is a copy of.
     pub message_id: MessageId,
-    /// Whose it is.
+    /// The tenant that owns the job.
     pub tenant: Tenant,
     /// The class, which selects its queue.
     pub class: Class,
@@ -133,7 +133,7 @@ pub struct Job {
     pub sender: Option<Address>,
     /// The envelope recipient.
     pub recipient: Address,
-    /// Under which the suppression list knows the recipient.
+    /// The key of the recipient in the suppression list.
     pub recipient_key: RecipientKey,
     /// Attempts that have ended.
     pub attempt: u32,
@@ -155,7 +155,7 @@ pub struct Job {
     pub dsn: Dsn,
     /// RFC 8689: verified TLS all the way, or not at all.
     pub require_tls: bool,
-    /// Whether the envelope sender is told by mail if it fails.
+    /// Whether the envelope sender gets a bounce mail if the job fails.
     pub tells_sender: bool,
     /// W3C trace context of the submission; may be empty.
     pub traceparent: String,

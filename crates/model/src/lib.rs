@@ -7,6 +7,7 @@
 
 mod address;
 mod api_key;
+mod client_network;
 mod clock;
 mod directory;
 mod event;
@@ -15,7 +16,6 @@ mod id;
 mod job;
 mod mailbox;
 mod order;
-mod origin;
 mod packing;
 mod provider;
 mod recipient_key;
@@ -30,7 +30,8 @@ mod units;
 mod verdict;
 
 pub use address::{Address, AddressError, Domain};
-pub use api_key::{ApiKey, Exceeds, KeyName, Scope, ScopeError, parse_network};
+pub use api_key::{ApiKey, EscalationError, KeyName, Scope, ScopeError, parse_network};
+pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
 pub use directory::{
     DirectoryRecord, api_key_key, api_key_prefix, covering_domain, domain_key, domain_prefix,
@@ -42,8 +43,7 @@ pub use id::{IdError, JobId, MessageId};
 pub use job::{Body, Class, Dsn, EgressGroup, Job, Labels, Route};
 pub use mailbox::{AuthorError, Mailbox, author, mailboxes};
 pub use order::{Action, Order, Selectable, Selection, order_key};
-pub use origin::origin;
-pub use packing::{NotUnpackable, Packing};
+pub use packing::{Packing, UnpackError};
 pub use provider::{Path, Provider, Source};
 pub use recipient_key::RecipientKey;
 pub use reply::{EnhancedCode, Reply};

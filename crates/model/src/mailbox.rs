@@ -5,7 +5,7 @@
 
 use crate::{Address, AddressError};
 
-/// One address, as it was written. Whether it is one that mail can be sent to is for [`Address`](crate::Address) to say.
+/// One address as it was written, not yet validated as an [`Address`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Mailbox {
     /// `local-part@domain`, without comments and without spaces around the `@`.
@@ -19,10 +19,10 @@ pub struct Mailbox {
 /// Why the author of a message is not known.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorError {
-    /// One has to answer for it.
+    /// The field does not have exactly one address.
     #[error("From field holds {0} addresses; exactly one is needed")]
     Count(usize),
-    /// It is none that mail can come from.
+    /// The address is invalid.
     #[error("From field: {given:?} {problem}")]
     Address {
         /// Its first characters.
@@ -64,7 +64,8 @@ pub fn mailboxes(text: &str) -> Vec<Mailbox> {
                     at = begin + length;
                     continue;
                 }
-                // A smiley. It is looked for once, or many of them would take long.
+                // An unclosed comment, such as a smiley. Stop looking for comments, or parsing
+                // would take quadratic time.
                 None => has_comments = false,
             },
             '"' => at = begin + end_of_quotes(rest),
@@ -73,7 +74,7 @@ pub fn mailboxes(text: &str) -> Vec<Mailbox> {
                 found.extend(std::mem::take(&mut mailbox).finished());
                 continue;
             }
-            // What stands before it is the name of a group, or an obsolete route.
+            // The text before a colon is a group name or an obsolete route.
             ':' => {
                 mailbox.address.clear();
                 continue;
@@ -98,7 +99,7 @@ pub fn mailboxes(text: &str) -> Vec<Mailbox> {
         }
     }
     if in_brackets {
-        // So that it is no address.
+        // Keep the unclosed bracket, so that validation fails.
         mailbox.address.insert(0, '<');
     }
     found.extend(mailbox.finished());
@@ -106,7 +107,7 @@ pub fn mailboxes(text: &str) -> Vec<Mailbox> {
 }
 
 impl Mailbox {
-    /// Itself, unless it is only a name.
+    /// Trims the address. Returns `None` if there is only a name.
     fn finished(mut self) -> Option<Self> {
         self.address = match self.address.rsplit_once('@') {
             Some((local, domain)) => format!("{}@{}", local.trim(), domain.trim()),
@@ -117,7 +118,7 @@ impl Mailbox {
     }
 }
 
-/// The length of the comment that `text` begins with, if it ends. Comments may stand in comments.
+/// The length of the comment at the start of `text`, if it is closed. Comments can be nested.
 fn end_of_comment(text: &str) -> Option<usize> {
     let mut depth = 0;
     let mut escaped = false;
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn several_addresses_are_several() {
+    fn address_lists_are_split() {
         for text in [
             "a@x.example, b@x.example",
             "a <a@x.example> <b@x.example>",
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn many_brackets_take_no_longer_than_their_length_says() {
+    fn parsing_brackets_takes_linear_time() {
         for text in ["(", "\"", "<", "[", "(\\", "<a@b>", "[a]", "()"] {
             mailboxes(&text.repeat(1 << 17));
         }

@@ -7,9 +7,9 @@ use crate::{Domain, Event, Job, MessageId, Provider, Tenant};
 /// Selects mail. Mail must match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Selection {
-    /// Whose it is.
+    /// The tenant that owns the mail.
     pub tenant: Option<Tenant>,
-    /// The sender's name for it.
+    /// The sender's campaign label.
     pub campaign: Option<String>,
     /// The recipients' domain.
     pub domain: Option<Domain>,
@@ -58,7 +58,8 @@ impl Selection {
             && (self.provider.is_none() || self.provider.as_ref() == mail.provider)
     }
 
-    /// The selection of the same parts that selects `mail`; `None` where one of them is not known of it.
+    /// A selection with the same fields set, but to the values of `mail`. `None`: it needs the
+    /// provider of `mail`, which is unknown.
     pub fn same_parts_of(&self, mail: &Selectable<'_>) -> Option<Self> {
         Some(Self {
             tenant: self.tenant.as_ref().map(|_| mail.tenant.clone()),
@@ -71,7 +72,7 @@ impl Selection {
         })
     }
 
-    /// The same for whatever selects the same, fit to be a part of a key.
+    /// An id for use in keys. Equal selections have the same id.
     pub fn id(&self) -> String {
         let parts = [
             self.tenant.as_ref().map(Tenant::as_str),
@@ -87,9 +88,9 @@ impl Selection {
 /// What to do with the selected mail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// It waits. Its lifetime goes on.
+    /// The mail waits. Its lifetime keeps running.
     Suspend,
-    /// What was accepted before the order is not sent.
+    /// Mail that was accepted before the order is not sent.
     Cancel,
 }
 
@@ -98,7 +99,7 @@ pub enum Action {
 pub struct Order {
     /// What to do.
     pub action: Action,
-    /// With which mail.
+    /// The mail that it applies to.
     pub selection: Selection,
     /// When it was ordered.
     pub at: Timestamp,
@@ -111,8 +112,8 @@ pub struct Order {
 }
 
 impl Order {
-    /// Whether it holds at `now`.
-    pub fn holds(&self, now: Timestamp) -> bool {
+    /// Whether the order applies at `now`.
+    pub fn is_in_force(&self, now: Timestamp) -> bool {
         now < self.until
     }
 

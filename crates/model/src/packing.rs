@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 
-/// What is packed is worth it from so many octets on.
-const LEAST: usize = 1 << 10;
-/// Packing has to save one octet in so many.
-const WORTHWHILE: usize = 8;
-/// No octet of LZ4 stands for more: what claims to be longer is spoiled, and gets no memory.
-const MOST_TO_ONE: usize = 255;
+/// Smaller content is not worth compressing.
+const MIN_BYTES: usize = 1 << 10;
+/// Compression must save at least the size divided by this.
+const MIN_SAVING_DIVISOR: usize = 8;
+/// The highest ratio of LZ4. Data that claims more is corrupt, and is refused before allocation.
+const MAX_RATIO: usize = 255;
 
-/// The compression of a stored body. Compression saves work on every server that stores a copy.
+/// The compression of a stored body. Compression saves work on every replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packing {
-    /// As they are.
+    /// Not compressed.
     Plain,
     /// As one block of LZ4.
     Lz4,
@@ -21,31 +21,31 @@ pub enum Packing {
 /// The data cannot be decompressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("cannot be unpacked")]
-pub struct NotUnpackable;
+pub struct UnpackError;
 
 impl Packing {
-    /// Packs `content`, if that saves enough; and says how.
+    /// Compresses `content` if that saves enough. Returns the data and its packing.
     pub fn pack(content: &Bytes) -> (Bytes, Self) {
-        if content.len() < LEAST {
+        if content.len() < MIN_BYTES {
             return (content.clone(), Self::Plain);
         }
         let packed = lz4_flex::block::compress(content);
-        if packed.len() > content.len() - content.len() / WORTHWHILE {
+        if packed.len() > content.len() - content.len() / MIN_SAVING_DIVISOR {
             return (content.clone(), Self::Plain);
         }
         (packed.into(), Self::Lz4)
     }
 
     /// Decompresses the content, which has `size` bytes.
-    pub fn unpack(self, octets: &Bytes, size: usize) -> Result<Bytes, NotUnpackable> {
+    pub fn unpack(self, bytes: &Bytes, size: usize) -> Result<Bytes, UnpackError> {
         match self {
-            Self::Plain => Ok(octets.clone()),
-            Self::Lz4 if size / MOST_TO_ONE > octets.len() => Err(NotUnpackable),
+            Self::Plain => Ok(bytes.clone()),
+            Self::Lz4 if size / MAX_RATIO > bytes.len() => Err(UnpackError),
             Self::Lz4 => {
-                let content = lz4_flex::block::decompress(octets, size);
-                let content = content.map_err(|_| NotUnpackable)?;
+                let content = lz4_flex::block::decompress(bytes, size);
+                let content = content.map_err(|_| UnpackError)?;
                 let is_whole = content.len() == size;
-                is_whole.then(|| content.into()).ok_or(NotUnpackable)
+                is_whole.then(|| content.into()).ok_or(UnpackError)
             }
         }
     }
@@ -64,7 +64,7 @@ mod tests {
             .collect()
     }
 
-    /// Octets without any pattern.
+    /// Bytes without any pattern.
     fn noise(size: usize) -> Bytes {
         let mut state = 1_u64;
         let next = || {
@@ -79,15 +79,15 @@ mod tests {
     #[test]
     fn text_is_packed_and_comes_back() {
         let content = text(10_000);
-        let (octets, packing) = Packing::pack(&content);
+        let (bytes, packing) = Packing::pack(&content);
         assert_eq!(packing, Packing::Lz4);
-        assert!(octets.len() < 1000, "{}", octets.len());
-        assert_eq!(packing.unpack(&octets, content.len()), Ok(content));
+        assert!(bytes.len() < 1000, "{}", bytes.len());
+        assert_eq!(packing.unpack(&bytes, content.len()), Ok(content));
     }
 
     #[test]
     fn small_or_random_content_is_not_packed() {
-        for content in [text(LEAST - 1), noise(10_000), Bytes::new()] {
+        for content in [text(MIN_BYTES - 1), noise(10_000), Bytes::new()] {
             assert_eq!(Packing::pack(&content), (content, Packing::Plain));
         }
     }
@@ -95,15 +95,15 @@ mod tests {
     #[test]
     fn damaged_content_is_not_unpacked() {
         let content = text(10_000);
-        let (octets, packing) = Packing::pack(&content);
-        let half = octets.slice(..octets.len() / 2);
-        for (octets, size) in [
+        let (bytes, packing) = Packing::pack(&content);
+        let half = bytes.slice(..bytes.len() / 2);
+        for (bytes, size) in [
             (&half, 10_000),
-            (&octets, 9_999),
-            (&octets, 10_001),
-            (&octets, usize::MAX),
+            (&bytes, 9_999),
+            (&bytes, 10_001),
+            (&bytes, usize::MAX),
         ] {
-            assert_eq!(packing.unpack(octets, size), Err(NotUnpackable));
+            assert_eq!(packing.unpack(bytes, size), Err(UnpackError));
         }
     }
 }

@@ -60,7 +60,7 @@ impl FromStr for Source {
     }
 }
 
-/// What limits hold for: one provider as seen from one source.
+/// A provider and a source. Limits apply to a path.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Path {
     /// The provider that receives.

@@ -6,7 +6,7 @@
 pub enum Sabotage {
     /// Ingest answers before the queue has acknowledged.
     AnswerBeforeStored,
-    /// The final dot is sent without a proven lease.
+    /// The final dot is sent without a valid job lease.
     NoLeaseCheck,
     /// Without Redis nothing is throttled.
     OpenThrottle,
@@ -18,7 +18,7 @@ pub enum Sabotage {
     UnsignedMail,
     /// Workers do not look at the suppression list.
     SuppressedMail,
-    /// A return path is believed whoever wrote it.
+    /// Return paths are trusted without verification.
     ForgedReturnPath,
     /// Tenants have no quotas.
     NoQuotas,

@@ -11,13 +11,13 @@ use crate::{Domain, Tenant};
 /// keys are valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SendingDomain {
-    /// Whose it is.
+    /// The tenant that added the domain.
     pub tenant: Tenant,
     /// Its name.
     pub name: Domain,
     /// When it was added.
     pub added_at: Timestamp,
-    /// What DNS said of it so far.
+    /// The result of the DNS checks so far.
     pub state: DomainState,
     /// Since when it is in this state.
     pub since: Timestamp,
@@ -31,7 +31,7 @@ pub struct SendingDomain {
 pub const RETURN_PATH_LABEL: &str = "bounces";
 
 impl SendingDomain {
-    /// The domain that its mail comes back to: "bounces.shop.example".
+    /// The domain that receives its bounces: "bounces.shop.example".
     pub fn return_path(&self) -> String {
         format!("{RETURN_PATH_LABEL}.{}", self.name)
     }
@@ -42,7 +42,7 @@ impl SendingDomain {
     }
 }
 
-/// Whether receivers can believe a domain's mail, by its DNS records.
+/// The verification state of a domain's DNS records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DomainState {
     /// Its records were never all seen.

@@ -11,7 +11,7 @@ pub enum SuppressionScope {
     All,
     /// All bulk mail.
     Bulk,
-    /// The mail of one mailing list, whose name is in small letters.
+    /// The mail of one mailing list. The name is in lower case.
     List(String),
 }
 
@@ -36,7 +36,7 @@ pub enum SuppressionReason {
     Complaint,
     /// Its owner asked for no more mail of this kind.
     Unsubscribe,
-    /// Somebody added it by hand, or imported it.
+    /// It was added by hand, or imported.
     Manual,
 }
 
@@ -88,8 +88,8 @@ pub struct Suppression {
     pub since: Timestamp,
     /// When it ends by itself.
     pub expires_at: Option<Timestamp>,
-    /// When somebody removed it. The record is kept for some time, so that an old event does not suppress the address
-    /// again.
+    /// When it was removed. The record is kept for some time, so that an old event does not
+    /// suppress the address again.
     pub removed_at: Option<Timestamp>,
 }
 
@@ -100,18 +100,18 @@ impl Suppression {
     }
 }
 
-/// A message that came back although its address may exist.
+/// A bounce from an address that may still exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SoftBounce {
     /// The event.
     pub event_id: String,
     /// When.
     pub at: Timestamp,
-    /// Whether its server had taken the message, and sent it back later.
+    /// Whether it is a late bounce: the server accepted the message, and then sent a report.
     pub by_report: bool,
 }
 
-/// A message that was delivered, and may still come back.
+/// A delivery that a late bounce may still follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Arrival {
     /// The event.
@@ -127,26 +127,26 @@ pub struct SoftBounces {
     pub tenant: Tenant,
     /// The recipient's key.
     pub recipient_key: RecipientKey,
-    /// When a message was delivered last, if one was since the first of these. What was refused before does not count.
+    /// The last delivery since counting began. Earlier SMTP refusals do not count.
     pub delivered_at: Option<Timestamp>,
-    /// When the last message was delivered that is known to have stayed. What came back before does not count either.
+    /// The last delivery that no late bounce followed in time. Earlier late bounces do not count.
     pub arrived_at: Option<Timestamp>,
-    /// The first message since then that may have stayed.
+    /// The first delivery since then that has not bounced so far.
     pub arrival: Option<Arrival>,
-    /// Those that count, the oldest first.
+    /// The bounces that count, the oldest first.
     pub bounces: Vec<SoftBounce>,
 }
 
 /// A part of the suppression list, as it is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SuppressionShard {
-    /// The addresses that are not to be mailed, and those that were until a while ago.
+    /// The suppressions in force, and those that ended recently.
     pub suppressions: Vec<Suppression>,
     /// Soft bounces that can lead to more suppressions.
     pub soft_bounces: Vec<SoftBounces>,
 }
 
-/// What an event says about its recipient.
+/// The fields of an event that the suppression list needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecipientEvent {
     /// The event's id: the same however often it is repeated.

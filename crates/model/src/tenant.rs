@@ -9,7 +9,8 @@ use std::sync::Arc;
 #[error("{0:?} is not a name of 1 to 63 of a-z, 0-9 and '-' that begins with a letter or digit")]
 pub struct NameError(String);
 
-/// Whether `text` can stand in a NATS subject token, a Redis key and a metric label as it is.
+/// Checks that `text` is safe, without escaping, in a NATS subject token, a Redis key and a metric
+/// label.
 pub(crate) fn check_name(text: &str) -> Result<(), NameError> {
     let allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
     let fits = (1..=63).contains(&text.len());

@@ -13,7 +13,7 @@ pub struct TenantRecord {
     pub added_at: Timestamp,
     /// How much it may send.
     pub quotas: Quotas,
-    /// Whether the senders of its mail are not told of failures by mail.
+    /// Whether bounce mail is turned off for this tenant.
     pub without_bounce_mail: bool,
 }
 

@@ -13,7 +13,7 @@ impl ClassTurns {
     /// Turns of the transactional class for each turn of bulk, while both wait.
     pub const TRANSACTIONAL: u32 = 8;
 
-    /// The class that goes next of those that `waits` says are there; none where neither is.
+    /// The next class among those for which `waits` is true. `None`: neither waits.
     pub fn next(&self, waits: impl Fn(Class) -> bool) -> Option<Class> {
         let bulk_is_due = self.since_bulk >= Self::TRANSACTIONAL;
         let first = match bulk_is_due {
@@ -24,7 +24,7 @@ impl ClassTurns {
     }
 
     /// Counts a turn that `class` had.
-    pub fn had(&mut self, class: Class) {
+    pub fn record(&mut self, class: Class) {
         self.since_bulk = match class {
             Class::Transactional => self.since_bulk.saturating_add(1),
             Class::Bulk => 0,
@@ -37,12 +37,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn while_both_wait_one_turn_in_nine_is_bulks() {
+    fn bulk_gets_one_turn_in_nine_while_both_classes_wait() {
         let mut turns = ClassTurns::default();
         let mut had = Vec::new();
         for _ in 0..18 {
             let class = turns.next(|_| true).unwrap();
-            turns.had(class);
+            turns.record(class);
             had.push(class);
         }
         let bulk = |had: &[Class]| had.iter().filter(|class| **class == Class::Bulk).count();
@@ -55,7 +55,7 @@ mod tests {
         let mut turns = ClassTurns::default();
         for class in Class::ALL {
             assert_eq!(turns.next(|waiting| waiting == class), Some(class));
-            turns.had(class);
+            turns.record(class);
         }
         assert_eq!(turns.next(|_| false), None);
     }

@@ -107,7 +107,7 @@ impl fmt::Display for Rate {
     }
 }
 
-/// A number of octets.
+/// A number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 

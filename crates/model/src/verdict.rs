@@ -17,7 +17,7 @@ pub enum BounceClass {
     Reputation,
     /// Too much mail, too fast, or over too many connections.
     RateLimited,
-    /// An unknown sender is asked to come back.
+    /// The receiver asks an unknown sender to try again later.
     Greylisted,
     /// The content was refused: spam, malware or malformed.
     Content,

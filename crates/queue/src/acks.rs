@@ -1,8 +1,9 @@
 //! Acknowledges settled jobs: all jobs of a stream together, about once a second.
 //!
-//! If streams have copies, servers replicate acknowledgements that arrive together in one step, and the reply to the
-//! last one confirms the whole group. Invariant: a job is acknowledged only over the connection that delivered it
-//! (`connection.rs`). If this connection is gone, the job is delivered again.
+//! If streams have replicas, servers replicate acknowledgements that arrive together in one step,
+//! and the reply to the last one confirms the whole group. Invariant: a job is acknowledged only
+//! over the connection that delivered it (`connection.rs`). If this connection is gone, the job is
+//! delivered again.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -21,41 +22,41 @@ use tokio::sync::oneshot;
 use crate::Untaken;
 use crate::connection::{Connection, Connections};
 
-/// How long settled jobs wait for others.
-const PAUSE: Duration = Duration::from_secs(1);
-/// They wait no longer than this part of `ack_wait`, after which they would come again.
-const PART_OF_ACK_WAIT: u32 = 4;
-/// How long the last acknowledgements of a process may take.
-const FLUSHING: Duration = Duration::from_secs(5);
+/// How often acknowledgements are sent.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Shortens the interval if `ack_wait` is short, so that settled jobs are not redelivered.
+const MIN_ROUNDS_PER_ACK_WAIT: u32 = 4;
+/// How long to wait for the client's flush at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How the broker gave us a message, and so how it is answered. Cheap to clone.
+/// One delivery of a NATS message, with the means to acknowledge it. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Delivery {
     pub(crate) acker: Arc<Acker>,
-    /// What brought it.
+    /// The connection that delivered the message.
     pub(crate) connection: Connection,
     pub(crate) stream: Arc<PulledStream>,
     pub(crate) sequence: u64,
     pub(crate) stored_at: Timestamp,
-    /// How often the broker had forgotten by then to whom it gave what of the stream.
-    pub(crate) forgot: u32,
+    /// The stream's number of consumer resets at the time of the delivery.
+    pub(crate) resets: u32,
 }
 
-/// A settled message of which the broker is to be told.
-struct Settled {
+/// A settled message that is not acknowledged yet.
+struct PendingAck {
     delivery: Delivery,
-    told: Option<oneshot::Sender<()>>,
+    confirmation: Option<oneshot::Sender<()>>,
 }
 
-/// What this process knows of a stream that it has pulled from.
+/// The local state of a stream that this process has pulled from.
 pub(crate) struct PulledStream {
     name: Arc<str>,
-    /// The most deliveries that the broker is known to have made.
+    /// The highest known delivery count of the consumer.
     deliveries: AtomicU64,
-    forgot: AtomicU32,
-    /// Jobs that stood in it when it was last pulled.
+    resets: AtomicU32,
+    /// The estimated number of undelivered jobs at the last pull.
     untaken: AtomicU64,
-    settled: Mutex<Vec<Settled>>,
+    settled: Mutex<Vec<PendingAck>>,
 }
 
 impl std::fmt::Debug for PulledStream {
@@ -71,7 +72,7 @@ impl PulledStream {
         Self {
             name: name.into(),
             deliveries: AtomicU64::default(),
-            forgot: AtomicU32::default(),
+            resets: AtomicU32::default(),
             untaken: AtomicU64::default(),
             settled: Mutex::default(),
         }
@@ -81,28 +82,28 @@ impl PulledStream {
         &self.name
     }
 
-    /// The broker has made so many deliveries.
-    pub(crate) fn count(&self, deliveries: u64) {
+    /// Raises the delivery count to `deliveries`.
+    pub(crate) fn record_deliveries(&self, deliveries: u64) {
         self.deliveries.fetch_max(deliveries, Ordering::Relaxed);
     }
 
-    /// The same, by its own account, and it counts from there; how many it had made when it was heard of last.
-    pub(crate) fn count_from(&self, deliveries: u64) -> u64 {
+    /// Sets the delivery count, even to a lower value. Returns the previous count.
+    pub(crate) fn replace_deliveries(&self, deliveries: u64) -> u64 {
         self.deliveries.swap(deliveries, Ordering::Relaxed)
     }
 
-    /// The broker has forgotten to whom it gave what.
-    pub(crate) fn note_forgetting(&self) {
-        self.forgot.fetch_add(1, Ordering::Relaxed);
+    /// Records a consumer reset: nats-server has forgotten which jobs are in progress.
+    pub(crate) fn record_reset(&self) {
+        self.resets.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How often it has.
-    pub(crate) fn times_forgotten(&self) -> u32 {
-        self.forgot.load(Ordering::Relaxed)
+    /// The number of consumer resets that this process has seen.
+    pub(crate) fn resets(&self) -> u32 {
+        self.resets.load(Ordering::Relaxed)
     }
 
-    /// So many jobs are left that no worker has taken.
-    pub(crate) fn leave_untaken(&self, jobs: u64) {
+    /// Sets the number of jobs that no worker has taken.
+    pub(crate) fn set_untaken(&self, jobs: u64) {
         self.untaken.store(jobs, Ordering::Relaxed);
     }
 
@@ -110,7 +111,7 @@ impl PulledStream {
         self.untaken.load(Ordering::Relaxed)
     }
 
-    fn take_settled(&self) -> Vec<Settled> {
+    fn take_settled(&self) -> Vec<PendingAck> {
         std::mem::take(&mut *self.settled.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -121,7 +122,7 @@ pub(crate) struct Acks {
     client: Client,
     connections: Connections,
     streams: Arc<Mutex<HashMap<Arc<str>, Arc<PulledStream>>>>,
-    pause: Duration,
+    interval: Duration,
 }
 
 impl Acks {
@@ -130,11 +131,11 @@ impl Acks {
             client,
             connections,
             streams: Arc::default(),
-            pause: PAUSE.min(ack_wait / PART_OF_ACK_WAIT),
+            interval: INTERVAL.min(ack_wait / MIN_ROUNDS_PER_ACK_WAIT),
         }
     }
 
-    /// What is known of the stream of this name.
+    /// The local state of the stream `name`.
     pub(crate) fn stream(&self, name: &str) -> Arc<PulledStream> {
         let mut streams = self.lock();
         if let Some(stream) = streams.get(name) {
@@ -145,61 +146,65 @@ impl Acks {
         stream
     }
 
-    /// What no worker has taken of the streams that are pulled.
+    /// A counter of the jobs that no worker has taken from the pulled streams.
     pub(crate) fn untaken(&self) -> Untaken {
         Untaken(Arc::clone(&self.streams))
     }
 
-    /// The message is settled. `told` hears when the broker was told, if it ever is.
-    pub(crate) fn add(&self, delivery: Delivery, told: Option<oneshot::Sender<()>>) {
+    /// Queues the acknowledgement of a message. `confirmation` fires if nats-server confirms it.
+    pub(crate) fn add(&self, delivery: Delivery, confirmation: Option<oneshot::Sender<()>>) {
         let stream = Arc::clone(&delivery.stream);
         let mut settled = stream
             .settled
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        settled.push(Settled { delivery, told });
+        settled.push(PendingAck {
+            delivery,
+            confirmation,
+        });
     }
 
-    /// Tells the broker of what is settled, for ever. A stream that does not answer holds up no other.
-    pub(crate) async fn keep(self) {
-        let mut rounds = tokio::time::interval(self.pause);
+    /// Sends the queued acknowledgements at every interval. A slow stream does not block others.
+    pub(crate) async fn run(self) {
+        let mut rounds = tokio::time::interval(self.interval);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut telling = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             tokio::select! {
                 _ = rounds.tick() => {
                     let settled = self.take_settled();
-                    telling.extend(settled.map(|settled| self.acknowledge(settled)));
+                    in_flight.extend(settled.map(|settled| self.acknowledge(settled)));
                 }
-                Some(()) = telling.next() => {}
+                Some(()) = in_flight.next() => {}
             }
         }
     }
 
-    /// Tells the broker of what is settled, at once.
+    /// Sends the queued acknowledgements now.
     pub(crate) async fn flush(&self) {
         join_all(self.take_settled().map(|settled| self.acknowledge(settled))).await;
-        let flushed = tokio::time::timeout(FLUSHING, self.client.flush()).await;
+        let flushed = tokio::time::timeout(FLUSH_TIMEOUT, self.client.flush()).await;
         if flushed.is_err() {
             tracing::debug!("settled jobs not acknowledged, leaving them to redelivery");
         }
     }
 
-    /// What is settled, by stream.
-    fn take_settled(&self) -> impl Iterator<Item = Vec<Settled>> + use<> {
+    /// Takes the queued acknowledgements, grouped by stream.
+    fn take_settled(&self) -> impl Iterator<Item = Vec<PendingAck>> + use<> {
         let streams: Vec<Arc<PulledStream>> = self.lock().values().cloned().collect();
         let settled = streams.into_iter().map(|stream| stream.take_settled());
         settled.filter(|settled| !settled.is_empty())
     }
 
-    /// Tells the broker of each, and waits until it has come to the last: it works them off in order.
-    async fn acknowledge(&self, mut settled: Vec<Settled>) {
+    /// Acknowledges messages of one stream. Waits only for the reply to the last one, because
+    /// nats-server processes them in order.
+    async fn acknowledge(&self, mut settled: Vec<PendingAck>) {
         settled.retain(|settled| self.is_current(settled.delivery.connection));
         let Some((last, others)) = settled.split_last() else {
             return;
         };
         for settled in others {
-            self.tell(&settled.delivery, AckKind::Ack).await;
+            self.send(&settled.delivery, AckKind::Ack).await;
         }
         if !self.is_current(last.delivery.connection) {
             return;
@@ -207,18 +212,21 @@ impl Acks {
         if let Err(error) = last.delivery.acker.double_ack_with(AckKind::Ack).await {
             return tracing::debug!(%error, "nats-server did not answer, leaving jobs to redelivery");
         }
-        for told in settled.into_iter().filter_map(|settled| settled.told) {
-            // Whoever waited may have given up.
-            let _ = told.send(());
+        for confirmation in settled
+            .into_iter()
+            .filter_map(|settled| settled.confirmation)
+        {
+            // The receiver may have stopped waiting.
+            let _ = confirmation.send(());
         }
     }
 
-    /// Tells the broker what became of a message, over the connection that brought it and no other.
-    pub(crate) async fn tell(&self, delivery: &Delivery, what: AckKind) {
+    /// Sends one acknowledgement, unless the connection that delivered the message is gone.
+    pub(crate) async fn send(&self, delivery: &Delivery, kind: AckKind) {
         if !self.is_current(delivery.connection) {
             return;
         }
-        if let Err(error) = delivery.acker.ack_with(what).await {
+        if let Err(error) = delivery.acker.ack_with(kind).await {
             tracing::debug!(%error, "job not acknowledged to the nats-server, leaving it to redelivery");
         }
     }

@@ -12,93 +12,90 @@ use tokio::time::Instant;
 use crate::jobs_per_message::JobsPerMessage;
 use crate::{Lane, Publisher, QueueError, Stage};
 
-/// How often the broker is asked.
-const EVERY: Duration = Duration::from_millis(500);
+/// How often each stream is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of one stream of ready jobs.
 #[derive(Debug, Clone, Copy)]
 pub struct Backlog {
-    /// When.
+    /// When the stream was polled.
     pub at: Instant,
     /// Jobs that wait, are in progress, or have just ended.
     pub jobs: u64,
-    /// Jobs that were ever there and have left.
+    /// The total number of jobs that have left the stream.
     pub left: u64,
 }
 
 /// The ready jobs of each stream; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Backlogs {
-    known: Arc<RwLock<HashMap<String, Known>>>,
+    samples: Arc<RwLock<HashMap<String, Sample>>>,
 }
 
-/// What is known of a stream.
+/// The result of the latest poll of a stream.
 #[derive(Debug, Clone, Copy)]
-struct Known {
+struct Sample {
     backlog: Backlog,
-    /// Messages that have left, as the broker counts them.
+    /// The total number of NATS messages that have left the stream.
     left: u64,
 }
 
 impl Backlogs {
-    /// Nothing known yet, and the task that asks for every lane but the overflow, twice a second.
+    /// Empty backlogs, and the task that polls all lanes except overflow lanes.
     pub(crate) fn follow(publisher: Publisher) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let backlogs = Self::default();
-        let asked = publisher.lanes().lanes().filter(|lane| !lane.is_overflow());
-        let streams = asked
+        let lanes = publisher.lanes().lanes().filter(|lane| !lane.is_overflow());
+        let streams = lanes
             .flat_map(|lane| Class::ALL.map(|class| lane.stream(class, Stage::Ready)))
             .collect();
-        (backlogs.clone(), backlogs.keep(publisher, streams))
+        (backlogs.clone(), backlogs.poll_all(publisher, streams))
     }
 
-    /// The last answer for `lane`; `None` as long as there was none.
+    /// The latest backlog of `lane`. `None` before the first successful poll.
     pub fn of(&self, lane: &Lane, class: Class) -> Option<Backlog> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        let known = known.get(&lane.stream(class, Stage::Ready))?;
-        Some(known.backlog)
+        let samples = self.samples.read().unwrap_or_else(PoisonError::into_inner);
+        let sample = samples.get(&lane.stream(class, Stage::Ready))?;
+        Some(sample.backlog)
     }
 
-    /// Asks for each stream by itself: one that does not answer keeps nobody from hearing of the others.
-    async fn keep(self, publisher: Publisher, streams: Vec<String>) {
-        join_all(
-            streams
-                .iter()
-                .map(|stream| self.keep_one(&publisher, stream)),
-        )
-        .await;
+    /// Polls each stream independently, so that an unavailable stream does not delay the others.
+    async fn poll_all(self, publisher: Publisher, streams: Vec<String>) {
+        join_all(streams.iter().map(|stream| self.poll(&publisher, stream))).await;
     }
 
-    async fn keep_one(&self, publisher: &Publisher, stream: &str) {
-        let Some(density) = publisher.densities.get(stream) else {
+    async fn poll(&self, publisher: &Publisher, stream: &str) {
+        let Some(jobs_per_message) = publisher.jobs_per_message.get(stream) else {
             return;
         };
-        let mut turns = tokio::time::interval(EVERY);
-        turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            turns.tick().await;
-            match ask(&publisher.jetstream, stream).await {
-                Ok(state) => self.set(stream, &state, density),
+            ticks.tick().await;
+            match stream_state(&publisher.jetstream, stream).await {
+                Ok(state) => self.set(stream, &state, jobs_per_message),
                 Err(error) => tracing::debug!(stream, %error, "backlog not known"),
             }
         }
     }
 
-    /// Counts in jobs what the broker counts in messages: whatever has left since it was asked last had as many as are stored together now.
-    fn set(&self, stream: &str, state: &State, density: &JobsPerMessage) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+    /// Converts message counts to job counts. The current number of jobs per message is also
+    /// assumed for the messages that have left since the previous poll.
+    fn set(&self, stream: &str, state: &State, jobs_per_message: &JobsPerMessage) {
+        let mut samples = self.samples.write().unwrap_or_else(PoisonError::into_inner);
         let left = state.last_sequence.saturating_sub(state.messages);
-        let before = known.get(stream);
-        let since = density.jobs(left.saturating_sub(before.map_or(0, |known| known.left)));
+        let before = samples.get(stream);
+        let since =
+            jobs_per_message.jobs(left.saturating_sub(before.map_or(0, |sample| sample.left)));
         let backlog = Backlog {
             at: Instant::now(),
-            jobs: density.jobs(state.messages),
-            left: before.map_or(0, |known| known.backlog.left) + since,
+            jobs: jobs_per_message.jobs(state.messages),
+            left: before.map_or(0, |sample| sample.backlog.left) + since,
         };
-        known.insert(stream.to_owned(), Known { backlog, left });
+        samples.insert(stream.to_owned(), Sample { backlog, left });
     }
 }
 
-async fn ask(jetstream: &jetstream::Context, stream: &str) -> Result<State, QueueError> {
+async fn stream_state(jetstream: &jetstream::Context, stream: &str) -> Result<State, QueueError> {
     let stream = jetstream
         .get_stream(stream)
         .await

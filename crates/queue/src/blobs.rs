@@ -19,13 +19,13 @@ use crate::group::{Committed, Group};
 use crate::streams::{BODIES, WAITING_BODIES, waiting_body_subject};
 
 /// How long reading a body may take.
-const READ_DEADLINE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the name of a waiting job's body begins with; the job's id follows.
-const WAITING: &str = "waiting/";
+/// The name of a waiting job's body is this prefix and the job's id.
+const WAITING_PREFIX: &str = "waiting/";
 
-/// A body of at most this many octets waits within its job.
-const LIGHT: usize = 4 << 10;
+/// A body up to this size stays in its waiting job.
+const MAX_INLINE_BYTES: usize = 4 << 10;
 
 /// The stores of bodies; cheap to clone.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ pub struct Blobs {
     jetstream: jetstream::Context,
     store: ObjectStore,
     waiting: Stream<()>,
-    aside: Arc<Group<Entry>>,
+    group: Arc<Group<Entry>>,
 }
 
 impl std::fmt::Debug for Blobs {
@@ -56,7 +56,7 @@ impl Blobs {
             jetstream: jetstream.clone(),
             store,
             waiting,
-            aside: Arc::new(Group::new(commit::MOST)),
+            group: Arc::new(Group::new(commit::BATCH_LIMITS)),
         })
     }
 
@@ -75,16 +75,18 @@ impl Blobs {
     /// stays in the job.
     ///
     /// When this returns, the body is as safe as a published job.
-    pub async fn set_aside(&self, job: &mut Job) {
+    pub async fn offload(&self, job: &mut Job) {
         let Body::Inline(body) = &job.body else {
             return;
         };
-        if body.len() <= LIGHT {
+        if body.len() <= MAX_INLINE_BYTES {
             return;
         }
         match self.put_waiting(job.id, body.clone()).await {
             Ok(name) => job.body = Body::Blob(name),
-            Err(error) => tracing::debug!(job = %job.id, %error, "body not set aside"),
+            Err(error) => {
+                tracing::debug!(job = %job.id, %error, "body not stored separately, it stays in the job")
+            }
         }
     }
 
@@ -96,15 +98,16 @@ impl Blobs {
         };
         let store =
             |bodies: Vec<Entry>| async move { commit::store(&self.jetstream, &bodies).await };
-        if self.aside.commit(body.clone(), store).await != Committed::Stored {
+        if self.group.commit(body.clone(), store).await != Committed::Stored {
             commit::publish_one(&self.jetstream, &body).await?;
         }
-        Ok(format!("{WAITING}{id}"))
+        Ok(format!("{WAITING_PREFIX}{id}"))
     }
 
-    /// Removes the body of a job that has waited and come to its end. A body that others may need stays.
+    /// Removes the offloaded body of a job that has ended. Ignores large bodies, because other jobs
+    /// may need them.
     pub async fn remove(&self, name: &str) -> Result<(), QueueError> {
-        let Some(job) = name.strip_prefix(WAITING) else {
+        let Some(job) = name.strip_prefix(WAITING_PREFIX) else {
             return Ok(());
         };
         self.waiting
@@ -117,24 +120,25 @@ impl Blobs {
 
     /// The body stored under `name`.
     pub async fn get(&self, name: &str) -> Result<Bytes, QueueError> {
-        self.get_beginning(name, usize::MAX).await
+        self.get_prefix(name, usize::MAX).await
     }
 
-    /// The same, or of a large one the first octets, `most` at most.
-    pub async fn get_beginning(&self, name: &str, most: usize) -> Result<Bytes, QueueError> {
-        // A body whose chunks are gone would otherwise be waited for without end.
-        let read = tokio::time::timeout(READ_DEADLINE, self.read(name, most)).await;
+    /// Like `get`, but reads at most `max_bytes` from the object store. Returns an offloaded body
+    /// in full.
+    pub async fn get_prefix(&self, name: &str, max_bytes: usize) -> Result<Bytes, QueueError> {
+        // Without a timeout, the read would hang if the body's chunks are gone.
+        let read = tokio::time::timeout(READ_TIMEOUT, self.read(name, max_bytes)).await;
         read.unwrap_or_else(|_| Err(QueueError::refused("the body was not read in time")))
     }
 
-    async fn read(&self, name: &str, most: usize) -> Result<Bytes, QueueError> {
-        match name.strip_prefix(WAITING) {
+    async fn read(&self, name: &str, max_bytes: usize) -> Result<Bytes, QueueError> {
+        match name.strip_prefix(WAITING_PREFIX) {
             Some(job) => self.read_waiting(&waiting_body_subject(job)).await,
-            None => self.read_large(name, most).await,
+            None => self.read_large(name, max_bytes).await,
         }
     }
 
-    /// Asks any copy of the stream, and where that one does not have it yet, the leader.
+    /// Reads from any replica. Asks the leader if that replica does not have the body.
     async fn read_waiting(&self, subject: &str) -> Result<Bytes, QueueError> {
         match self.waiting.direct_get_last_for_subject(subject).await {
             Ok(message) => return Ok(message.payload),
@@ -147,11 +151,11 @@ impl Blobs {
             .map_err(QueueError::refused)
     }
 
-    async fn read_large(&self, name: &str, most: usize) -> Result<Bytes, QueueError> {
+    async fn read_large(&self, name: &str, max_bytes: usize) -> Result<Bytes, QueueError> {
         let object = self.store.get(name).await.map_err(QueueError::refused)?;
-        let mut body = Vec::with_capacity(object.info().size.min(most));
+        let mut body = Vec::with_capacity(object.info().size.min(max_bytes));
         object
-            .take(most as u64)
+            .take(max_bytes as u64)
             .read_to_end(&mut body)
             .await
             .map_err(QueueError::refused)?;

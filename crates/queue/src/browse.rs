@@ -8,40 +8,41 @@ use futures_util::StreamExt as _;
 
 use crate::QueueError;
 
-/// The status behind the last answer of a request.
+/// The status code that ends the answers to a request.
 const END_OF_BATCH: u16 = 204;
 /// How long to wait for the next message.
-const ANSWER: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most that one request brings.
+/// The limits of one read request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Portion {
+pub(crate) struct PageSize {
     pub(crate) messages: usize,
-    pub(crate) octets: usize,
+    pub(crate) bytes: usize,
 }
 
-/// The messages under `subjects` from sequence `from` on, as many as `portion` allows; and where to go on, if there are more.
+/// Reads one page of the messages that match `subjects`, starting at sequence `from`. Also returns
+/// the start of the next page, if there is one.
 pub(crate) async fn browse(
     jetstream: &jetstream::Context,
     stream: &str,
     subjects: &str,
     from: u64,
-    portion: Portion,
+    page_size: PageSize,
 ) -> Result<(Vec<StreamMessage>, Option<u64>), QueueError> {
     let client = jetstream.client();
     let inbox = client.new_inbox();
     let answers = client.subscribe(inbox.clone()).await;
     let mut answers = answers.map_err(QueueError::refused)?;
-    let Portion { messages, octets } = portion;
+    let PageSize { messages, bytes } = page_size;
     let request = format!(
-        r#"{{"seq":{from},"next_by_subj":"{subjects}","batch":{messages},"max_bytes":{octets}}}"#
+        r#"{{"seq":{from},"next_by_subj":"{subjects}","batch":{messages},"max_bytes":{bytes}}}"#
     );
     let to = format!("$JS.API.DIRECT.GET.{stream}");
     let asked = client.publish_with_reply(to, inbox, request.into()).await;
     asked.map_err(QueueError::refused)?;
     let (mut read, mut has_more) = (Vec::new(), false);
     loop {
-        let answer = tokio::time::timeout(ANSWER, answers.next()).await;
+        let answer = tokio::time::timeout(READ_TIMEOUT, answers.next()).await;
         let answer = answer.map_err(|_| QueueError::refused("the stream was not read in time"))?;
         let answer = answer.ok_or_else(|| QueueError::refused("the connection was closed"))?;
         match answer.status {
@@ -61,7 +62,7 @@ pub(crate) async fn browse(
     Ok((read, last.filter(|_| has_more).map(|last| last + 1)))
 }
 
-/// The message that an answer brings.
+/// Extracts the stored message from an answer. Its `time` is not filled in.
 fn stored(answer: Message) -> Option<StreamMessage> {
     Some(StreamMessage {
         subject: header::<String>(&answer, "Nats-Subject")?.into(),

@@ -8,8 +8,8 @@ use model::ByteSize;
 
 use crate::{Settings, SetupError};
 
-/// Refuses limits that add up to more than half of the smallest server's storage. With as many copies as servers each
-/// holds all of it.
+/// Refuses limits that add up to more than half of the smallest server's storage. With as many
+/// replicas as servers, each server stores all data.
 pub(crate) fn check(settings: &Settings, smallest_storage: u64) -> Result<(), SetupError> {
     let (ready, events) = (settings.ready_bytes, settings.event_bytes);
     if ready.0.saturating_add(events.0) <= smallest_storage / 2 {

@@ -18,17 +18,17 @@ use model::{Class, Domain, Job, JobId, MessageId, Tenant, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::made::{made, made_anew};
-use crate::silence::in_time;
+use crate::recreated::{creation_time, recreated};
 use crate::streams::CANCELLED;
+use crate::timeout::with_timeout;
 use crate::{Publisher, QueueError};
 
-/// The pause before a watch that ended begins again.
-const PAUSE: Duration = Duration::from_secs(1);
-/// How long the bucket may be silent while what stands in it is read: a server that dies meanwhile says nothing more, and every job
-/// waits for that.
-const SILENCE: Duration = Duration::from_secs(10);
-/// With how many cancellations the old ones are cleared away for the first time.
+/// The delay before a watch restarts.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The timeout for each step of loading the bucket. A server that dies during the load sends no
+/// error, and all jobs wait for the first load.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The cache size at which expired cancellations are first removed.
 const FIRST_SWEEP: usize = 1024;
 
 /// Asks for jobs to be cancelled; cheap to clone.
@@ -50,12 +50,13 @@ impl Canceller {
         Ok(Self { store, publisher })
     }
 
-    /// Puts up the cancellation of a message: for all of its jobs, known or not.
+    /// Stores the cancellation of a message. It applies to all jobs of the message.
     pub async fn cancel_message(&self, tenant: &Tenant, id: MessageId) -> Result<(), QueueError> {
         self.put(message_key(tenant, id)).await
     }
 
-    /// Puts up cancellations for whatever message or job has this id, known or not: it ends when it is due.
+    /// Stores cancellations for an id that may belong to a message or to a job. The jobs end when
+    /// they become due.
     pub async fn cancel_unknown(&self, tenant: &Tenant, id: MessageId) -> Result<(), QueueError> {
         self.put(message_key(tenant, id)).await?;
         self.put(job_key(tenant, JobId::from_bytes(*id.as_bytes())))
@@ -94,60 +95,60 @@ fn job_key(tenant: &Tenant, id: JobId) -> String {
     format!("{tenant}.j.{id}")
 }
 
-/// Every cancellation there is; cheap to clone.
+/// A local cache of all cancellations; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Cancellations {
-    known: Arc<RwLock<KnownCancellations>>,
+    cache: Arc<RwLock<CancellationCache>>,
     loaded: watch::Sender<bool>,
-    kept: Duration,
+    retention: Duration,
 }
 
 impl Cancellations {
-    /// No cancellations yet, and the task that follows the bucket, which keeps each for `kept`.
+    /// Returns an empty cache and the task that fills it. The bucket keeps entries for `retention`.
     pub(crate) fn follow(
         jetstream: jetstream::Context,
-        kept: Duration,
+        retention: Duration,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let cancellations = Self {
-            known: Arc::default(),
+            cache: Arc::default(),
             loaded: watch::Sender::new(false),
-            kept,
+            retention,
         };
-        (cancellations.clone(), cancellations.keep(jetstream))
+        (cancellations.clone(), cancellations.run(jetstream))
     }
 
-    /// Resolves once every cancellation that stood in the bucket is known.
+    /// Waits until the bucket has been loaded once.
     pub async fn loaded(&self) {
-        // Fails only if the sender were gone, and this value holds it.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.loaded.subscribe().wait_for(|loaded| *loaded).await;
     }
 
-    /// Whether `job`, or the message it is a copy of, was cancelled.
-    pub fn contain(&self, job: &Job) -> bool {
-        let known = self.known.read();
-        let keys = &known.unwrap_or_else(PoisonError::into_inner).keys;
+    /// Whether `job` or its message was cancelled.
+    pub fn contains(&self, job: &Job) -> bool {
+        let cache = self.cache.read();
+        let keys = &cache.unwrap_or_else(PoisonError::into_inner).keys;
         !keys.is_empty()
             && (keys.contains_key(&job_key(&job.tenant, job.id))
                 || keys.contains_key(&message_key(&job.tenant, job.message_id)))
     }
 
-    async fn keep(self, jetstream: jetstream::Context) {
+    async fn run(self, jetstream: jetstream::Context) {
         loop {
             if let Err(error) = self.watch(&jetstream).await {
                 tracing::warn!(%error, "cancellations not followed, trying again");
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Reads what stands in the bucket, and follows it until a nats-server has lost it.
+    /// Loads the bucket, then watches it until the watch ends or the bucket is recreated.
     async fn watch(&self, jetstream: &jetstream::Context) -> Result<(), QueueError> {
-        let (entries, mut keys, made_at) = in_time(SILENCE, open(jetstream)).await??;
-        while let Some(key) = in_time(SILENCE, keys.next()).await? {
+        let (entries, mut keys, created_at) = with_timeout(READ_TIMEOUT, open(jetstream)).await??;
+        while let Some(key) = with_timeout(READ_TIMEOUT, keys.next()).await? {
             self.insert(key.map_err(QueueError::refused)?);
         }
         self.loaded.send_replace(true);
-        let is_gone = made_anew(jetstream.clone(), format!("KV_{CANCELLED}"), made_at);
+        let is_gone = recreated(jetstream.clone(), format!("KV_{CANCELLED}"), created_at);
         let mut entries = entries.take_until(Box::pin(is_gone));
         while let Some(entry) = entries.next().await {
             let entry = entry.map_err(QueueError::refused)?;
@@ -160,39 +161,39 @@ impl Cancellations {
     }
 
     fn insert(&self, key: String) {
-        self.change(|known| known.insert(key, Instant::now(), self.kept));
+        self.change(|cache| cache.insert(key, Instant::now(), self.retention));
     }
 
     fn remove(&self, key: &str) {
-        self.change(|known| known.keys.remove(key));
+        self.change(|cache| cache.keys.remove(key));
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut KnownCancellations) -> T) -> T {
-        let known = self.known.write();
-        change(&mut known.unwrap_or_else(PoisonError::into_inner))
+    fn change<T>(&self, change: impl FnOnce(&mut CancellationCache) -> T) -> T {
+        let cache = self.cache.write();
+        change(&mut cache.unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// What comes into the bucket from now on, and the keys that stand in it: in this order, so that nothing falls between. And when it
-/// was made.
+/// Returns a watch of the bucket, its current keys and its creation time. The watch starts before
+/// the keys are listed, so that no entry is missed.
 async fn open(jetstream: &jetstream::Context) -> Result<(kv::Watch, kv::Keys, i64), QueueError> {
     let store = jetstream.get_key_value(CANCELLED).await;
     let store = store.map_err(QueueError::refused)?;
     let entries = store.watch_all().await.map_err(QueueError::refused)?;
     let keys = store.keys().await.map_err(QueueError::refused)?;
     let status = store.status().await.map_err(QueueError::refused)?;
-    Ok((entries, keys, made(&status.info)))
+    Ok((entries, keys, creation_time(&status.info)))
 }
 
-/// The cancellations, and since when each is known.
+/// The keys of the cancellations, each with the time at which it was last received.
 #[derive(Debug)]
-struct KnownCancellations {
+struct CancellationCache {
     keys: HashMap<String, Instant>,
-    /// With how many of them the old ones are cleared away: the bucket forgets by age and tells nobody.
+    /// The size at which expired keys are removed. The bucket does not announce expiry.
     sweep_at: usize,
 }
 
-impl Default for KnownCancellations {
+impl Default for CancellationCache {
     fn default() -> Self {
         Self {
             keys: HashMap::new(),
@@ -201,14 +202,14 @@ impl Default for KnownCancellations {
     }
 }
 
-impl KnownCancellations {
-    /// Adds one at `now`, where each is kept for `kept`.
-    fn insert(&mut self, key: String, now: Instant, kept: Duration) {
+impl CancellationCache {
+    /// Adds `key`. If a sweep is due, removes the keys that are older than `retention`.
+    fn insert(&mut self, key: String, now: Instant, retention: Duration) {
         self.keys.insert(key, now);
         if self.keys.len() >= self.sweep_at {
             self.keys
-                .retain(|_, since| now.saturating_duration_since(*since) < kept);
-            // Most of the time there is nothing to clear away, and looking takes as long as there are many.
+                .retain(|_, since| now.saturating_duration_since(*since) < retention);
+            // A sweep visits every key and seldom removes any, so wait until the size has doubled.
             self.sweep_at = FIRST_SWEEP.max(2 * self.keys.len());
         }
     }
@@ -219,38 +220,38 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn old_tombstones_are_cleared_away_by_and_by() {
-        let (mut known, kept, mut now) = (
-            KnownCancellations::default(),
+    async fn expired_cancellations_are_removed() {
+        let (mut cache, retention, mut now) = (
+            CancellationCache::default(),
             Duration::from_secs(60),
             Instant::now(),
         );
         for number in 0..100_000 {
             now += Duration::from_millis(10);
-            known.insert(number.to_string(), now, kept);
-            // A minute's worth, and as many again.
-            assert!(known.keys.len() <= 2 * 6000);
+            cache.insert(number.to_string(), now, retention);
+            // At most twice the keys of one retention period.
+            assert!(cache.keys.len() <= 2 * 6000);
         }
-        assert!(known.keys.contains_key("99999"));
+        assert!(cache.keys.contains_key("99999"));
     }
 
-    /// As when the bucket is read again after an outage.
+    /// This happens when the bucket is reloaded after an outage.
     #[test]
-    fn nothing_is_looked_through_for_those_that_are_known() {
-        let (mut known, now, kept) = (
-            KnownCancellations::default(),
+    fn inserting_known_keys_causes_no_sweep() {
+        let (mut cache, now, retention) = (
+            CancellationCache::default(),
             Instant::now(),
             Duration::from_secs(60),
         );
         let many = 64 * FIRST_SWEEP;
         for number in 0..many {
-            known.insert(number.to_string(), now, kept);
+            cache.insert(number.to_string(), now, retention);
         }
-        let sweep_at = known.sweep_at;
+        let sweep_at = cache.sweep_at;
         assert!(sweep_at > many);
         for number in 0..many {
-            known.insert(number.to_string(), now, kept);
+            cache.insert(number.to_string(), now, retention);
         }
-        assert_eq!(known.sweep_at, sweep_at);
+        assert_eq!(cache.sweep_at, sweep_at);
     }
 }

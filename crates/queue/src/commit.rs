@@ -1,8 +1,10 @@
-//! Stores several messages in one stream together: one atomic batch, one sync, one acknowledgement (ADR 18).
+//! Stores several messages in one stream together: one atomic batch, one sync, one acknowledgement
+//! (ADR 18).
 //!
-//! An acknowledged batch is stored completely. If the acknowledgement is missing for any reason, each message is
-//! published alone, and the stream keeps one copy of it, by its id or subject. nats-server 2.15.1 can store only a
-//! part of a batch, without an answer, if its storage becomes full in the middle.
+//! An acknowledged batch is stored completely. If the acknowledgement is missing for any reason,
+//! each message is published alone, and the stream deduplicates it by its id or subject.
+//! nats-server 2.15.1 can store only a part of a batch, without an answer, if its storage becomes
+//! full in the middle.
 
 use std::time::Duration;
 
@@ -16,21 +18,21 @@ use futures_util::future::join_all;
 use model::JobId;
 
 use crate::QueueError;
-use crate::group::{Committed, Item, Most};
+use crate::group::{BatchLimits, Committed, Item};
 
-/// Under load, this many jobs hold several to each domain, which then share a message. Larger batches save nothing more. Nobody
-/// waits for company.
-pub(crate) const MOST: Most = Most {
+/// Under load, 256 jobs include several for each domain, and these share a message. Larger batches
+/// save nothing more. A batch does not wait for more jobs.
+pub(crate) const BATCH_LIMITS: BatchLimits = BatchLimits {
     items: 256,
-    octets: 4 << 20,
-    pause: Duration::ZERO,
+    bytes: 4 << 20,
+    linger: Duration::ZERO,
 };
 
-/// Fewer go side by side, each by itself: a nats-server makes a store of its own for every batch, which costs as much as
-/// some messages do.
-pub(crate) const LEAST: usize = 8;
+/// Fewer messages are published separately and concurrently. nats-server creates a store for each
+/// atomic batch, which costs as much as several messages.
+pub(crate) const MIN_BATCH: usize = 8;
 
-/// A message on its way to a stream.
+/// A NATS message to publish.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
     pub(crate) subject: String,
@@ -39,7 +41,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// One that its stream keeps once under `id`.
+    /// A message that the stream deduplicates by `id`.
     pub(crate) fn once(subject: String, id: &str, payload: Bytes) -> Self {
         let mut headers = HeaderMap::new();
         headers.insert(NATS_MESSAGE_ID, id);
@@ -52,21 +54,21 @@ impl Entry {
 }
 
 impl Item for Entry {
-    fn octets(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.payload.len()
     }
 }
 
-/// Stores all of `batch` together, and a few one by one; what became of each.
+/// Stores `batch` atomically, or separately if it is small. Returns the result for each message.
 pub(crate) async fn store(jetstream: &jetstream::Context, batch: &[Entry]) -> Vec<Committed> {
-    if batch.len() < LEAST {
+    if batch.len() < MIN_BATCH {
         return join_all(batch.iter().map(|entry| store_one(jetstream, entry))).await;
     }
     let outcome = match store_all(jetstream, batch).await {
         Ok(()) => Committed::Stored,
         Err(error) => {
-            tracing::debug!(%error, messages = batch.len(), "batch not committed, publishing each job by itself");
-            Committed::Alone
+            tracing::debug!(%error, messages = batch.len(), "batch not committed, publishing each message separately");
+            Committed::RetryAlone
         }
     };
     vec![outcome; batch.len()]
@@ -76,13 +78,13 @@ async fn store_one(jetstream: &jetstream::Context, entry: &Entry) -> Committed {
     match publish_one(jetstream, entry).await {
         Ok(()) => Committed::Stored,
         Err(error) => {
-            tracing::debug!(%error, "job not stored yet, publishing it again");
-            Committed::Alone
+            tracing::debug!(%error, "message not stored yet, publishing it again");
+            Committed::RetryAlone
         }
     }
 }
 
-/// Stores all of `batch`. An error does not say how much is stored: of what is, nothing is missing in front.
+/// Stores all of `batch`. After an error, any prefix of it may be stored.
 pub(crate) async fn store_all(
     jetstream: &jetstream::Context,
     batch: &[Entry],
@@ -110,7 +112,7 @@ pub(crate) async fn publish_one(
     Ok(())
 }
 
-/// One atomic batch (ADR-50 of NATS): `rest` without an answer, and `last`, which commits.
+/// Publishes an atomic batch (ADR-50 of NATS). Only `last`, which commits it, gets a reply.
 async fn publish_all(
     jetstream: &jetstream::Context,
     rest: &[Entry],
@@ -140,9 +142,9 @@ async fn publish_all(
     if stored.batch_size == Some(size as u64) {
         Ok(())
     } else {
-        let told = stored.batch_size;
+        let acknowledged = stored.batch_size;
         Err(QueueError::Refused(format!(
-            "a batch of {size} was acknowledged as one of {told:?}"
+            "nats-server acknowledged {acknowledged:?} messages of a batch of {size}"
         )))
     }
 }

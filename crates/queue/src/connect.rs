@@ -9,18 +9,18 @@ use model::{Clock as _, SystemClock, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::dial::{another, dial, jetstream_over, options};
+use crate::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::ingests;
 use crate::streams::{DIRECTORY, ORDERS};
 use crate::{
-    Backlogs, Blobs, Cancellations, Canceller, Condition, Directory, Encode, EventReader,
-    EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Peers, Publisher, Puller,
-    QueueError, Read, Reports, Settings, SetupError, Stage, SuppressionNews, SuppressionStore,
+    Backlogs, Blobs, Cancellations, Canceller, ClusterStatus, Decode, Directory, Encode,
+    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Peers, Publisher,
+    Puller, QueueError, Reports, Settings, SetupError, Stage, SuppressionStore, SuppressionUpdate,
 };
 
-/// How long something that was set up may be out of reach, as while its leader is elected, and how often it is tried.
-const ELECTION: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(500);
+/// How long a stream may be unavailable, for example during a leader election.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A connection to the queue; cheap to clone.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Connects to one of the servers. Reconnects by itself for ever after.
+    /// Connects to one of the servers. After that, the client reconnects automatically.
     pub async fn connect(settings: Settings) -> Result<Self, SetupError> {
         let (connected, connections) = watch::channel(SystemClock.now());
         let options = options(&settings, "postrider")
@@ -78,20 +78,21 @@ impl Queue {
 
     /// Asks every server whether it syncs before it acknowledges, unless [`SyncPolicy`](crate::SyncPolicy) forbids
     /// it, and how full it is.
-    pub async fn check(&self) -> Result<Condition, SetupError> {
+    pub async fn check(&self) -> Result<ClusterStatus, SetupError> {
         crate::durability::check(&self.settings).await
     }
 
     /// Returns an error if the limits of the streams are more than half of the smallest server's storage. Does
     /// nothing if the servers were not asked.
-    pub fn check_budget(&self, condition: &Condition) -> Result<(), SetupError> {
-        match condition.smallest_storage {
+    pub fn check_budget(&self, status: &ClusterStatus) -> Result<(), SetupError> {
+        match status.smallest_storage {
             Some(storage) => crate::budget::check(&self.settings, storage),
             None => Ok(()),
         }
     }
 
-    /// Makes and migrates every stream and consumer; safe to repeat and to run from many processes at once.
+    /// Creates or updates every stream and consumer. It is idempotent, and many processes may run
+    /// it at once.
     pub async fn set_up(&self) -> Result<(), SetupError> {
         crate::streams::set_up(&self.jetstream, &self.lanes, &self.settings).await?;
         crate::time::compare(&self.client).await;
@@ -108,7 +109,8 @@ impl Queue {
         crate::time::keep(self.client.clone())
     }
 
-    /// The streams that [`set_up`](Self::set_up) has made and that are gone: a server came back without its data.
+    /// The streams that [`set_up`](Self::set_up) creates and that do not exist, for example because
+    /// a server has lost its data.
     pub async fn missing(&self) -> Result<BTreeSet<String>, SetupError> {
         crate::streams::missing(&self.jetstream, &self.lanes).await
     }
@@ -123,7 +125,7 @@ impl Queue {
         self.connections.clone()
     }
 
-    /// How long a pulled job may go without a sign of life.
+    /// How long nats-server waits for the renewal of a job lease before it redelivers the job.
     pub fn ack_wait(&self) -> Duration {
         self.settings.ack_wait
     }
@@ -133,7 +135,7 @@ impl Queue {
         &self.lanes
     }
 
-    /// How much waits in each lane, and the task that keeps asking.
+    /// The backlog of each lane, and the task that polls it.
     pub fn backlogs(&self) -> (Backlogs, impl Future<Output = ()> + Send + use<>) {
         Backlogs::follow(self.publisher())
     }
@@ -148,7 +150,8 @@ impl Queue {
         Peers::new(self.client.clone())
     }
 
-    /// How many ingest services run, this one among them, and the task that keeps count. Only ingest runs it.
+    /// The number of ingest processes, including this one, and the task that updates it. Only
+    /// ingest may run the task.
     pub fn ingests(
         &self,
     ) -> (
@@ -158,12 +161,12 @@ impl Queue {
         ingests::count(self.client.clone())
     }
 
-    /// The live workers of this egress group, this one among them.
+    /// The live workers of this egress group, including this one.
     pub fn members(&self) -> Members {
         Members::new(self.jetstream.clone(), &self.settings)
     }
 
-    /// The table of what this process holds, and the task that keeps it held.
+    /// The job leases of this process, and the task that renews them.
     pub fn job_leases(&self) -> (JobLeases, impl Future<Output = ()> + Send + use<>) {
         JobLeases::new(self.client.clone(), &self.settings)
     }
@@ -180,7 +183,7 @@ impl Queue {
         Puller::new(publisher, lane, class, stage, leases, &self.settings)
     }
 
-    /// Records events in batches that `encode` makes, and the task that publishes them.
+    /// A recorder of events, and the task that publishes them. `encode` builds each batch.
     pub fn event_recorder(
         &self,
         encode: Encode,
@@ -198,21 +201,24 @@ impl Queue {
         Reports::new(self.jetstream.clone(), self.publisher(), &self.settings)
     }
 
-    /// What senders are to be told of by mail.
+    /// The failures that wait for a bounce mail.
     pub fn failures(&self) -> Failures {
         Failures::new(self.jetstream.clone(), self.publisher(), &self.settings)
     }
 
-    /// The stores of bodies, over a connection of their own. A large body would stand in front of jobs; and while a nats-server (2.15.1)
-    /// removes one, up to 40 ms among a hundred thousand, it reads nothing else from the connection that asked for it.
+    /// Opens the stores of bodies on a dedicated connection, so that a large body does not delay
+    /// jobs. Also, while nats-server (2.15.1) deletes a body, it reads nothing else from that
+    /// connection. This takes up to 40 ms with 100,000 stored bodies.
     pub async fn blobs(&self) -> Result<Blobs, QueueError> {
-        open(|| async { Blobs::open(&another(&self.settings, "postrider bodies").await?).await })
-            .await
+        retry_open(|| async {
+            Blobs::open(&dedicated_connection(&self.settings, "postrider bodies").await?).await
+        })
+        .await
     }
 
     /// Asks for jobs to be cancelled.
     pub async fn canceller(&self) -> Result<Canceller, QueueError> {
-        open(|| Canceller::open(&self.jetstream, self.publisher())).await
+        retry_open(|| Canceller::open(&self.jetstream, self.publisher())).await
     }
 
     /// Every cancelled job, and the task that keeps the list current.
@@ -223,55 +229,55 @@ impl Queue {
     /// The directory, and the task that keeps it up to date.
     pub fn directory<T: Send + Sync + 'static>(
         &self,
-        read: Read<T>,
+        decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), DIRECTORY, read)
+        Directory::follow(self.jetstream.clone(), DIRECTORY, decode)
     }
 
-    /// What operators have ordered, and the task that keeps that current.
+    /// The operators' orders, and the task that keeps them up to date.
     pub fn orders<T: Send + Sync + 'static>(
         &self,
-        read: Read<T>,
+        decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), ORDERS, read)
+        Directory::follow(self.jetstream.clone(), ORDERS, decode)
     }
 
     /// The stored suppression list.
     pub async fn suppressions(&self) -> Result<SuppressionStore, QueueError> {
-        open(|| SuppressionStore::open(&self.jetstream)).await
+        retry_open(|| SuppressionStore::open(&self.jetstream)).await
     }
 
-    /// Passes the whole suppression list to `hear`, and then every change, forever.
-    pub fn follow_suppressions<Hear>(
+    /// Passes the whole suppression list to `on_update`, and then every change, forever.
+    pub fn follow_suppressions<OnUpdate>(
         &self,
-        hear: Hear,
-    ) -> impl Future<Output = ()> + Send + use<Hear>
+        on_update: OnUpdate,
+    ) -> impl Future<Output = ()> + Send + use<OnUpdate>
     where
-        Hear: FnMut(SuppressionNews) + Send,
+        OnUpdate: FnMut(SuppressionUpdate) + Send,
     {
-        crate::suppression_store::follow(self.jetstream.clone(), hear)
+        crate::suppression_store::follow(self.jetstream.clone(), on_update)
     }
 
-    /// Sends what is buffered and closes the connection.
+    /// Flushes and closes the connection.
     pub async fn close(&self) {
         if let Err(error) = self.client.drain().await {
-            tracing::debug!(%error, "drain the connection");
+            tracing::debug!(%error, "NATS connection not drained");
         }
     }
 }
 
-/// Opens what [`Queue::set_up`] made, through the loss of a server that leads it.
-async fn open<T, F, Trying>(attempt: F) -> Result<T, QueueError>
+/// Opens a stream or bucket. Retries for [`ELECTION_TIMEOUT`], in case its leader has failed.
+async fn retry_open<T, F, Attempt>(attempt: F) -> Result<T, QueueError>
 where
-    F: Fn() -> Trying,
-    Trying: Future<Output = Result<T, QueueError>>,
+    F: Fn() -> Attempt,
+    Attempt: Future<Output = Result<T, QueueError>>,
 {
-    let deadline = Instant::now() + ELECTION;
+    let deadline = Instant::now() + ELECTION_TIMEOUT;
     loop {
         match attempt().await {
             Err(error) if Instant::now() < deadline => {
-                tracing::debug!(%error, "not opened yet, trying again");
-                tokio::time::sleep(PAUSE).await;
+                tracing::debug!(%error, "stream or bucket not opened yet, trying again");
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             ended => return ended,
         }

@@ -1,13 +1,15 @@
 //! Identifies the connection and the nats-server process that delivered a job.
 //!
-//! While there is no connection, the client library keeps what it should send, and sends it over the next connection.
-//! By then a server may have lost what it had not synced, and may have given the sequence number of one job to
-//! another. So a job is settled only over the connection that delivered it. Otherwise it is delivered again.
+//! While there is no connection, the client library keeps what it should send, and sends it over
+//! the next connection. By then a server may have lost what it had not synced, and may have given
+//! the sequence number of one job to another. So a job is settled only over the connection that
+//! delivered it. Otherwise it is delivered again.
 //!
-//! After a nats-server process has died, it may no longer know which worker has which job, and may deliver a job to a
-//! second worker as if for the first time. If streams have copies, this usually needs the death of all their servers,
-//! including the connected one (ADR 10); in other cases the delivery count shows it. Each nats-server process has its
-//! own id. So the death of a server differs from a broken connection.
+//! After a nats-server process has died, it may no longer know which worker has which job, and may
+//! deliver a job to a second worker as if for the first time. If streams have replicas, this
+//! usually needs the death of all their servers, including the connected one (ADR 10); in other
+//! cases the delivery count shows it. Each nats-server process has its own id. So the death of a
+//! server differs from a broken connection.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,16 +22,16 @@ use tokio::time::Instant;
 
 use crate::QueueError;
 
-/// How often it is looked at whether there is a connection again.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long a request waits for one.
-const IN_TIME: Duration = Duration::from_secs(5);
-/// After so long what the client says of a connection is not of the one before.
-const BELIEVED: Duration = Duration::from_millis(100);
+/// How often to check for a connection while there is none.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a request waits for a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the client's server info may still describe the previous connection.
+const SERVER_INFO_DELAY: Duration = Duration::from_millis(100);
 /// How far clocks may be apart.
-pub(crate) const CLOCKS: Duration = Duration::from_secs(5);
+pub(crate) const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
-/// One of the connections of a client, in the order in which they were made. The default is before all of them.
+/// The serial number of a client's connection. The default is lower than that of any connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Connection(u64);
 
@@ -39,41 +41,44 @@ impl Connection {
     }
 }
 
-/// Tells the connections of a client apart, and the processes that they lead to; cheap to clone.
+/// Tracks a client's connections and their nats-server processes; cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Connections {
     client: Client,
-    last: Arc<Mutex<Last>>,
+    last: Arc<Mutex<LastConnection>>,
 }
 
-/// The connection that was looked at last.
+/// The latest connection whose server is known.
 #[derive(Debug, Default)]
-struct Last {
+struct LastConnection {
     connection: Connection,
     leads_to: Peer,
-    /// The first that led to the same process.
+    /// The first of the consecutive connections to the same server process.
     first: Connection,
-    /// What was stored before this may have been given to somebody else; `None` where nobody has said.
-    since: Option<Timestamp>,
-    /// What is not believed yet, and when it was heard first.
-    heard: Option<(Connection, Peer, Instant)>,
+    /// The latest known restart or consumer reset, if any. nats-server may have forgotten
+    /// deliveries of jobs that were stored before it.
+    started_by: Option<Timestamp>,
+    /// Server info that may be stale, and when it was first seen.
+    candidate: Option<(Connection, Peer, Instant)>,
 }
 
 /// The other end of a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Peer {
-    /// The id of the process.
+    /// The id of the nats-server process.
     server: String,
-    /// What it calls this connection, and no other.
+    /// The server's unique id for this connection.
     client: u64,
 }
 
-impl Last {
-    /// There is `connection`, and by what the client says it leads to `peer`: the first that led to the same process.
+impl LastConnection {
+    /// Records that `connection` leads to `peer`. Returns the first of the consecutive connections
+    /// to this server process.
     ///
-    /// The client counts a connection a moment before it says where that leads, so it may still mean the one before. `None`
-    /// where it does, and for a while where the one before was never looked at.
-    fn first_to_the_same(
+    /// The client counts a new connection before it updates its server info, so `peer` may be
+    /// stale. Returns `None` if `peer` is unchanged. If the previous connection was never observed,
+    /// returns `None` until `peer` has been stable for `SERVER_INFO_DELAY`.
+    fn first_to_same_server(
         &mut self,
         connection: Connection,
         peer: Peer,
@@ -82,28 +87,27 @@ impl Last {
         if peer == self.leads_to {
             return None;
         }
-        if connection != self.connection.next() && !self.has_heard_for_long(connection, &peer, now)
-        {
+        if connection != self.connection.next() && !self.is_stable(connection, &peer, now) {
             return None;
         }
         if peer.server != self.leads_to.server {
-            let is_another = self.first != Connection::default();
-            // By our clock: what is stored is stored by the broker's.
-            let seen = SystemClock.now().checked_add(CLOCKS).ok();
-            self.since = seen.filter(|_| is_another).or(self.since);
+            let is_new_server = self.first != Connection::default();
+            // Storage times come from nats-server's clock, so allow for skew.
+            let seen = SystemClock.now().checked_add(MAX_CLOCK_SKEW).ok();
+            self.started_by = seen.filter(|_| is_new_server).or(self.started_by);
             self.first = connection;
         }
-        (self.connection, self.leads_to, self.heard) = (connection, peer, None);
+        (self.connection, self.leads_to, self.candidate) = (connection, peer, None);
         Some(self.first)
     }
 
-    fn has_heard_for_long(&mut self, connection: Connection, peer: &Peer, now: Instant) -> bool {
-        match &self.heard {
-            Some((heard, leads_to, since)) if *heard == connection && leads_to == peer => {
-                now.saturating_duration_since(*since) >= BELIEVED
+    fn is_stable(&mut self, connection: Connection, peer: &Peer, now: Instant) -> bool {
+        match &self.candidate {
+            Some((candidate, leads_to, since)) if *candidate == connection && leads_to == peer => {
+                now.saturating_duration_since(*since) >= SERVER_INFO_DELAY
             }
             Some(_) | None => {
-                self.heard = Some((connection, peer.clone(), now));
+                self.candidate = Some((connection, peer.clone(), now));
                 false
             }
         }
@@ -116,43 +120,46 @@ impl Connections {
             client,
             last: Arc::default(),
         };
-        connections.first_to_the_same();
+        connections.first_to_same_server();
         connections
     }
 
-    /// The connection there is. The client counts a connection before it says that there is one.
+    /// The current connection. The client counts a connection before it reports `Connected`.
     pub(crate) fn current(&self) -> Option<Connection> {
         let is_connected = self.client.connection_state() == State::Connected;
-        let made = self.client.statistics();
-        is_connected.then(|| Connection(made.connects.load(Ordering::Acquire)))
+        let statistics = self.client.statistics();
+        is_connected.then(|| Connection(statistics.connects.load(Ordering::Acquire)))
     }
 
-    /// Whether the process that gave us something over `connection` is known to be there still. One that is not may have forgotten
-    /// that, and given it to somebody else as if for the first time.
+    /// Whether the client is known to be still connected to the server process of `connection`. If
+    /// not, a job from that connection may reach another worker as a first delivery.
     pub(crate) fn remembers(&self, connection: Connection) -> bool {
-        let is_there = |first| first <= connection;
-        self.current() == Some(connection) || self.first_to_the_same().is_some_and(is_there)
+        let is_same_server = |first| first <= connection;
+        self.current() == Some(connection)
+            || self.first_to_same_server().is_some_and(is_same_server)
     }
 
-    /// The process came up by `since`, by its own clock.
-    pub(crate) fn came_up(&self, since: Timestamp) {
+    /// Records that nats-server had started by `since`, by its own clock.
+    pub(crate) fn record_start(&self, since: Timestamp) {
         let mut last = self.lock();
-        last.since = last.since.max(Some(since));
+        last.started_by = last.started_by.max(Some(since));
     }
 
-    /// Whether a job that was stored at `stored_at` may have been given to somebody by a process that is no more, or has forgotten it.
-    pub(crate) fn may_have_given(&self, stored_at: Timestamp) -> bool {
-        if self.first_to_the_same().is_none() {
+    /// Whether nats-server may have forgotten a delivery of a job that was stored at `stored_at`.
+    pub(crate) fn may_have_delivered(&self, stored_at: Timestamp) -> bool {
+        if self.first_to_same_server().is_none() {
             return true;
         }
-        self.lock().since.is_some_and(|since| stored_at < since)
+        self.lock()
+            .started_by
+            .is_some_and(|since| stored_at < since)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Last> {
+    fn lock(&self) -> MutexGuard<'_, LastConnection> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn first_to_the_same(&self) -> Option<Connection> {
+    fn first_to_same_server(&self) -> Option<Connection> {
         let current = self.current()?;
         let mut last = self.lock();
         if last.connection == current {
@@ -163,25 +170,25 @@ impl Connections {
             server: info.server_id,
             client: info.client_id,
         };
-        // A later one may have been made between the two answers.
+        // The client may have reconnected between the two reads.
         (self.current() == Some(current))
-            .then(|| last.first_to_the_same(current, peer, Instant::now()))?
+            .then(|| last.first_to_same_server(current, peer, Instant::now()))?
     }
 
-    /// The connection there is, waiting for one.
-    pub(crate) async fn made(&self) -> Connection {
+    /// Waits until there is a connection, and returns it.
+    pub(crate) async fn wait(&self) -> Connection {
         loop {
             if let Some(connection) = self.current() {
                 return connection;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The same, waiting no longer than for an answer.
-    pub(crate) async fn made_in_time(&self) -> Result<Connection, QueueError> {
-        let made = tokio::time::timeout(IN_TIME, self.made()).await;
-        made.map_err(|_| QueueError::refused("there is no connection"))
+    /// Like `wait`, but fails after `CONNECT_TIMEOUT`.
+    pub(crate) async fn wait_with_timeout(&self) -> Result<Connection, QueueError> {
+        let connection = tokio::time::timeout(CONNECT_TIMEOUT, self.wait()).await;
+        connection.map_err(|_| QueueError::refused("not connected to NATS"))
     }
 }
 
@@ -195,37 +202,37 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_restart_is_told_from_a_broken_connection() {
-        let mut last = Last::default();
-        let mut look = |connection, server, client| {
+    async fn a_restart_differs_from_a_broken_connection() {
+        let mut last = LastConnection::default();
+        let mut observe = |connection, server, client| {
             let peer = peer(server, client);
-            last.first_to_the_same(Connection(connection), peer, Instant::now())
+            last.first_to_same_server(Connection(connection), peer, Instant::now())
         };
-        assert_eq!(look(1, "first", 8), Some(Connection(1)));
-        assert_eq!(look(2, "first", 9), Some(Connection(1)), "it broke");
-        assert_eq!(look(3, "first", 9), None, "not told yet where it leads");
-        tokio::time::advance(BELIEVED).await;
-        assert_eq!(look(3, "first", 9), None, "still not");
-        assert_eq!(look(3, "second", 5), Some(Connection(3)));
-        assert_eq!(look(4, "first", 10), Some(Connection(4)));
+        assert_eq!(observe(1, "first", 8), Some(Connection(1)));
+        assert_eq!(observe(2, "first", 9), Some(Connection(1)), "same server");
+        assert_eq!(observe(3, "first", 9), None, "stale server info");
+        tokio::time::advance(SERVER_INFO_DELAY).await;
+        assert_eq!(observe(3, "first", 9), None, "still stale");
+        assert_eq!(observe(3, "second", 5), Some(Connection(3)));
+        assert_eq!(observe(4, "first", 10), Some(Connection(4)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_unseen_connection_is_trusted_after_a_while() {
-        let mut last = Last::default();
-        let mut look = |connection, server, client| {
+        let mut last = LastConnection::default();
+        let mut observe = |connection, server, client| {
             let peer = peer(server, client);
-            last.first_to_the_same(Connection(connection), peer, Instant::now())
+            last.first_to_same_server(Connection(connection), peer, Instant::now())
         };
-        assert_eq!(look(1, "first", 8), Some(Connection(1)));
+        assert_eq!(observe(1, "first", 8), Some(Connection(1)));
         assert_eq!(
-            look(3, "first", 9),
+            observe(3, "first", 9),
             None,
-            "it may be the second that is meant"
+            "the server info may belong to connection 2"
         );
-        tokio::time::advance(BELIEVED / 2).await;
-        assert_eq!(look(3, "second", 5), None);
-        tokio::time::advance(BELIEVED).await;
-        assert_eq!(look(3, "second", 5), Some(Connection(3)));
+        tokio::time::advance(SERVER_INFO_DELAY / 2).await;
+        assert_eq!(observe(3, "second", 5), None);
+        tokio::time::advance(SERVER_INFO_DELAY).await;
+        assert_eq!(observe(3, "second", 5), Some(Connection(3)));
     }
 }

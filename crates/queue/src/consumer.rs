@@ -9,13 +9,13 @@ use async_nats::jetstream::{self, ErrorCode};
 
 use crate::{Settings, Stage};
 
-/// Its name in every stream.
+/// The consumer's name in every stream.
 pub(crate) const WORKERS: &str = "workers";
 
-/// Far above what the windows of all workers together may hold, so that the broker never stops a lane.
+/// Far above the sum of all workers' windows, so that nats-server never pauses a lane.
 const MAX_ACK_PENDING: i64 = 200_000;
 
-/// That of a stream whose jobs in `stage` are under the subject `jobs`.
+/// The consumer configuration for a stream of `stage`. `jobs` is the subject filter of its jobs.
 pub(crate) fn config(jobs: &str, stage: Stage, settings: &Settings) -> pull::Config {
     pull::Config {
         durable_name: Some(WORKERS.to_owned()),
@@ -34,8 +34,8 @@ pub(crate) fn config(jobs: &str, stage: Stage, settings: &Settings) -> pull::Con
     }
 }
 
-/// The consumer of `stream`, made if there is none.
-pub(crate) async fn find(
+/// Returns the consumer of `stream`. Creates it if it is missing.
+pub(crate) async fn get_or_create(
     jetstream: &jetstream::Context,
     config: &pull::Config,
     stream: &str,
@@ -44,7 +44,7 @@ pub(crate) async fn find(
     if !found.as_ref().is_err_and(is_missing) {
         return found;
     }
-    make(jetstream, config, stream).await?;
+    create_or_update(jetstream, config, stream).await?;
     jetstream.get_consumer_from_stream(WORKERS, stream).await
 }
 
@@ -55,14 +55,14 @@ fn is_missing(error: &ConsumerError) -> bool {
     )
 }
 
-/// Makes the consumer of `stream`, or changes the one there is.
-pub(crate) async fn make(
+/// Creates or updates the consumer of `stream`.
+pub(crate) async fn create_or_update(
     jetstream: &jetstream::Context,
     config: &pull::Config,
     stream: &str,
 ) -> Result<(), ConsumerError> {
-    let made = jetstream
+    let created = jetstream
         .create_consumer_on_stream(config.clone(), stream)
         .await;
-    made.map(|_: PullConsumer| ())
+    created.map(|_: PullConsumer| ())
 }

@@ -6,13 +6,14 @@ use std::str::FromStr;
 /// The position after a batch of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
-    /// When their stream was made, in milliseconds. After a nats-server has lost its data the same sequences stand for other events.
-    pub(crate) made_at: Option<i64>,
+    /// When the stream was created, in Unix milliseconds. A recreated stream reuses the sequences
+    /// for other events.
+    pub(crate) created_at: Option<i64>,
     pub(crate) sequence: u64,
 }
 
 impl Cursor {
-    /// The place in front of the last batch.
+    /// The position one batch earlier.
     #[must_use]
     pub fn before(self) -> Self {
         let sequence = self.sequence.saturating_sub(1);
@@ -22,8 +23,8 @@ impl Cursor {
 
 impl Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.made_at {
-            Some(made_at) => write!(f, "{}@{made_at}", self.sequence),
+        match self.created_at {
+            Some(created_at) => write!(f, "{}@{created_at}", self.sequence),
             None => write!(f, "{}", self.sequence),
         }
     }
@@ -33,12 +34,12 @@ impl FromStr for Cursor {
     type Err = std::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (sequence, made_at) = match text.split_once('@') {
-            Some((sequence, made_at)) => (sequence, Some(made_at.parse()?)),
+        let (sequence, created_at) = match text.split_once('@') {
+            Some((sequence, created_at)) => (sequence, Some(created_at.parse()?)),
             None => (text, None),
         };
         Ok(Self {
-            made_at,
+            created_at,
             sequence: sequence.parse()?,
         })
     }

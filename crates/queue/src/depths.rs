@@ -5,37 +5,38 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use model::{Class, Clock as _, SystemClock, Timestamp};
 
-use crate::copies::missing_copies;
+use crate::replicas::missing_replicas;
 use crate::{Lane, Publisher, QueueError, Stage};
 
-/// Streams that are asked about at once.
-const AT_ONCE: usize = 8;
+/// How many streams are queried concurrently.
+const CONCURRENCY: usize = 8;
 
 /// The number of jobs of one class.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Depth {
-    /// Jobs that are ready or in a worker's hands, about: the broker counts messages, which hold several.
+    /// Jobs in the ready streams, including jobs in progress. This is an estimate: nats-server
+    /// counts messages, and a message can contain several jobs.
     pub ready: u64,
-    /// Schedules that wait for their time; one may hold many jobs.
+    /// Messages in the deferred streams. A schedule can contain many jobs.
     pub schedules: u64,
-    /// How long the first of the ready jobs has been there.
+    /// The age of the oldest ready job.
     pub oldest: Duration,
-    /// Copies of streams that are missing or lag behind.
-    pub missing_copies: u64,
+    /// Stream replicas that are missing or lag behind.
+    pub missing_replicas: u64,
 }
 
 impl Publisher {
-    /// What the streams of `class` hold.
+    /// The depth of all streams of `class` together.
     pub async fn depth(&self, class: Class) -> Result<Depth, QueueError> {
         let now = SystemClock.now();
         let streams = self.lanes.lanes().flat_map(|lane| {
             let stages = lane.stages().iter();
             stages.map(move |stage| (lane, *stage))
         });
-        let asking = streams.map(|(lane, stage)| self.depth_of(lane, class, stage, now));
-        let asking = stream::iter(asking.collect::<Vec<_>>()).buffer_unordered(AT_ONCE);
-        asking
-            .try_fold(Depth::default(), async |sum, one| Ok(sum.with(one)))
+        let requests = streams.map(|(lane, stage)| self.depth_of(lane, class, stage, now));
+        let requests = stream::iter(requests.collect::<Vec<_>>()).buffer_unordered(CONCURRENCY);
+        requests
+            .try_fold(Depth::default(), async |sum, one| Ok(sum.merge(one)))
             .await
     }
 
@@ -51,7 +52,7 @@ impl Publisher {
         let stream = stream.map_err(QueueError::refused)?;
         let info = stream.cached_info();
         let depth = Depth {
-            missing_copies: missing_copies(info, info.config.num_replicas) as u64,
+            missing_replicas: missing_replicas(info, info.config.num_replicas) as u64,
             ..Depth::default()
         };
         let messages = info.state.messages;
@@ -61,12 +62,12 @@ impl Publisher {
                 ..depth
             },
             Stage::Ready => {
-                let density = self.densities.get(&name);
+                let per_message = self.jobs_per_message.get(&name);
                 let first = info.state.first_timestamp.unix_timestamp();
                 let age = now.as_second().saturating_sub(first);
                 let age = Duration::from_secs(age.try_into().unwrap_or_default());
                 Depth {
-                    ready: density.map_or(messages, |density| density.jobs(messages)),
+                    ready: per_message.map_or(messages, |per_message| per_message.jobs(messages)),
                     oldest: if messages > 0 { age } else { Duration::ZERO },
                     ..depth
                 }
@@ -76,12 +77,12 @@ impl Publisher {
 }
 
 impl Depth {
-    fn with(self, other: Self) -> Self {
+    fn merge(self, other: Self) -> Self {
         Self {
             ready: self.ready + other.ready,
             schedules: self.schedules + other.schedules,
             oldest: self.oldest.max(other.oldest),
-            missing_copies: self.missing_copies + other.missing_copies,
+            missing_replicas: self.missing_replicas + other.missing_replicas,
         }
     }
 }

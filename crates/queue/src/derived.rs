@@ -13,12 +13,12 @@ pub struct Derived<R, T> {
     directory: Directory<R>,
     changes: watch::Receiver<u64>,
     derive: Derive<R, T>,
-    /// With the change that it is of.
-    known: RwLock<Option<(u64, Arc<T>)>>,
+    /// The number of the directory's change, and the value computed for it.
+    cached: RwLock<Option<(u64, Arc<T>)>>,
 }
 
 impl<R: Send + Sync + 'static, T> Derived<R, T> {
-    /// What `derive` makes of `directory`, which is loaded.
+    /// Computes the value with `derive`. `directory` must be loaded.
     pub fn new(
         directory: Directory<R>,
         derive: impl Fn(&Directory<R>) -> T + Send + Sync + 'static,
@@ -27,23 +27,23 @@ impl<R: Send + Sync + 'static, T> Derived<R, T> {
             changes: directory.changes(),
             directory,
             derive: Box::new(derive),
-            known: RwLock::default(),
+            cached: RwLock::default(),
         }
     }
 
-    /// The value. All who ask between two changes share one.
+    /// Returns the value. It is cached until the directory changes.
     pub fn get(&self) -> Arc<T> {
         let change = *self.changes.borrow();
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some((of, value)) = &*known
-            && *of == change
+        let cached = self.cached.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some((cached_change, value)) = &*cached
+            && *cached_change == change
         {
             return Arc::clone(value);
         }
-        drop(known);
+        drop(cached);
         let value = Arc::new((self.derive)(&self.directory));
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        *known = Some((change, Arc::clone(&value)));
+        let mut cached = self.cached.write().unwrap_or_else(PoisonError::into_inner);
+        *cached = Some((change, Arc::clone(&value)));
         value
     }
 

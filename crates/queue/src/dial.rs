@@ -8,18 +8,18 @@ use percent_encoding::percent_decode_str;
 
 use crate::{QueueError, Settings, SetupError};
 
-/// How long a connection may take to be made, and a request to be answered.
-const IN_TIME: Duration = Duration::from_secs(5);
-/// Publishes in flight at once, over a whole connection; beyond it publishers wait.
+/// The timeout for connecting, and for each request.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit of unacknowledged publishes on one connection. Further publishers wait.
 const MAX_IN_FLIGHT: usize = 4096;
 
-/// How every connection is made. nats-server shows its `name`.
+/// The options of every connection. `name` appears in nats-server's monitoring.
 pub(crate) async fn options(settings: &Settings, name: &str) -> Result<ConnectOptions, SetupError> {
     let mut options = ConnectOptions::new()
         .name(name)
-        .connection_timeout(IN_TIME)
+        .connection_timeout(TIMEOUT)
         .ping_interval(Duration::from_secs(10))
-        .request_timeout(Some(IN_TIME));
+        .request_timeout(Some(TIMEOUT));
     if let Some((user, password)) = login(&settings.servers) {
         options = options.user_and_password(user, password);
     }
@@ -40,7 +40,7 @@ pub(crate) async fn dial(
 ) -> Result<Client, SetupError> {
     let client = options.connect(&settings.servers).await;
     client.map_err(|error| {
-        let servers: Vec<String> = settings.servers.iter().map(|one| shown(one)).collect();
+        let servers: Vec<String> = settings.servers.iter().map(|one| redacted(one)).collect();
         let servers = servers.join(", ");
         match error.kind() {
             ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => {
@@ -57,14 +57,14 @@ pub(crate) async fn dial(
 /// JetStream over `client`.
 pub(crate) fn jetstream_over(client: Client) -> jetstream::Context {
     ContextBuilder::new()
-        .timeout(IN_TIME)
+        .timeout(TIMEOUT)
         .max_ack_inflight(MAX_IN_FLIGHT)
         .backpressure_on_inflight(true)
         .build(client)
 }
 
-/// JetStream over one more connection, for what would hold up the others.
-pub(crate) async fn another(
+/// Opens JetStream on a new connection, for traffic that would delay the main one.
+pub(crate) async fn dedicated_connection(
     settings: &Settings,
     name: &str,
 ) -> Result<jetstream::Context, QueueError> {
@@ -73,18 +73,18 @@ pub(crate) async fn another(
     Ok(jetstream_over(client.map_err(QueueError::refused)?))
 }
 
-/// Why an address cannot be used. Does not repeat it: it may hold a password.
+/// Why an address cannot be used. The text omits the address, which may contain a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// No URL, or one of something else.
+    /// The address is no URL, lacks a host or has the wrong scheme.
     #[error("is not the address of a nats-server; write nats://host:port")]
     Server,
-    /// The user or the password has a character that means something else in an address.
+    /// The user or the password contains an unescaped URL delimiter.
     #[error(
         "has special characters in the user or the password; write them as %40 (@), %2F (/), %23 (#), %3F (?)"
     )]
     SpecialCharacter,
-    /// A user or a password stands alone.
+    /// There is a user without a password, or a password without a user.
     #[error("needs both a user and a password, or neither; write nats://user:password@host:port")]
     HalfLogin,
     /// Another server has another user or password.
@@ -97,7 +97,7 @@ pub enum AddressError {
     Monitor,
 }
 
-/// Checks the addresses of servers, each by itself and beside those before it.
+/// Checks each server address, and that its login matches the earlier ones.
 pub fn check_servers(servers: &[String]) -> Vec<Result<(), AddressError>> {
     let mut known = None;
     let check = |server: &String| {
@@ -121,7 +121,7 @@ pub fn check_servers(servers: &[String]) -> Vec<Result<(), AddressError>> {
     servers.iter().map(check).collect()
 }
 
-/// Whether the user or the password has a character that ends one of them, or the address, where it stands as it is.
+/// Whether the user or the password contains an unescaped URL delimiter.
 fn has_special_login(server: &str) -> bool {
     let address = server.split_once("://").map_or(server, |(_, rest)| rest);
     let login = address.rsplit_once('@').map(|(login, _)| login);
@@ -138,26 +138,29 @@ pub fn check_monitor(monitor: &str) -> Result<(), AddressError> {
     }
 }
 
-/// The user and password that stand in the first address with any: the library takes neither from there.
+/// The user and password of the first address that has a user. The client library ignores
+/// credentials in addresses.
 fn login(servers: &[String]) -> Option<(String, String)> {
     let addresses = servers.iter().filter_map(|server| server.parse().ok());
     let mut logins = addresses.filter_map(|address: ServerAddr| {
         let password = address.password().unwrap_or_default();
-        Some((plain(address.username()?), plain(password)))
+        Some((
+            percent_decoded(address.username()?),
+            percent_decoded(password),
+        ))
     });
     logins.next()
 }
 
-/// Part of an address without its percent encoding.
-fn plain(part: &str) -> String {
+fn percent_decoded(part: &str) -> String {
     percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 
-/// An address as it may stand in a log: without a password.
-fn shown(server: &str) -> String {
+/// The host and port of an address, without credentials, for logs.
+fn redacted(server: &str) -> String {
     match server.parse::<ServerAddr>() {
         Ok(address) => format!("{}:{}", address.host(), address.port()),
-        Err(_) => "what is no address".to_owned(),
+        Err(_) => "an invalid address".to_owned(),
     }
 }
 
@@ -172,7 +175,7 @@ mod tests {
         assert_eq!(login(std::slice::from_ref(&plain)), None);
         let expected = ("postrider".to_owned(), "p@ss==".to_owned());
         assert_eq!(login(&[plain, known.clone()]), Some(expected));
-        assert_eq!(shown(&known), "nats-2:4222");
+        assert_eq!(redacted(&known), "nats-2:4222");
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Records that every process follows and keeps in memory: tenants, API keys, sending domains and operators' orders.
 //!
-//! The records are in a KV bucket. Their format is opaque here: `read` decodes a record once after each change. A
-//! record that cannot be decoded stays known as unreadable, so that nobody takes it for missing.
+//! The records are in a KV bucket. Their format is opaque here: a [`Decode`] function runs after
+//! each change. A record that cannot be decoded is kept as unreadable, so that callers do not
+//! mistake it for missing.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,16 +17,16 @@ use futures_util::StreamExt as _;
 use tokio::sync::watch;
 
 use crate::QueueError;
-use crate::made::{made, made_anew};
-use crate::silence::in_time;
+use crate::recreated::{creation_time, recreated};
+use crate::timeout::with_timeout;
 
-/// The pause before a watch that ended begins again.
-const PAUSE: Duration = Duration::from_secs(1);
-/// How long the bucket may be silent while what stands in it is read.
-const SILENCE: Duration = Duration::from_secs(10);
+/// The delay before an ended watch is restarted.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The timeout for opening the bucket, and for each entry of the initial read.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Decodes the bytes of a record, or says why it cannot.
-pub type Read<T> = fn(&str, &Bytes) -> Result<T, String>;
+pub type Decode<T> = fn(&str, &Bytes) -> Result<T, String>;
 
 /// The record of a key.
 #[derive(Debug)]
@@ -46,22 +47,22 @@ impl<T> Clone for Record<T> {
 /// Why the directory was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// Somebody else changed the record meanwhile.
-    #[error("changed by somebody else meanwhile")]
+    /// Another writer has changed the record in the meantime.
+    #[error("the record was changed concurrently")]
     Outdated,
-    /// The servers did not say that they have the change.
+    /// The servers did not acknowledge the change.
     #[error("change the directory: {0}")]
     Queue(#[source] QueueError),
 }
 
-/// Every record there is; cheap to clone.
+/// All records of a bucket. Cheap to clone.
 #[derive(Debug)]
 pub struct Directory<T> {
     jetstream: jetstream::Context,
     bucket: &'static str,
-    read: Read<T>,
-    known: Arc<RwLock<Known<T>>>,
-    /// Counts changes; none before everything that stood in the bucket was read.
+    decode: Decode<T>,
+    cache: Arc<RwLock<Cache<T>>>,
+    /// Counts changes. It is 0 until the initial read has ended.
     changes: watch::Sender<u64>,
 }
 
@@ -70,37 +71,38 @@ impl<T> Clone for Directory<T> {
         Self {
             jetstream: self.jetstream.clone(),
             bucket: self.bucket,
-            read: self.read,
-            known: Arc::clone(&self.known),
+            decode: self.decode,
+            cache: Arc::clone(&self.cache),
             changes: self.changes.clone(),
         }
     }
 }
 
-/// What a process knows of the bucket.
+/// The content of the bucket, in this process's memory.
 #[derive(Debug)]
-struct Known<T> {
-    /// When the bucket was made, in milliseconds. One that is made anew counts revisions from the beginning.
-    made_at: Option<i64>,
+struct Cache<T> {
+    /// When the bucket was created, in Unix milliseconds. A recreated bucket restarts its
+    /// revisions.
+    created_at: Option<i64>,
     records: Records<T>,
 }
 
-/// By key. A record that was removed is remembered by its revision, so that no older news of it counts.
+/// The records by key. A removed record keeps its revision, so that stale updates are ignored.
 type Records<T> = BTreeMap<String, (u64, Option<Record<T>>)>;
 
-impl<T> Default for Known<T> {
+impl<T> Default for Cache<T> {
     fn default() -> Self {
         Self {
-            made_at: None,
+            created_at: None,
             records: Records::new(),
         }
     }
 }
 
-impl<T> Known<T> {
-    /// Forgets what stood in any bucket but the one that was made at `made_at`.
-    fn forget_others(&mut self, bucket: &str, made_at: i64) {
-        if self.made_at.replace(made_at) != Some(made_at) && !self.records.is_empty() {
+impl<T> Cache<T> {
+    /// Clears the cache if its records are from a bucket with another creation time.
+    fn clear_if_recreated(&mut self, bucket: &str, created_at: i64) {
+        if self.created_at.replace(created_at) != Some(created_at) && !self.records.is_empty() {
             tracing::error!(
                 records = self.records.len(),
                 bucket,
@@ -110,9 +112,9 @@ impl<T> Known<T> {
         }
     }
 
-    /// Takes in what stands under `key` since `revision`, unless something later is known.
-    fn learn(&mut self, key: String, revision: u64, record: Option<Record<T>>) -> bool {
-        let is_old = |(known, _): &(u64, Option<Record<T>>)| *known >= revision;
+    /// Applies an update if it is newer than the cached revision. Returns whether it was applied.
+    fn apply(&mut self, key: String, revision: u64, record: Option<Record<T>>) -> bool {
+        let is_old = |(cached, _): &(u64, Option<Record<T>>)| *cached >= revision;
         if self.records.get(&key).is_some_and(is_old) {
             return false;
         }
@@ -122,25 +124,25 @@ impl<T> Known<T> {
 }
 
 impl<T: Send + Sync + 'static> Directory<T> {
-    /// No records yet, and the task that follows the bucket.
+    /// An empty directory, and the task that watches the bucket.
     pub(crate) fn follow(
         jetstream: jetstream::Context,
         bucket: &'static str,
-        read: Read<T>,
+        decode: Decode<T>,
     ) -> (Self, impl Future<Output = ()> + Send + use<T>) {
         let directory = Self {
             jetstream,
             bucket,
-            read,
-            known: Arc::new(RwLock::default()),
+            decode,
+            cache: Arc::new(RwLock::default()),
             changes: watch::Sender::new(0),
         };
-        (directory.clone(), directory.keep())
+        (directory.clone(), directory.watch_forever())
     }
 
-    /// Resolves once every record that stood in the bucket is known.
+    /// Resolves when the initial read of the bucket has ended.
     pub async fn loaded(&self) {
-        // Fails only if the sender were gone, and this value holds it.
+        // This cannot fail, because `self` owns a sender.
         let _ = self.changes.subscribe().wait_for(|count| *count > 0).await;
     }
 
@@ -151,20 +153,20 @@ impl<T: Send + Sync + 'static> Directory<T> {
 
     /// The record of `key`.
     pub fn get(&self, key: &str) -> Option<Record<T>> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        known.records.get(key)?.1.clone()
+        let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+        cache.records.get(key)?.1.clone()
     }
 
     /// Whether any key begins with `prefix`.
     pub fn has_any(&self, prefix: &str) -> bool {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        below(&known.records, prefix).next().is_some()
+        let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+        with_prefix(&cache.records, prefix).next().is_some()
     }
 
     /// The records whose keys begin with `prefix`, in the order of their keys.
     pub fn list(&self, prefix: &str) -> Vec<(String, Record<T>)> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        let found = below(&known.records, prefix);
+        let cache = self.cache.read().unwrap_or_else(PoisonError::into_inner);
+        let found = with_prefix(&cache.records, prefix);
         found
             .map(|(key, record)| (key.clone(), record.clone()))
             .collect()
@@ -175,28 +177,28 @@ impl<T: Send + Sync + 'static> Directory<T> {
     pub async fn put(
         &self,
         key: &str,
-        octets: Vec<u8>,
+        bytes: Vec<u8>,
         based_on: Option<u64>,
     ) -> Result<u64, ChangeError> {
-        let octets = Bytes::from(octets);
+        let bytes = Bytes::from(bytes);
         let store = self.store().await?;
         let revision = match based_on {
             Some(based_on) => {
-                let updated = store.update(key, octets.clone(), based_on).await;
+                let updated = store.update(key, bytes.clone(), based_on).await;
                 updated.map_err(|error| match error.kind() {
                     UpdateErrorKind::WrongLastRevision => ChangeError::Outdated,
                     _ => refused(error),
                 })?
             }
             None => {
-                let created = store.create(key, octets.clone()).await;
+                let created = store.create(key, bytes.clone()).await;
                 created.map_err(|error| match error.kind() {
                     CreateErrorKind::AlreadyExists => ChangeError::Outdated,
                     _ => refused(error),
                 })?
             }
         };
-        self.learn(key.to_owned(), revision, Some(&octets));
+        self.apply(key.to_owned(), revision, Some(&bytes));
         Ok(revision)
     }
 
@@ -208,7 +210,7 @@ impl<T: Send + Sync + 'static> Directory<T> {
             UpdateErrorKind::WrongLastRevision => ChangeError::Outdated,
             _ => refused(error),
         })?;
-        self.learn(key.to_owned(), revision + 1, None);
+        self.apply(key.to_owned(), revision + 1, None);
         Ok(())
     }
 
@@ -217,65 +219,66 @@ impl<T: Send + Sync + 'static> Directory<T> {
         store.map_err(refused)
     }
 
-    async fn keep(self) {
+    async fn watch_forever(self) {
         loop {
             if let Err(error) = self.watch().await {
                 tracing::warn!(bucket = self.bucket, %error, "records not followed, trying again");
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Reads what stands in the bucket, and follows it until a nats-server has lost it.
+    /// Reads the bucket and watches it, until the watch ends or the bucket is recreated.
     async fn watch(&self) -> Result<(), QueueError> {
-        let (mut entries, bucket) = in_time(SILENCE, open(&self.jetstream, self.bucket)).await??;
-        let made_at = made(&bucket);
-        let known = self.known.write();
-        known
+        let (mut entries, bucket) =
+            with_timeout(READ_TIMEOUT, open(&self.jetstream, self.bucket)).await??;
+        let created_at = creation_time(&bucket);
+        let cache = self.cache.write();
+        cache
             .unwrap_or_else(PoisonError::into_inner)
-            .forget_others(self.bucket, made_at);
+            .clear_if_recreated(self.bucket, created_at);
         let mut is_current = bucket.state.messages == 0;
-        while !is_current && let Some(entry) = in_time(SILENCE, entries.next()).await? {
+        while !is_current && let Some(entry) = with_timeout(READ_TIMEOUT, entries.next()).await? {
             let entry = entry.map_err(QueueError::refused)?;
             is_current = entry.seen_current;
-            self.take(entry);
+            self.apply_entry(entry);
         }
         self.changes.send_modify(|count| *count += 1);
         let stream = format!("KV_{}", self.bucket);
-        let is_gone = made_anew(self.jetstream.clone(), stream, made_at);
+        let is_gone = recreated(self.jetstream.clone(), stream, created_at);
         let mut entries = entries.take_until(Box::pin(is_gone));
         while let Some(entry) = entries.next().await {
-            self.take(entry.map_err(QueueError::refused)?);
+            self.apply_entry(entry.map_err(QueueError::refused)?);
         }
         Ok(())
     }
 
-    fn take(&self, entry: kv::Entry) {
-        let octets = match entry.operation {
+    fn apply_entry(&self, entry: kv::Entry) {
+        let bytes = match entry.operation {
             Operation::Put => Some(&entry.value),
             Operation::Delete | Operation::Purge => None,
         };
-        self.learn(entry.key, entry.revision, octets);
+        self.apply(entry.key, entry.revision, bytes);
     }
 
-    /// Takes in what stands under `key` since `revision`.
-    fn learn(&self, key: String, revision: u64, octets: Option<&Bytes>) {
-        let record = octets.map(|octets| {
-            let value = (self.read)(&key, octets).map(Arc::new);
+    /// Decodes an update, caches it and notifies subscribers. `None` removes the record.
+    fn apply(&self, key: String, revision: u64, bytes: Option<&Bytes>) {
+        let record = bytes.map(|bytes| {
+            let value = (self.decode)(&key, bytes).map(Arc::new);
             if let Err(error) = &value {
                 tracing::error!(bucket = self.bucket, key, error, "record cannot be read");
             }
             let value = value.map_err(Arc::from);
             Record { revision, value }
         });
-        let known = self.known.write();
-        let is_new = known
+        let cache = self.cache.write();
+        let is_new = cache
             .unwrap_or_else(PoisonError::into_inner)
-            .learn(key, revision, record);
+            .apply(key, revision, record);
         if !is_new {
             return;
         }
-        // Before everything was read there is nobody to tell.
+        // Do not notify during the initial read: a count above 0 means "loaded".
         self.changes.send_if_modified(|count| {
             let is_loaded = *count > 0;
             *count += u64::from(is_loaded);
@@ -284,18 +287,18 @@ impl<T: Send + Sync + 'static> Directory<T> {
     }
 }
 
-fn below<'a, T>(
-    known: &'a Records<T>,
+fn with_prefix<'a, T>(
+    records: &'a Records<T>,
     prefix: &'a str,
 ) -> impl Iterator<Item = (&'a String, &'a Record<T>)> {
     let from = (Bound::Included(prefix), Bound::Unbounded);
-    known
+    records
         .range::<str, _>(from)
         .take_while(move |(key, _)| key.starts_with(prefix))
         .filter_map(|(key, (_, record))| Some((key, record.as_ref()?)))
 }
 
-/// What stands in the bucket, with the marks of what was removed, and then what comes into it; and how the bucket is.
+/// Watches the bucket from its first revision, including deletions. Also returns its stream info.
 async fn open(
     jetstream: &jetstream::Context,
     bucket: &str,
@@ -317,40 +320,43 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_follows_is_worked_out_once_for_each_change() {
-        // Nobody has to answer: nothing is asked.
+    async fn a_derived_value_is_computed_once_for_each_change() {
+        // The test sends no request, so it needs no server.
         let client = async_nats::ConnectOptions::new().retry_on_initial_connect();
         let client = client.connect("127.0.0.1:1").await.unwrap();
-        let read: Read<usize> = |_, octets| Ok(octets.len());
-        let (directory, _) = Directory::follow(jetstream::new(client), "test", read);
+        let decode: Decode<usize> = |_, bytes| Ok(bytes.len());
+        let (directory, _) = Directory::follow(jetstream::new(client), "test", decode);
         directory.changes.send_modify(|count| *count += 1);
-        let count = crate::Derived::new(directory.clone(), |known| known.list("").len());
+        let count = crate::Derived::new(directory.clone(), |records| records.list("").len());
         let put = |key: &str, revision| {
-            let octets = Some(Bytes::from_static(b"order"));
-            directory.learn(key.to_owned(), revision, octets.as_ref());
+            let bytes = Some(Bytes::from_static(b"order"));
+            directory.apply(key.to_owned(), revision, bytes.as_ref());
         };
         put("a", 1);
         let first = count.get();
         assert!(Arc::ptr_eq(&first, &count.get()), "nothing has changed");
         put("a", 1);
-        assert!(Arc::ptr_eq(&first, &count.get()), "old news");
+        assert!(Arc::ptr_eq(&first, &count.get()), "a stale revision");
         put("b", 2);
         assert_eq!((*first, *count.get()), (1, 2));
     }
 
     #[test]
-    fn a_bucket_made_anew_counts_from_the_beginning() {
+    fn a_recreated_bucket_restarts_its_revisions() {
         let record = || {
             let value = Ok(Arc::new("a key"));
             Some(Record { revision: 1, value })
         };
-        let mut known = Known::default();
-        known.forget_others("directory", 1);
-        assert!(known.learn("acme.example".into(), 500, record()));
-        known.forget_others("directory", 1);
-        assert!(!known.learn("acme.example".into(), 499, None), "old news");
-        known.forget_others("directory", 2);
-        assert!(below(&known.records, "acme").next().is_none());
-        assert!(known.learn("acme.example".into(), 1, record()));
+        let mut cache = Cache::default();
+        cache.clear_if_recreated("directory", 1);
+        assert!(cache.apply("acme.example".into(), 500, record()));
+        cache.clear_if_recreated("directory", 1);
+        assert!(
+            !cache.apply("acme.example".into(), 499, None),
+            "a stale revision"
+        );
+        cache.clear_if_recreated("directory", 2);
+        assert!(with_prefix(&cache.records, "acme").next().is_none());
+        assert!(cache.apply("acme.example".into(), 1, record()));
     }
 }

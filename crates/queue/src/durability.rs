@@ -17,20 +17,21 @@ use tokio::net::TcpStream;
 
 use crate::{Settings, SetupError, SyncPolicy};
 
-/// The first version of nats-server whose copies come back after a power cut only from disks that keep the order of what is written
-/// (ADR 28). Version 2.15.3 still needs them.
+/// From this version of nats-server on, replicas survive a power cut only on disks that keep the
+/// order of writes (ADR 28). Version 2.15.3 still needs such disks.
 const ORDERED_DISKS: [u32; 2] = [2, 15];
-/// The first version that says so when it cannot store the whole of a batch of which it keeps the only copy.
+/// The first version that reports an error if a stream with one replica stores only part of a
+/// batch.
 const WHOLE_BATCHES: [u32; 2] = [2, 15];
-/// The most a monitoring endpoint may answer.
+/// The size limit of an answer of a monitoring endpoint, in bytes.
 const ANSWER_LIMIT: usize = 1 << 20;
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// What `/jsz` says, as far as it concerns us.
+/// The relevant fields of `/jsz`.
 #[derive(Debug, Deserialize)]
 struct Jsz {
     server_id: String,
-    /// Octets of file storage in use.
+    /// Bytes of file storage in use.
     storage: u64,
     config: JszConfig,
     meta_cluster: Option<MetaCluster>,
@@ -43,21 +44,21 @@ struct JszConfig {
     max_storage: u64,
 }
 
-/// What `/varz` says.
+/// The relevant fields of `/varz`.
 #[derive(Debug, Deserialize)]
 struct Varz {
     version: String,
 }
 
-/// What `/healthz` says.
+/// The relevant fields of `/healthz`.
 #[derive(Debug, Deserialize)]
 struct Healthz {
     error: Option<String>,
 }
 
 impl Healthz {
-    /// A write that failed: the disk is full or broken. The server goes on, acknowledges nothing more of that stream, and
-    /// has no other word for it than this one.
+    /// The error, if a write has failed because the disk is full or broken. The server keeps
+    /// running, but acknowledges nothing more for that stream. It reports this only as text.
     fn write_error(self) -> Option<String> {
         self.error.filter(|error| error.contains("write error"))
     }
@@ -70,68 +71,68 @@ struct MetaCluster {
 
 /// The state of the servers.
 #[derive(Debug, Default)]
-pub struct Condition {
+pub struct ClusterStatus {
     /// How much of its file storage the fullest server uses, from 0 to 1.
     pub fullness: f64,
     /// The file storage of the smallest server, in bytes. `None`: no server was asked.
     pub smallest_storage: Option<u64>,
     /// Why no server can write. `None`: at least one can.
     pub write_error: Option<String>,
-    /// Why not every server of the cluster could be asked; `None` where every one was.
-    pub unasked: Option<SetupError>,
+    /// Why a server of the cluster was not reached. `None`: all were reached.
+    pub unreachable: Option<SetupError>,
 }
 
-impl Condition {
-    /// Notes why a server could not be asked. That one cannot write says more than that others are silent.
-    fn miss(&mut self, error: SetupError) {
-        if !matches!(self.unasked, Some(SetupError::CannotWrite { .. })) {
-            self.unasked = Some(error);
+impl ClusterStatus {
+    /// Records why a server was not reached. A write error takes priority over other errors.
+    fn record_unreachable(&mut self, error: SetupError) {
+        if !matches!(self.unreachable, Some(SetupError::CannotWrite { .. })) {
+            self.unreachable = Some(error);
         }
     }
 }
 
-/// Asks every server. An error names one that would lose acknowledged mail, or says that none answered.
-pub(crate) async fn check(settings: &Settings) -> Result<Condition, SetupError> {
+/// Asks every server. Fails if a server could lose acknowledged mail, or if none answers.
+pub(crate) async fn check(settings: &Settings) -> Result<ClusterStatus, SetupError> {
     if settings.sync == SyncPolicy::AllowLazy {
-        return Ok(Condition::default());
+        return Ok(ClusterStatus::default());
     }
-    let mut heard = Heard::default();
+    let mut collector = Collector::default();
     for monitor in &settings.monitors {
         for answer in ask_all(monitor).await {
             match answer {
                 Ok(answer) => {
                     answer.check_durable(monitor, settings)?;
-                    heard.take(answer);
+                    collector.add(answer);
                 }
-                Err(error) => heard.condition.miss(error),
+                Err(error) => collector.status.record_unreachable(error),
             }
         }
     }
-    heard.into_condition()
+    collector.into_status()
 }
 
-/// What the servers have said so far.
+/// Collects the answers of the servers.
 #[derive(Debug, Default)]
-struct Heard {
-    condition: Condition,
+struct Collector {
+    status: ClusterStatus,
     /// The ids of the servers that answered.
     servers: BTreeSet<String>,
-    /// How many servers the cluster has, as far as they say.
+    /// The largest cluster size that a server reports.
     cluster_size: usize,
     /// Whether any server can write.
     can_write: bool,
 }
 
-impl Heard {
-    fn take(&mut self, answer: Answer) {
+impl Collector {
+    fn add(&mut self, answer: Answer) {
         let Answer { jsz, health, .. } = answer;
-        let (storage, condition) = (jsz.config.max_storage, &mut self.condition);
-        let smallest = condition.smallest_storage.unwrap_or(u64::MAX);
-        condition.smallest_storage = Some(smallest.min(storage));
+        let (storage, status) = (jsz.config.max_storage, &mut self.status);
+        let smallest = status.smallest_storage.unwrap_or(u64::MAX);
+        status.smallest_storage = Some(smallest.min(storage));
         let fullness = jsz.storage as f64 / storage.max(1) as f64;
-        condition.fullness = condition.fullness.max(fullness);
+        status.fullness = status.fullness.max(fullness);
         match health.write_error() {
-            Some(error) => condition.write_error = Some(error),
+            Some(error) => status.write_error = Some(error),
             None => self.can_write = true,
         }
         if let Some(cluster) = jsz.meta_cluster {
@@ -140,29 +141,29 @@ impl Heard {
         self.servers.insert(jsz.server_id);
     }
 
-    /// The state of all, or an error where none answered.
-    fn into_condition(self) -> Result<Condition, SetupError> {
+    /// The status of the cluster, or an error if no server answered.
+    fn into_status(self) -> Result<ClusterStatus, SetupError> {
         let Self {
-            mut condition,
+            mut status,
             servers,
             cluster_size,
             can_write,
         } = self;
-        condition.write_error.take_if(|_| can_write);
+        status.write_error.take_if(|_| can_write);
         let (asked, size) = (servers.len(), cluster_size.max(1));
-        match condition.unasked.take() {
+        match status.unreachable.take() {
             Some(error) if asked == 0 => return Err(error),
-            Some(error) => condition.unasked = Some(error),
+            Some(error) => status.unreachable = Some(error),
             None if asked < size => {
-                condition.unasked = Some(SetupError::ServersNotAsked { asked, size });
+                status.unreachable = Some(SetupError::ServersNotAsked { asked, size });
             }
             None => {}
         }
-        Ok(condition)
+        Ok(status)
     }
 }
 
-/// What one server says of itself.
+/// The monitoring data of one server.
 struct Answer {
     jsz: Jsz,
     varz: Varz,
@@ -170,7 +171,7 @@ struct Answer {
 }
 
 impl Answer {
-    /// Refuses where this server would not come back to what it acknowledged.
+    /// Fails if this server could lose acknowledged data.
     fn check_durable(&self, monitor: &str, settings: &Settings) -> Result<(), SetupError> {
         let (monitor, version) = (monitor.to_owned(), &self.varz.version);
         if !self.jsz.config.sync_always {
@@ -209,7 +210,7 @@ async fn ask_all(monitor: &str) -> Vec<Result<Answer, SetupError>> {
     futures_util::future::join_all(asking).await
 }
 
-/// All addresses of one endpoint: a headless service's name stands for every server behind it.
+/// Resolves an endpoint. The name of a headless service has an address for each server.
 async fn addresses(monitor: &str) -> Result<Vec<SocketAddr>, SetupError> {
     let problem = |problem: String| SetupError::Monitor {
         monitor: monitor.to_owned(),
@@ -225,15 +226,16 @@ async fn addresses(monitor: &str) -> Result<Vec<SocketAddr>, SetupError> {
     Ok(found.collect())
 }
 
-/// What one server says. One that failed to write may say no more than that: what failed can keep its lock.
+/// Queries one server. After a write error it may answer only `/healthz`, because the failed write
+/// can keep a lock.
 async fn ask(monitor: &str, address: SocketAddr) -> Result<Answer, SetupError> {
-    let condition = async { tokio::try_join!(get(address, "/jsz"), get(address, "/varz")) };
-    let (condition, health) = tokio::join!(
-        answer_of(monitor, condition),
+    let status = async { tokio::try_join!(get(address, "/jsz"), get(address, "/varz")) };
+    let (status, health) = tokio::join!(
+        answer_of(monitor, status),
         answer_of(monitor, get(address, "/healthz"))
     );
     let health: Healthz = parse(monitor, &health?)?;
-    match condition {
+    match status {
         Ok((jsz, varz)) => Ok(Answer {
             jsz: parse(monitor, &jsz)?,
             varz: parse(monitor, &varz)?,
@@ -246,7 +248,7 @@ async fn ask(monitor: &str, address: SocketAddr) -> Result<Answer, SetupError> {
     }
 }
 
-/// What `asked` resolves to, or an error that names `monitor`.
+/// Awaits `asked` for at most [`DEADLINE`]. An error names `monitor`.
 async fn answer_of<T>(
     monitor: &str,
     asked: impl Future<Output = Result<T, Box<dyn std::error::Error + Send + Sync>>>,
@@ -300,8 +302,8 @@ mod tests {
 
     const FULL: &str = r#"{"status":"unavailable","error":"JetStream stream '$G > EVENTS' write error: no space left on device"}"#;
 
-    /// Asks a monitoring endpoint that answers what asks for its health with `health`, and nothing else.
-    async fn ask_one_silent_but_for(health: &str) -> SetupError {
+    /// Queries an endpoint that answers `/healthz` with `health`, and ignores other requests.
+    async fn ask_with_only_healthz(health: &str) -> SetupError {
         let endpoint = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = endpoint.local_addr().unwrap();
         let monitor = format!("http://{address}");
@@ -316,8 +318,8 @@ mod tests {
         loop {
             let (mut stream, _) = endpoint.accept().await.unwrap();
             let mut request = [0; 1024];
-            let octets = stream.read(&mut request).await.unwrap();
-            if request[..octets].starts_with(b"GET /healthz") {
+            let length = stream.read(&mut request).await.unwrap();
+            if request[..length].starts_with(b"GET /healthz") {
                 let head = "HTTP/1.1 503 Service Unavailable\r\ncontent-length:";
                 let answer = format!("{head} {}\r\n\r\n{health}", health.len());
                 stream.write_all(answer.as_bytes()).await.unwrap();
@@ -327,8 +329,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_may_say_that_it_cannot_write() {
-        let refused = ask_one_silent_but_for(FULL).await;
+    async fn a_write_error_in_healthz_is_reported() {
+        let refused = ask_with_only_healthz(FULL).await;
         let SetupError::CannotWrite { problem, .. } = refused else {
             panic!("{refused}");
         };
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_server_is_told_while_others_are_silent() {
+    fn a_write_error_takes_priority_over_timeouts() {
         let silent = || SetupError::Monitor {
             monitor: "http://a".to_owned(),
             problem: "no answer".to_owned(),
@@ -349,12 +351,14 @@ mod tests {
             [silent(), cannot_write(), silent()],
             [cannot_write(), silent(), silent()],
         ] {
-            let mut condition = Condition::default();
-            missed.into_iter().for_each(|error| condition.miss(error));
-            let told = condition.unasked;
+            let mut status = ClusterStatus::default();
+            missed
+                .into_iter()
+                .for_each(|error| status.record_unreachable(error));
+            let reported = status.unreachable;
             assert!(
-                matches!(told, Some(SetupError::CannotWrite { .. })),
-                "{told:?}"
+                matches!(reported, Some(SetupError::CannotWrite { .. })),
+                "{reported:?}"
             );
         }
     }
@@ -368,8 +372,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_says_nothing_of_that_did_not_answer() {
-        let refused = ask_one_silent_but_for(r#"{"status":"ok"}"#).await;
+    async fn a_timeout_without_a_write_error_is_a_monitor_error() {
+        let refused = ask_with_only_healthz(r#"{"status":"ok"}"#).await;
         assert!(matches!(&refused, SetupError::Monitor { .. }), "{refused}");
     }
 }

@@ -11,11 +11,11 @@ pub enum QueueError {
     /// A stream is at its `max_bytes`.
     #[error("stream is full")]
     Full(#[source] PublishError),
-    /// The servers store as much as they may.
+    /// The servers have reached their storage limit.
     #[error("nats-server's file storage is full")]
     StorageFull(#[source] PublishError),
     /// The message is larger than the servers' `max_payload`.
-    #[error("message is larger than the servers take")]
+    #[error("message is larger than nats-server's max_payload")]
     TooLarge(#[source] PublishError),
     /// No acknowledgement came in time; the message may be stored or not.
     #[error("no acknowledgement in time")]
@@ -23,10 +23,10 @@ pub enum QueueError {
     /// A schedule was answered as a duplicate: nothing was stored.
     #[error("schedule was answered as a duplicate and not stored")]
     ScheduleNotStored,
-    /// It may be scheduled or not, together with others.
+    /// The outcome of a write is unknown. For example, a job may or may not be stored in a batch.
     #[error("not known whether it was stored")]
     NotKnown,
-    /// Something else was stored under the same subject meanwhile.
+    /// Another message was stored under the same subject in the meantime.
     #[error("superseded by a later message")]
     Superseded,
     /// The servers refused, or an internal channel is gone.
@@ -48,10 +48,11 @@ impl QueueError {
         }
     }
 
-    /// The meaning of this error for a waiting job. Waiting jobs are stored together, and only in part if storage
-    /// becomes full in the middle (ADR 18). So a job may be stored although it was refused because there was no room.
+    /// The meaning of this error for a scheduled job. These jobs are stored together, and only in
+    /// part if storage becomes full in the middle (ADR 18). So a job may be stored although it was
+    /// refused for lack of space.
     #[must_use]
-    pub fn of_waiting(self) -> Self {
+    pub fn for_scheduled_job(self) -> Self {
         match self {
             Self::Full(_) | Self::StorageFull(_) => Self::NotKnown,
             other => other,
@@ -74,7 +75,7 @@ impl From<PublishError> for QueueError {
             PublishErrorKind::WrongLastSequence => Self::Superseded,
             PublishErrorKind::WrongLastMessageId => Self::refused(error),
             PublishErrorKind::Other => match server_code(&error) {
-                // What a cluster answers while the other message is on its way.
+                // A cluster returns this code while the competing message is in flight.
                 Some(ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT) => Self::Superseded,
                 Some(ErrorCode::STREAM_STORE_FAILED) => Self::Full(error),
                 Some(
@@ -108,7 +109,7 @@ pub enum SetupError {
         /// What went wrong.
         problem: String,
     },
-    /// The servers refuse the user and password, or want some and have none.
+    /// The servers refuse the credentials, or require credentials and got none.
     #[error(
         "NATS at {servers} refuses the login: check the user and password in nats.servers, or nats.credentials_file"
     )]
@@ -124,7 +125,7 @@ pub enum SetupError {
         /// What went wrong.
         problem: String,
     },
-    /// A stream, consumer or bucket could not be made or changed.
+    /// A stream, consumer or bucket could not be created or updated.
     #[error("set up {what}: {problem}")]
     Asset {
         /// Which one.
@@ -140,7 +141,8 @@ pub enum SetupError {
         /// What went wrong.
         problem: String,
     },
-    /// A server cannot write, and says nothing else: its disk is full or broken, and what waits for it holds up the rest.
+    /// A server reports a write error and answers no other request. Its disk is full or broken, and
+    /// the failed write blocks the other requests.
     #[error(
         "nats-server at {monitor} cannot write, and its sync setting is unknown: {problem}; free space on its disk \
          and restart it"
@@ -148,7 +150,7 @@ pub enum SetupError {
     CannotWrite {
         /// Which endpoint.
         monitor: String,
-        /// What the server says of its health.
+        /// The error from `/healthz`.
         problem: String,
     },
     /// A server acknowledges before its disk has the message.
@@ -160,8 +162,8 @@ pub enum SetupError {
         /// Which endpoint.
         monitor: String,
     },
-    /// A server of a version that does not come back to what it acknowledged, where streams have copies and its disk
-    /// may write names before data (ADR 28).
+    /// This server version can lose acknowledged data if streams are replicated and the disk may
+    /// write file names before file data (ADR 28).
     #[error(
         "nats-server at {monitor} has version {version}, and nats.replicas is more than 1: if all servers lose power \
          at once, this version can lose accepted mail, unless the disks keep the order of writes. Mount each server's \
@@ -172,18 +174,19 @@ pub enum SetupError {
     UnorderedDisks {
         /// Which endpoint.
         monitor: String,
-        /// What the server says of itself.
+        /// The version that the server reports.
         version: String,
     },
-    /// A server of a version that, where it is alone and its storage fills up, acknowledges a batch of which it has stored a part.
+    /// This server version acknowledges a partly stored batch if it has the only replica and its
+    /// storage fills up.
     #[error(
-        "nats-server at {monitor} has version {version}, which can lose accepted mail if it has the only copy and its \
+        "nats-server at {monitor} has version {version}, which can lose accepted mail if it has the only replica and its \
          storage fills up: run version 2.15 or newer, or, for development only, set nats.sync = \"allow-lazy\""
     )]
     PartialBatches {
         /// Which endpoint.
         monitor: String,
-        /// What the server says of itself.
+        /// The version that the server reports.
         version: String,
     },
     /// A stream that this configuration does not know still holds mail.
@@ -197,14 +200,14 @@ pub enum SetupError {
         /// How many.
         messages: u64,
     },
-    /// This configuration would keep fewer copies than there are.
+    /// This configuration would reduce the number of replicas.
     #[error(
-        "{what} has {existing} copies, and nats.replicas is {wanted}: set nats.replicas to {existing} in every process"
+        "{what} has {existing} replicas, and nats.replicas is {wanted}: set nats.replicas to {existing} in every process"
     )]
     FewerReplicas {
         /// Which stream.
         what: String,
-        /// How many copies there are.
+        /// The current number of replicas.
         existing: usize,
         /// How many this configuration asks for.
         wanted: usize,
@@ -216,11 +219,11 @@ pub enum SetupError {
          block, where its disk is larger"
     )]
     OverBudget {
-        /// The most that ready jobs may occupy.
+        /// The storage limit for ready jobs.
         ready: ByteSize,
-        /// The most that events may occupy.
+        /// The storage limit for events.
         events: ByteSize,
-        /// Half of what the smallest server may store.
+        /// Half of the smallest server's storage.
         half: ByteSize,
     },
     /// Fewer servers were asked than the cluster has.
@@ -244,8 +247,8 @@ impl SetupError {
         )
     }
 
-    /// Whether the same may work a little later with nothing changed.
-    pub fn is_passing(&self) -> bool {
+    /// Whether a later retry may succeed with the same configuration.
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Connect { .. }
             | Self::Asset { .. }

@@ -13,31 +13,34 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::QueueError;
 use crate::cursor::Cursor;
-use crate::made::{made, made_anew};
+use crate::recreated::{creation_time, recreated};
 use crate::streams::{EVENT_SUBJECT, EVENTS};
 use crate::time::timestamp;
 
-/// How long a batch waits for more events after its first: every batch is synced, and those who read it acknowledge it.
-const GATHER: Duration = Duration::from_millis(20);
-/// The same where events come thick and fast, and the one before held so many.
-const GATHER_MANY: Duration = Duration::from_millis(100);
-const MANY: usize = 32;
+/// How long a batch waits for more events after its first. Each batch costs a sync, and an
+/// acknowledgement from its readers.
+const LINGER: Duration = Duration::from_millis(20);
+/// Replaces [`LINGER`] if the previous batch had at least [`BUSY_EVENTS`] events.
+const BUSY_LINGER: Duration = Duration::from_millis(100);
+const BUSY_EVENTS: usize = 32;
 const BATCH_EVENTS: usize = 512;
 const BATCH_BYTES: usize = 256 << 10;
-/// Batches on their way at once.
+/// How many batches are published concurrently.
 const IN_FLIGHT: usize = 4;
-/// How long who reads waits for more batches where what it read last was so much, some fifty events, and up to how much.
-const GATHER_READ: Duration = Duration::from_millis(500);
-const MUCH: usize = 16 << 10;
-const MOST_READ: usize = 512 << 10;
-/// The most batches that a reader asks for at once. What is on its way to it while it ends comes to others half a minute later.
-const ASKED_FOR: usize = 32;
-/// The most batches that are on their way to somebody who keeps a place of his own.
+/// How long a reader waits for more batches if its previous read had at least [`BUSY_READ_BYTES`]
+/// (about 50 events). It stops waiting at [`MAX_READ_BYTES`].
+const READ_LINGER: Duration = Duration::from_millis(500);
+const BUSY_READ_BYTES: usize = 16 << 10;
+const MAX_READ_BYTES: usize = 512 << 10;
+/// How many batches a reader of a shared consumer requests at once. Batches that are in flight when
+/// it stops are redelivered after 30 seconds.
+const PREFETCH: usize = 32;
+/// How many batches a reader with its own cursor requests at once.
 const READ_AHEAD: i64 = 16;
-/// The pause before a batch that was not acknowledged is published again, and before one that was not applied comes again.
-const PAUSE: Duration = Duration::from_millis(250);
-/// Says that a batch is to come again.
-const BACK: AckKind = AckKind::Nak(Some(PAUSE));
+/// The delay before a failed publish is retried, and before an unapplied batch is redelivered.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Asks nats-server to redeliver a batch.
+const REDELIVER: AckKind = AckKind::Nak(Some(RETRY_DELAY));
 
 /// Builds a message of the stream from encoded events.
 pub type Encode = fn(&[Vec<u8>]) -> Vec<u8>;
@@ -66,18 +69,18 @@ impl EventRecorder {
         )
     }
 
-    /// Hands an encoded event in; the future inside resolves once JetStream has stored it.
+    /// Submits an encoded event. The returned receiver resolves when JetStream has stored it.
     ///
-    /// The outer wait is back-pressure: it ends when there is room for the event.
+    /// The call itself waits until the buffer has room for the event (back-pressure).
     pub async fn record(&self, event: Vec<u8>) -> Result<oneshot::Receiver<()>, QueueError> {
-        let (recorded, waits) = oneshot::channel();
+        let (recorded, receiver) = oneshot::channel();
         let sent = self.entries.send(Entry { event, recorded }).await;
         sent.map_err(|_| QueueError::refused("the event recorder has ended"))?;
-        Ok(waits)
+        Ok(receiver)
     }
 }
 
-/// What one message of the stream will hold, and who waits for it.
+/// The events for one message of the stream, and their waiters.
 #[derive(Debug, Default)]
 struct Batch {
     events: Vec<Vec<u8>>,
@@ -103,12 +106,12 @@ async fn publish_batches(
     encode: Encode,
     incoming: mpsc::Receiver<Entry>,
 ) {
-    let batches = futures_util::stream::unfold((incoming, GATHER), async |(mut incoming, time)| {
+    let batches = futures_util::stream::unfold((incoming, LINGER), async |(mut incoming, time)| {
         let batch = gather(&mut incoming, time).await?;
-        let next = if batch.events.len() < MANY {
-            GATHER
+        let next = if batch.events.len() < BUSY_EVENTS {
+            LINGER
         } else {
-            GATHER_MANY
+            BUSY_LINGER
         };
         Some((batch, (incoming, next)))
     });
@@ -116,7 +119,8 @@ async fn publish_batches(
     publishing.buffer_unordered(IN_FLIGHT).collect::<()>().await;
 }
 
-/// The next batch: what comes within `time` of its first event. `None` when no more can come.
+/// Collects events until the batch is full, or for `time` after the first. Returns `None` when the
+/// channel is closed and empty.
 async fn gather(incoming: &mut mpsc::Receiver<Entry>, time: Duration) -> Option<Batch> {
     let mut batch = Batch::default();
     batch.push(incoming.recv().await?);
@@ -134,10 +138,10 @@ async fn publish_batch(jetstream: &jetstream::Context, encode: Encode, batch: Ba
     let payload = Bytes::from(encode(&batch.events));
     while let Err(error) = publish_once(jetstream, payload.clone()).await {
         tracing::warn!(%error, events = batch.events.len(), "events not stored yet, publishing again");
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     for waiting in batch.waiting {
-        // Nobody may be waiting for this one; it is recorded all the same.
+        // The caller may have dropped the receiver. The event is stored anyway.
         let _ = waiting.send(());
     }
 }
@@ -150,18 +154,18 @@ async fn publish_once(jetstream: &jetstream::Context, payload: Bytes) -> Result<
 /// Where reading begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Since {
-    /// With what is recorded from now on.
+    /// At the next event that is recorded.
     Now,
     /// At this time.
     Time(Timestamp),
-    /// Behind this place.
+    /// After this position.
     Cursor(Cursor),
 }
 
 /// One stored batch.
 #[derive(Debug)]
 pub struct RecordedBatch {
-    /// Its place, for [`Since::Cursor`].
+    /// Its position, for [`Since::Cursor`].
     pub cursor: Cursor,
     stored_at: Timestamp,
     /// The encoded events.
@@ -169,7 +173,7 @@ pub struct RecordedBatch {
 }
 
 impl RecordedBatch {
-    /// Whether reading that begins at `since` begins behind it.
+    /// Whether this batch precedes the start position `since`.
     fn is_before(&self, since: Since) -> bool {
         match since {
             Since::Now => false,
@@ -190,23 +194,26 @@ impl EventReader {
         Self { jetstream }
     }
 
-    /// Whether everything is still kept that `since` begins with.
+    /// Whether the stream still has all events after a cursor. Always true if `since` is no cursor.
     pub async fn reaches_back_to(&self, since: Since) -> Result<bool, QueueError> {
         let Since::Cursor(seen) = since else {
             return Ok(true);
         };
-        let events = self.events().await?;
-        let is_of_these = seen.made_at.is_none_or(|made_at| made_at == made(&events));
-        Ok(is_of_these && seen.sequence.saturating_add(1) >= events.state.first_sequence)
+        let events = self.stream_info().await?;
+        let is_same_stream = seen
+            .created_at
+            .is_none_or(|created_at| created_at == creation_time(&events));
+        Ok(is_same_stream && seen.sequence.saturating_add(1) >= events.state.first_sequence)
     }
 
-    async fn events(&self) -> Result<Info, QueueError> {
+    async fn stream_info(&self) -> Result<Info, QueueError> {
         let events = self.jetstream.get_stream(EVENTS).await;
         let events = events.map_err(QueueError::refused)?;
         Ok(events.cached_info().clone())
     }
 
-    /// Every batch from a point on, in order, without end. For readers that keep their own place.
+    /// Reads all batches from `since` in order, and then waits for new ones. For readers that keep
+    /// their own cursor.
     pub async fn tail(
         &self,
         since: Since,
@@ -215,20 +222,20 @@ impl EventReader {
         self.read(since).await.map(|(batches, _)| batches)
     }
 
-    /// Every batch from a point on that is stored by now, in order.
+    /// Reads the batches from `since` to the current end of the stream, in order.
     pub async fn recorded(
         &self,
         since: Since,
     ) -> Result<impl Stream<Item = Result<RecordedBatch, QueueError>> + Send + use<>, QueueError>
     {
-        let (batches, there) = self.read(since).await?;
-        let last = self.events().await?.state.last_sequence;
-        // Not so many: some may be too old by the time they are read.
-        let batches = (Box::pin(batches), there > 0);
+        let (batches, pending) = self.read(since).await?;
+        let last = self.stream_info().await?.state.last_sequence;
+        // Stop at a sequence, not after `pending` batches: some may expire before they are read.
+        let batches = (Box::pin(batches), pending > 0);
         Ok(stream::unfold(
             batches,
-            move |(mut batches, goes_on)| async move {
-                if !goes_on {
+            move |(mut batches, has_more)| async move {
+                if !has_more {
                     return None;
                 }
                 let batch: Result<RecordedBatch, QueueError> = batches.next().await?;
@@ -240,7 +247,7 @@ impl EventReader {
         ))
     }
 
-    /// Every batch from a point on, and how many there are by now.
+    /// Returns the batches from `since`, and how many of them are stored now.
     async fn read(
         &self,
         since: Since,
@@ -251,22 +258,22 @@ impl EventReader {
         ),
         QueueError,
     > {
-        let events = self.events().await?;
-        let (made_at, last) = (made(&events), events.state.last_sequence);
-        let behind = |sequence| {
+        let events = self.stream_info().await?;
+        let (created_at, last) = (creation_time(&events), events.state.last_sequence);
+        let after = |sequence| {
             Since::Cursor(Cursor {
-                made_at: Some(made_at),
+                created_at: Some(created_at),
                 sequence,
             })
         };
         let since = match since {
-            Since::Now => behind(last),
-            Since::Cursor(seen) => behind(seen.sequence.min(last)),
+            Since::Now => after(last),
+            Since::Cursor(seen) => after(seen.sequence.min(last)),
             Since::Time(at) => Since::Time(at),
         };
         let config = OrderedConfig {
             deliver_policy: deliver_policy(since)?,
-            // They wait in memory for whoever reads slowly.
+            // Limits the memory that a slow reader uses.
             max_batch: READ_AHEAD,
             ..OrderedConfig::default()
         };
@@ -275,7 +282,7 @@ impl EventReader {
             .create_consumer_on_stream(config, EVENTS)
             .await
             .map_err(QueueError::refused)?;
-        let there = consumer.cached_info().num_pending;
+        let pending = consumer.cached_info().num_pending;
         let messages = consumer.messages().await.map_err(QueueError::refused)?;
         let batches = messages.map(move |message| {
             let message = message.map_err(QueueError::refused)?;
@@ -283,24 +290,25 @@ impl EventReader {
             let (sequence, stored_at) = (info.stream_sequence, timestamp(info.published)?);
             Ok(RecordedBatch {
                 cursor: Cursor {
-                    made_at: Some(made_at),
+                    created_at: Some(created_at),
                     sequence,
                 },
                 stored_at,
                 payload: message.message.payload,
             })
         });
-        // Where the connection breaks before its first message, the library begins again with the oldest.
+        // If the connection breaks before the first message, the client library restarts at the
+        // oldest message.
         let is_early = move |batch: &Result<RecordedBatch, QueueError>| {
             future::ready(batch.as_ref().is_ok_and(|batch| batch.is_before(since)))
         };
-        let batches = batches.skip_while(is_early).take_until(Box::pin(made_anew(
+        let batches = batches.skip_while(is_early).take_until(Box::pin(recreated(
             self.jetstream.clone(),
             EVENTS.to_owned(),
-            made_at,
+            created_at,
         )));
         let end = async { Err(QueueError::refused("the nats-server has lost its events")) };
-        Ok((batches.chain(stream::once(end)), there))
+        Ok((batches.chain(stream::once(end)), pending))
     }
 
     /// Reads events together with all other processes that use the same `name`. Each batch goes to one of them, and
@@ -316,15 +324,15 @@ impl EventReader {
         F: Fn(Vec<Bytes>) -> Applied + Send,
         Applied: Future<Output = bool> + Send,
     {
-        let messages = self.shared_by(name).await?;
+        let messages = self.shared_consumer(name).await?;
         let mut messages = messages.take_until(Box::pin(stop));
         let mut time = Duration::ZERO;
         while let Some(first) = messages.next().await {
             let first = first.map_err(QueueError::refused)?;
             let batches = read_more(first, &mut messages, time).await;
-            time = match octets(&batches) {
-                ..MUCH => Duration::ZERO,
-                MUCH.. => GATHER_READ,
+            time = match total_bytes(&batches) {
+                ..BUSY_READ_BYTES => Duration::ZERO,
+                BUSY_READ_BYTES.. => READ_LINGER,
             };
             let payloads = batches.iter().map(|batch| batch.payload.clone());
             let is_applied = apply(payloads.collect()).await;
@@ -333,8 +341,8 @@ impl EventReader {
         give_back_unread(messages.into_inner()).await
     }
 
-    /// What comes to this process of the batches that all who read under `name` share.
-    async fn shared_by(&self, name: &str) -> Result<pull::Stream, QueueError> {
+    /// Pulls from the durable consumer `name`, which several processes share.
+    async fn shared_consumer(&self, name: &str) -> Result<pull::Stream, QueueError> {
         let config = pull::Config {
             durable_name: Some(name.to_owned()),
             ack_policy: AckPolicy::Explicit,
@@ -343,29 +351,33 @@ impl EventReader {
         };
         let created = self.jetstream.create_consumer_on_stream(config, EVENTS);
         let consumer: PullConsumer = created.await.map_err(QueueError::refused)?;
-        let messages = consumer.stream().max_messages_per_batch(ASKED_FOR);
+        let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         messages.messages().await.map_err(QueueError::refused)
     }
 }
 
-/// Batches that were not applied come again, to whoever reads then.
+/// Acknowledges applied batches. Unapplied batches are redelivered, to any reader.
 async fn acknowledge(batches: Vec<jetstream::Message>, is_applied: bool) -> Result<(), QueueError> {
-    let kind = if is_applied { AckKind::Ack } else { BACK };
+    let kind = if is_applied { AckKind::Ack } else { REDELIVER };
     for batch in batches {
         batch.ack_with(kind).await.map_err(QueueError::refused)?;
     }
     Ok(())
 }
 
-/// Gives back what has come and was not read: otherwise others would have it only after the consumer's `ack_wait`.
+/// Returns the prefetched batches. Otherwise other readers would get them only after `ack_wait`.
 async fn give_back_unread(mut messages: pull::Stream) -> Result<(), QueueError> {
     while let Some(Some(Ok(batch))) = messages.next().now_or_never() {
-        batch.ack_with(BACK).await.map_err(QueueError::refused)?;
+        batch
+            .ack_with(REDELIVER)
+            .await
+            .map_err(QueueError::refused)?;
     }
     Ok(())
 }
 
-/// `first`, and what comes within `time` of it. Where reading fails it ends there: the next attempt tells.
+/// Returns `first` and the batches that arrive within `time`, up to [`MAX_READ_BYTES`]. An error
+/// ends the wait and is dropped. If it persists, the next read reports it.
 async fn read_more(
     first: jetstream::Message,
     messages: &mut (impl Stream<Item = Result<jetstream::Message, pull::MessagesError>> + Unpin),
@@ -373,7 +385,7 @@ async fn read_more(
 ) -> Vec<jetstream::Message> {
     let mut batches = vec![first];
     let until = tokio::time::Instant::now() + time;
-    while octets(&batches) < MOST_READ
+    while total_bytes(&batches) < MAX_READ_BYTES
         && let Ok(Some(Ok(next))) = tokio::time::timeout_at(until, messages.next()).await
     {
         batches.push(next);
@@ -381,7 +393,7 @@ async fn read_more(
     batches
 }
 
-fn octets(batches: &[jetstream::Message]) -> usize {
+fn total_bytes(batches: &[jetstream::Message]) -> usize {
     batches.iter().map(|batch| batch.payload.len()).sum()
 }
 

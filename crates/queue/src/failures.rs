@@ -1,12 +1,13 @@
-//! Failures that senders are to be told of by mail: stored before the queue forgets the job, and kept until somebody has told.
+//! Failures that wait for a bounce mail. A failure is stored before its job is acknowledged, and
+//! removed after the bounce mail is submitted.
 //!
-//! One stream with a subject for each message, so that whoever tells of one failure finds the others of that message.
+//! The stream has one subject for each message, so that one bounce mail can list all its failures.
 
 use std::time::Duration;
 
 use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::{
-    Config, DiscardPolicy, RawMessageErrorKind, RetentionPolicy, StorageType, Stream as Stored,
+    Config, DiscardPolicy, RawMessageErrorKind, RetentionPolicy, StorageType, Stream as NatsStream,
 };
 use async_nats::jetstream::{self, AckKind};
 use bytes::Bytes;
@@ -19,18 +20,19 @@ use crate::{Publisher, QueueError, Settings};
 
 pub(crate) const FAILURES: &str = "FAILURES";
 
-/// Small beside the limit of events, and so without one of its own in the configuration.
+/// A divisor of `nats.event_bytes`. The stream is small, so it has no setting of its own.
 const SHARE: u64 = 8;
-/// Within it a failure that is noted again is stored once.
+/// A failure that is published again within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(300);
-/// How long a failure waits for others of its message: as a rule a message to several fails for some of them at about the same time.
-const COMPANY: Duration = Duration::from_secs(15);
-/// Failures on their way to one reader.
-const ASKED_FOR: usize = 64;
-/// Some are given back until their hour is over, and must not keep others from being given out.
+/// How long a failure waits for more failures of its message. Several recipients of a message
+/// usually fail at about the same time.
+const GROUPING_DELAY: Duration = Duration::from_secs(15);
+/// How many failures a reader requests at once.
+const PREFETCH: usize = 64;
+/// Failures that wait for the hourly limit of bounce mail stay pending. They must not block others.
 const MAX_ACK_PENDING: i64 = 200_000;
 
-/// Where there is no room the oldest are thrown away: no job waits because a sender cannot be told.
+/// A full stream discards its oldest failures, so that bounce mail never blocks a job.
 pub(crate) fn stream(settings: &Settings) -> Config {
     Config {
         name: FAILURES.to_owned(),
@@ -50,7 +52,7 @@ fn subject(message: &str) -> String {
     format!("failure.{message}")
 }
 
-/// Stores failures and gives them out; cheap to clone.
+/// Stores and delivers failures. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Failures {
     jetstream: jetstream::Context,
@@ -58,10 +60,10 @@ pub struct Failures {
     ack_wait: Duration,
 }
 
-/// A failure as it stands in the queue.
+/// A failure in the stream.
 #[derive(Debug, Clone)]
 pub struct StoredFailure {
-    /// Grows from one to the next.
+    /// Its stream sequence.
     pub number: u64,
     /// The failure, as it was stored.
     pub payload: Bytes,
@@ -76,7 +78,7 @@ impl Failures {
         Self {
             jetstream,
             publisher,
-            ack_wait: settings.ack_wait + COMPANY,
+            ack_wait: settings.ack_wait + GROUPING_DELAY,
         }
     }
 
@@ -91,7 +93,7 @@ impl Failures {
         self.publisher.publish(entry).await.map(drop)
     }
 
-    /// Failures as senders are to be told of them, shared by all processes that tell.
+    /// Pulls failures, each after its grouping delay. All processes share one consumer.
     pub async fn pull(
         &self,
     ) -> Result<impl Stream<Item = Result<PulledFailure, QueueError>> + Send + use<>, QueueError>
@@ -105,18 +107,18 @@ impl Failures {
         };
         let created = self.jetstream.create_consumer_on_stream(config, FAILURES);
         let consumer: PullConsumer = created.await.map_err(QueueError::refused)?;
-        let messages = consumer.stream().max_messages_per_batch(ASKED_FOR);
+        let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         let messages = messages.messages().await.map_err(QueueError::refused)?;
         Ok(messages.then(|message| async move {
             let pulled = PulledFailure::new(message.map_err(QueueError::refused)?)?;
-            tokio::time::sleep(pulled.waits_for_company()).await;
+            tokio::time::sleep(pulled.remaining_delay()).await;
             Ok(pulled)
         }))
     }
 
-    /// All failures of `message` that nobody has told of yet, the oldest first.
+    /// All stored failures of `message`, the oldest first.
     pub async fn of(&self, message: MessageId) -> Result<Vec<StoredFailure>, QueueError> {
-        let (stream, subject) = (self.stored().await?, subject(&message.to_string()));
+        let (stream, subject) = (self.open_stream().await?, subject(&message.to_string()));
         let mut failures: Vec<StoredFailure> = Vec::new();
         loop {
             let next = failures.last().map_or(1, |last| last.number + 1);
@@ -134,21 +136,22 @@ impl Failures {
         }
     }
 
-    /// Removes the failures of `message` up to the number `until`: its sender has been told.
-    pub async fn forget(&self, message: MessageId, until: u64) -> Result<(), QueueError> {
-        let stream = self.stored().await?;
+    /// Removes the failures of `message` up to and including number `until`, after their bounce
+    /// mail.
+    pub async fn remove(&self, message: MessageId, until: u64) -> Result<(), QueueError> {
+        let stream = self.open_stream().await?;
         let purge = stream.purge().filter(subject(&message.to_string()));
         let purged = purge.sequence(until + 1).await;
         purged.map(drop).map_err(QueueError::refused)
     }
 
-    async fn stored(&self) -> Result<Stored<()>, QueueError> {
+    async fn open_stream(&self) -> Result<NatsStream<()>, QueueError> {
         let stream = self.jetstream.get_stream_no_info(FAILURES).await;
         stream.map_err(QueueError::refused)
     }
 }
 
-/// A failure that somebody is to tell of. One that is dropped comes again after a while.
+/// A failure in progress. If it is dropped, it is redelivered after the consumer's `ack_wait`.
 #[derive(Debug)]
 pub struct PulledFailure {
     jetstream: jetstream::Message,
@@ -172,24 +175,24 @@ impl PulledFailure {
         })
     }
 
-    /// How long it still waits for others of its message.
-    fn waits_for_company(&self) -> Duration {
+    /// The remaining part of [`GROUPING_DELAY`].
+    fn remaining_delay(&self) -> Duration {
         let age = SystemClock.now().duration_since(self.stored_at);
-        COMPANY.saturating_sub(Duration::try_from(age).unwrap_or_default())
+        GROUPING_DELAY.saturating_sub(Duration::try_from(age).unwrap_or_default())
     }
 
-    /// Its sender has been told, and it is [forgotten](Failures::forget).
+    /// Acknowledges the failure, after it was reported and [removed](Failures::remove).
     pub async fn settle(self) -> Result<(), QueueError> {
-        self.tell(AckKind::Ack).await
+        self.acknowledge(AckKind::Ack).await
     }
 
-    /// It comes again after `delay`.
+    /// Returns the failure, for redelivery after `delay`.
     pub async fn give_back_after(self, delay: Duration) -> Result<(), QueueError> {
-        self.tell(AckKind::Nak(Some(delay))).await
+        self.acknowledge(AckKind::Nak(Some(delay))).await
     }
 
-    async fn tell(&self, kind: AckKind) -> Result<(), QueueError> {
-        let told = self.jetstream.ack_with(kind).await;
-        told.map_err(QueueError::refused)
+    async fn acknowledge(&self, kind: AckKind) -> Result<(), QueueError> {
+        let sent = self.jetstream.ack_with(kind).await;
+        sent.map_err(QueueError::refused)
     }
 }

@@ -15,31 +15,31 @@ use tokio::sync::oneshot;
 
 use crate::{Lane, LaneMap};
 
-/// What became of one of a group.
+/// The result of a group commit for one item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Committed {
-    /// It is stored.
+    /// The item is stored.
     Stored,
-    /// Its caller has to store it alone.
-    Alone,
-    /// It may be stored or not: whoever stored it gave up half-way.
+    /// The caller must store the item separately.
+    RetryAlone,
+    /// The item may be stored or not: the commit was interrupted or not confirmed.
     Unknown,
 }
 
-/// What is stored together with others.
+/// An item of a group commit.
 pub(crate) trait Item: Clone {
-    /// What it adds to a batch.
-    fn octets(&self) -> usize;
+    /// The size that the item adds to a batch.
+    fn bytes(&self) -> usize;
 }
 
-/// How much one batch takes.
+/// The limits of one batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Most {
+pub(crate) struct BatchLimits {
     pub(crate) items: usize,
-    /// Unless its one item is larger.
-    pub(crate) octets: usize,
-    /// How long the next batch gathers when the last one was of several.
-    pub(crate) pause: Duration,
+    /// A batch with a single item may exceed this.
+    pub(crate) bytes: usize,
+    /// How long a batch waits for more items, if the previous batch had several.
+    pub(crate) linger: Duration,
 }
 
 /// One group for every lane and class.
@@ -47,11 +47,11 @@ pub(crate) struct Most {
 pub(crate) struct Groups<T>(HashMap<(Lane, Class), Group<T>>);
 
 impl<T: Item> Groups<T> {
-    pub(crate) fn of(lanes: &LaneMap, most: Most) -> Self {
+    pub(crate) fn of(lanes: &LaneMap, limits: BatchLimits) -> Self {
         let streams = lanes
             .lanes()
             .flat_map(|lane| Class::ALL.map(|class| (lane.clone(), class)));
-        Self(streams.map(|stream| (stream, Group::new(most))).collect())
+        Self(streams.map(|stream| (stream, Group::new(limits))).collect())
     }
 
     pub(crate) fn group(&self, lane: &Lane, class: Class) -> Option<&Group<T>> {
@@ -59,35 +59,35 @@ impl<T: Item> Groups<T> {
     }
 }
 
-/// Those who wait for one stream.
+/// The callers that wait to store items in one stream.
 #[derive(Debug)]
 pub(crate) struct Group<T> {
-    most: Most,
-    /// Whose turn it is to store.
+    limits: BatchLimits,
+    /// The caller that holds this lock stores the next batch.
     turn: tokio::sync::Mutex<()>,
-    waiting: Mutex<Vec<Waiting<T>>>,
-    /// Whether the last batch was of several.
+    waiting: Mutex<Vec<Waiter<T>>>,
+    /// Whether the previous batch had several items.
     is_busy: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct Waiter<T> {
     item: T,
     outcome: oneshot::Sender<Committed>,
 }
 
 impl<T: Item> Group<T> {
-    pub(crate) fn new(most: Most) -> Self {
+    pub(crate) fn new(limits: BatchLimits) -> Self {
         Self {
-            most,
+            limits,
             turn: tokio::sync::Mutex::default(),
             waiting: Mutex::default(),
             is_busy: AtomicBool::new(false),
         }
     }
 
-    /// Has `item` stored by `store`, together with those that came while others were being stored; `store` answers for
-    /// each of them, in order.
+    /// Stores `item` in a batch with the other items that arrive during the previous commit.
+    /// `store` must return one result for each item, in order.
     pub(crate) async fn commit<Storing>(
         &self,
         item: T,
@@ -96,58 +96,58 @@ impl<T: Item> Group<T> {
     where
         Storing: Future<Output = Vec<Committed>>,
     {
-        let (outcome, mut told) = oneshot::channel();
-        self.lock().push(Waiting { item, outcome });
+        let (outcome, mut receiver) = oneshot::channel();
+        self.lock().push(Waiter { item, outcome });
         let _turn = tokio::select! {
             biased;
-            outcome = &mut told => return outcome.unwrap_or(Committed::Unknown),
+            outcome = &mut receiver => return outcome.unwrap_or(Committed::Unknown),
             turn = self.turn.lock() => turn,
         };
         loop {
-            // Ours may have been taken along while we came to our turn.
-            match told.try_recv() {
+            // An earlier batch may have included our item.
+            match receiver.try_recv() {
                 Ok(outcome) => return outcome,
                 Err(oneshot::error::TryRecvError::Closed) => return Committed::Unknown,
                 Err(oneshot::error::TryRecvError::Empty) => {}
             }
-            if self.is_worth_a_pause() {
-                tokio::time::sleep(self.most.pause).await;
+            if self.should_linger() {
+                tokio::time::sleep(self.limits.linger).await;
             }
             let batch = self.take();
             self.is_busy.store(batch.len() > 1, Ordering::Relaxed);
             let (items, waiting): (Vec<T>, Vec<_>) = batch
                 .into_iter()
-                .map(|Waiting { item, outcome }| (item, outcome))
+                .map(|Waiter { item, outcome }| (item, outcome))
                 .unzip();
-            for (waiting, outcome) in waiting.into_iter().zip(store(items).await) {
-                // Whoever gave up meanwhile hears nothing; it is stored all the same.
-                let _ = waiting.send(outcome);
+            for (waiter, outcome) in waiting.into_iter().zip(store(items).await) {
+                // The caller may have stopped waiting. This does not undo the commit.
+                let _ = waiter.send(outcome);
             }
         }
     }
 
-    /// Whether more are likely to come, and there is room for them.
-    fn is_worth_a_pause(&self) -> bool {
-        !self.most.pause.is_zero()
+    /// Whether more items are likely to arrive, and the batch has room for them.
+    fn should_linger(&self) -> bool {
+        !self.limits.linger.is_zero()
             && self.is_busy.load(Ordering::Relaxed)
-            && self.lock().len() < self.most.items
+            && self.lock().len() < self.limits.items
     }
 
-    /// The next batch: what came first.
-    fn take(&self) -> Vec<Waiting<T>> {
+    /// Takes the oldest items as the next batch.
+    fn take(&self) -> Vec<Waiter<T>> {
         let mut waiting = self.lock();
-        // What its caller has given up may have been repeated elsewhere by now.
+        // Skip the items of callers that gave up: they may have been retried elsewhere.
         waiting.retain(|next| !next.outcome.is_closed());
-        let mut octets = 0;
-        let fits = waiting.iter().take(self.most.items).take_while(|next| {
-            octets += next.item.octets();
-            octets <= self.most.octets
+        let mut bytes = 0;
+        let fits = waiting.iter().take(self.limits.items).take_while(|next| {
+            bytes += next.item.bytes();
+            bytes <= self.limits.bytes
         });
         let count = fits.count().max(1).min(waiting.len());
         waiting.drain(..count).collect()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Waiting<T>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Waiter<T>>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,50 +11,49 @@ use futures_util::StreamExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// On which subject they say so.
+/// The subject of the heartbeats.
 const SUBJECT: &str = "ingests";
-/// How often.
-const EVERY: Duration = Duration::from_secs(1);
-/// How long one is taken to be there after its last word.
-const LIFETIME: Duration = Duration::from_secs(5);
-/// How many there are taken to be before all had the time to speak.
-const ASSUMED: u32 = 4;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a process counts as running after its last heartbeat.
+const HEARTBEAT_TTL: Duration = Duration::from_secs(5);
+/// The assumed number of processes during the first [`HEARTBEAT_TTL`].
+const INITIAL_COUNT: u32 = 4;
 
-/// The number of ingest services, this one among them, and the task that keeps it current.
+/// The number of ingest processes, including this one, and the task that updates it.
 pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output = ()> + Send) {
-    let (count, counted) = watch::channel(ASSUMED);
-    (counted, keep(client, count))
+    let (count, counted) = watch::channel(INITIAL_COUNT);
+    (counted, exchange_heartbeats(client, count))
 }
 
-async fn keep(client: Client, count: watch::Sender<u32>) {
-    let own = Bytes::from(uuid::Uuid::now_v7().simple().to_string());
+async fn exchange_heartbeats(client: Client, count: watch::Sender<u32>) {
+    let own_id = Bytes::from(uuid::Uuid::now_v7().simple().to_string());
     let mut others = match client.subscribe(SUBJECT).await {
         Ok(others) => others,
         Err(error) => {
             return tracing::warn!(%error, "heartbeats of other ingest processes not received");
         }
     };
-    let (begun, mut heard) = (
+    let (started, mut last_seen) = (
         Instant::now(),
-        HashMap::from([(own.clone(), Instant::now())]),
+        HashMap::from([(own_id.clone(), Instant::now())]),
     );
-    let mut turns = interval(EVERY);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(HEARTBEAT_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = turns.tick() => {
-                if let Err(error) = client.publish(SUBJECT, own.clone()).await {
+            _ = ticks.tick() => {
+                if let Err(error) = client.publish(SUBJECT, own_id.clone()).await {
                     tracing::debug!(%error, "heartbeat of this ingest process not sent");
                 }
-                heard.insert(own.clone(), Instant::now());
-                heard.retain(|_, last| last.elapsed() < LIFETIME);
-                if begun.elapsed() > LIFETIME {
-                    count.send_replace(u32::try_from(heard.len()).unwrap_or(u32::MAX));
+                last_seen.insert(own_id.clone(), Instant::now());
+                last_seen.retain(|_, last| last.elapsed() < HEARTBEAT_TTL);
+                if started.elapsed() > HEARTBEAT_TTL {
+                    count.send_replace(u32::try_from(last_seen.len()).unwrap_or(u32::MAX));
                 }
             }
             message = others.next() => {
                 let Some(message) = message else { return };
-                heard.insert(message.payload, Instant::now());
+                last_seen.insert(message.payload, Instant::now());
             }
         }
     }

@@ -11,62 +11,68 @@ use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use tokio::sync::oneshot;
 
-use crate::Pending;
+use crate::PendingSchedule;
 use crate::acks::Delivery;
 use crate::job_leases::LeaseHandle;
-use crate::ready_batch::WayBack;
+use crate::ready_batch::Requeuer;
 
-/// How long to wait until the broker was told of a settled job.
-const TELLING: Duration = Duration::from_secs(10);
+/// How long `settle_with_backpressure` waits for nats-server's confirmation.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A message in hand: a job, or several that travel together.
+/// A NATS message in progress: one job or a batch.
 ///
-/// Dropping it ends the lease: the broker gives the message to somebody after `ack_wait`.
+/// Dropping it ends the lease. Unless it is settled, nats-server redelivers it after `ack_wait`.
 #[derive(Debug)]
-struct Message {
+struct LeasedMessage {
     lease: LeaseHandle,
     /// How many of its jobs are not settled.
     unsettled: AtomicUsize,
-    told: Mutex<Option<Telling>>,
+    confirmation: Mutex<Option<ConfirmationChannel>>,
 }
 
-/// For those who wait until the broker was told that all are settled.
-type Telling = (oneshot::Sender<()>, Shared<oneshot::Receiver<()>>);
+/// Notifies waiters when the message has been acknowledged.
+type ConfirmationChannel = (oneshot::Sender<()>, Shared<oneshot::Receiver<()>>);
 
-impl Message {
-    /// Hears when the broker was told.
-    fn hears(&self) -> Shared<oneshot::Receiver<()>> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let (_, hears) = told.get_or_insert_with(|| {
-            let (told, hears) = oneshot::channel();
-            (told, hears.shared())
+impl LeasedMessage {
+    /// Returns a receiver that fires when the message has been acknowledged.
+    fn subscribe(&self) -> Shared<oneshot::Receiver<()>> {
+        let mut confirmation = self
+            .confirmation
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (_, receiver) = confirmation.get_or_insert_with(|| {
+            let (sender, receiver) = oneshot::channel();
+            (sender, receiver.shared())
         });
-        hears.clone()
+        receiver.clone()
     }
 
-    fn telling(&self) -> Option<oneshot::Sender<()>> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.take().map(|(told, _)| told)
+    fn take_sender(&self) -> Option<oneshot::Sender<()>> {
+        let mut confirmation = self
+            .confirmation
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        confirmation.take().map(|(sender, _)| sender)
     }
 
-    /// Counts one of its jobs as settled. How the broker is answered, if that was the last; `None` also where another lease of the
-    /// message has taken this one's place.
+    /// Counts one job as settled. After the last job, returns the delivery to acknowledge, unless a
+    /// newer lease has replaced this one.
     fn settle_one(&self) -> Option<Delivery> {
         let is_last = self.unsettled.fetch_sub(1, Ordering::AcqRel) == 1;
         is_last.then(|| self.lease.delivery()).flatten()
     }
 }
 
-impl Drop for Message {
+impl Drop for LeasedMessage {
     fn drop(&mut self) {
         self.lease.end();
     }
 }
 
-/// A job that came with others, as it goes back into the queue.
+/// The data needed to requeue one job of a batch.
 #[derive(Debug)]
-struct Alone {
-    way: Arc<WayBack>,
+struct BatchMember {
+    requeuer: Arc<Requeuer>,
     payload: Bytes,
 }
 
@@ -74,47 +80,47 @@ struct Alone {
 /// shares a message with others, this happens after these are settled or dropped, too.
 #[derive(Debug)]
 pub struct JobLease {
-    message: Arc<Message>,
-    /// Where it came with others.
-    alone: Option<Alone>,
+    message: Arc<LeasedMessage>,
+    /// `None` unless the job came in a batch.
+    batch_member: Option<BatchMember>,
 }
 
 impl JobLease {
-    /// Of a message that is one job.
+    /// The lease of a message with a single job.
     pub(crate) fn of(lease: LeaseHandle) -> Self {
-        let message = Message {
+        let message = LeasedMessage {
             lease,
             unsettled: AtomicUsize::new(1),
-            told: Mutex::default(),
+            confirmation: Mutex::default(),
         };
         Self {
             message: Arc::new(message),
-            alone: None,
+            batch_member: None,
         }
     }
 
-    /// A lease of each of the `jobs` that the message consists of.
-    pub(crate) fn share(self, jobs: Vec<Bytes>, way: WayBack) -> Vec<(Bytes, Self)> {
-        let (message, way) = (self.message, Arc::new(way));
+    /// Splits the lease of a batch into one lease for each of its `jobs`.
+    pub(crate) fn share(self, jobs: Vec<Bytes>, requeuer: Requeuer) -> Vec<(Bytes, Self)> {
+        let (message, requeuer) = (self.message, Arc::new(requeuer));
         message.unsettled.store(jobs.len(), Ordering::Release);
         let leases = jobs.into_iter().map(|payload| {
-            let alone = Alone {
-                way: Arc::clone(&way),
+            let batch_member = BatchMember {
+                requeuer: Arc::clone(&requeuer),
                 payload: payload.clone(),
             };
             let lease = Self {
                 message: Arc::clone(&message),
-                alone: Some(alone),
+                batch_member: Some(batch_member),
             };
             (payload, lease)
         });
         leases.collect()
     }
 
-    /// Whether the broker is sure to keep the job for us for a while yet: asked before anything that another worker
-    /// must not do as well.
-    pub fn is_proven(&self) -> bool {
-        self.message.lease.is_proven()
+    /// Whether the lease is valid, and stays valid for a while. Check this before any step that two
+    /// workers must not both take.
+    pub fn is_valid(&self) -> bool {
+        self.message.lease.is_valid()
     }
 
     /// Whether another worker may have the job, too, because the nats-server has died since, or cannot be reached.
@@ -122,17 +128,18 @@ impl JobLease {
         self.message.lease.may_be_shared()
     }
 
-    /// Whether all that it came with are settled, so that the broker can forget it with them.
+    /// Whether all other jobs of the same message are settled.
     pub fn is_last(&self) -> bool {
         self.message.unsettled.load(Ordering::Acquire) == 1
     }
 
-    /// Whether `pending` was stored after the job, in the same stream. Then it is not the schedule that this job came
-    /// from.
+    /// Whether `pending` was stored after the job, in the same stream. Then it is not the schedule
+    /// that this job came from.
     ///
-    /// If a stream has copies, one server delivers jobs, and another can answer reads. That one may lag behind, and
-    /// still show the schedule that the job came from. A killed server can show it, too, until it fires again.
-    pub fn is_followed_by(&self, pending: &Pending) -> bool {
+    /// If a stream has replicas, one server delivers jobs, and another can answer reads. That one
+    /// may lag behind, and still show the schedule that the job came from. A killed server can show
+    /// it, too, until it fires again.
+    pub fn is_followed_by(&self, pending: &PendingSchedule) -> bool {
         self.message.lease.is_followed_by(pending)
     }
 
@@ -147,11 +154,11 @@ impl JobLease {
             self.message
                 .lease
                 .acks()
-                .tell(&delivery, AckKind::Ack)
+                .send(&delivery, AckKind::Ack)
                 .await;
-            if let Some(told) = self.message.telling() {
-                // Whoever waited may have given up.
-                let _ = told.send(());
+            if let Some(confirmation) = self.message.take_sender() {
+                // The receivers may have stopped waiting.
+                let _ = confirmation.send(());
             }
         }
     }
@@ -162,34 +169,36 @@ impl JobLease {
         self.acknowledge_later();
     }
 
-    /// The same, and waits until nats-server has confirmed it. This can take as long as the other jobs of its
-    /// message. Returns whether it was confirmed.
+    /// Settles the job, and waits until nats-server has confirmed it. This can take as long as the
+    /// other jobs of its message. Returns whether it was confirmed.
     pub async fn settle_and_wait(self) -> bool {
-        let told = self.message.hears();
+        let confirmation = self.message.subscribe();
         self.acknowledge_later();
-        // Nobody hears anything where another job of the message was dropped.
+        // If another job of the message is dropped unsettled, the channel closes only when the
+        // message is freed. So release our reference first.
         drop(self);
-        told.await.is_ok()
+        confirmation.await.is_ok()
     }
 
-    /// The same, for many jobs: waits only if the acknowledgement is sent now, not if other jobs of the message are
-    /// still in progress, and only for a limited time.
+    /// Settles one of many jobs. Waits for the confirmation only if the acknowledgement is sent
+    /// now, not if other jobs of the message are still in progress, and only for a limited time.
     ///
-    /// nats-server syncs each acknowledgement. If a caller settles faster than that, acknowledgements pile up. Then
-    /// settled jobs are delivered again, and leases are confirmed too late.
-    pub async fn settle_in_turn(self) {
+    /// nats-server syncs each acknowledgement. If a caller settles faster than that,
+    /// acknowledgements pile up. Then settled jobs are delivered again, and leases are confirmed
+    /// too late.
+    pub async fn settle_with_backpressure(self) {
         if self.is_last() {
-            let _ = tokio::time::timeout(TELLING, self.settle_and_wait()).await;
+            let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, self.settle_and_wait()).await;
         } else {
             self.acknowledge_later();
         }
     }
 
-    /// Has the message acknowledged with others of its stream, if this was the last of its jobs.
+    /// Counts the job as settled. After the last job, queues the message's acknowledgement.
     fn acknowledge_later(&self) {
         if let Some(delivery) = self.message.settle_one() {
-            let told = self.message.telling();
-            self.message.lease.acks().add(delivery, told);
+            let confirmation = self.message.take_sender();
+            self.message.lease.acks().add(delivery, confirmation);
         }
     }
 
@@ -209,18 +218,21 @@ impl JobLease {
             return;
         };
         let acks = self.message.lease.acks();
-        if let Some(Alone { way, payload, .. }) = self.alone.take() {
+        if let Some(BatchMember {
+            requeuer, payload, ..
+        }) = self.batch_member.take()
+        {
             if !acks.is_current(delivery.connection) {
                 return;
             }
-            match way.store(payload).await {
+            match requeuer.store(payload).await {
                 Ok(()) => self.settle(),
                 Err(error) => {
-                    tracing::debug!(%error, "job not given back by itself, leaving it to redelivery");
+                    tracing::debug!(%error, "job of a batch not requeued, leaving it to redelivery");
                 }
             }
             return;
         }
-        acks.tell(&delivery, AckKind::Nak(delay)).await;
+        acks.send(&delivery, AckKind::Nak(delay)).await;
     }
 }

@@ -1,12 +1,15 @@
 //! All leases of this worker, and the heartbeat that renews them.
 //!
-//! An in-progress acknowledgement is no proof by itself: nats-server accepts late ones silently, even if another
-//! worker already has the job. So each round ends with one acknowledgement for every stream that asks for a reply.
-//! The reply proves a lease only if it arrives within `ack_wait` of the last proof, because until then nats-server
-//! cannot have delivered the job to another worker. A lease that was not proven in time is lost for good (ADR 10).
+//! An in-progress acknowledgement alone does not renew a lease: nats-server accepts late ones
+//! silently, even if another worker already has the job. So each round ends with one
+//! acknowledgement for every stream that asks for a reply. The reply renews a lease only if it
+//! arrives within `ack_wait` of the last renewal, because until then nats-server cannot have
+//! delivered the job to another worker. A lease that was not renewed in time is lost for good (ADR
+//! 10).
 //!
-//! There is one exception: after its process has died, a nats-server may have forgotten which worker has a job, and
-//! may deliver the job to another worker. Such a lease says so.
+//! There is one exception: after its process has died, a nats-server may have forgotten which
+//! worker has a job, and may deliver the job to another worker. `JobLease::may_be_shared` reports
+//! this.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,9 +24,9 @@ use model::{Clock as _, SystemClock, Timestamp};
 use tokio::time::Instant;
 
 use crate::acks::{Acks, Delivery, PulledStream};
-use crate::connection::{CLOCKS, Connection, Connections};
+use crate::connection::{Connection, Connections, MAX_CLOCK_SKEW};
 use crate::job_lease::JobLease;
-use crate::{Pending, QueueError, Settings, Untaken};
+use crate::{PendingSchedule, QueueError, Settings, Untaken};
 
 /// A lease is relied on only while more than 1/`MARGIN` of `ack_wait` is left.
 const MARGIN: u32 = 3;
@@ -39,10 +42,10 @@ struct Key {
 
 struct Entry {
     delivery: Delivery,
-    proof: Proof,
+    validity: Validity,
     /// Whether nats-server may have forgotten an earlier delivery to this worker. Then another worker may have the message,
     /// too.
-    was_given_before: bool,
+    was_forgotten: bool,
     /// Distinguishes this lease from earlier and later ones of the same message. A lost lease can be dropped after a newer
     /// one has begun.
     generation: u64,
@@ -50,29 +53,29 @@ struct Entry {
 
 /// How long nats-server certainly delivers a job to no other worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Proof {
+enum Validity {
     /// For `ack_wait` from this moment on.
     Since(Instant),
     /// Another worker may have the job.
     Lost,
 }
 
-impl Proof {
-    /// The proof after nats-server has confirmed the lease: it was asked at `asked`, and its reply came at `answered`.
+impl Validity {
+    /// The validity after a renewal that was sent at `asked` and confirmed at `answered`.
     fn renewed(self, asked: Instant, answered: Instant, ack_wait: Duration) -> Self {
         match self {
-            Self::Since(proven) if answered.saturating_duration_since(proven) < ack_wait => {
-                Self::Since(asked.max(proven))
+            Self::Since(since) if answered.saturating_duration_since(since) < ack_wait => {
+                Self::Since(asked.max(since))
             }
             Self::Since(_) | Self::Lost => Self::Lost,
         }
     }
 
     /// Whether the lease is valid at `now`, and stays valid for a while.
-    fn holds(self, now: Instant, ack_wait: Duration) -> bool {
+    fn is_valid(self, now: Instant, ack_wait: Duration) -> bool {
         match self {
-            Self::Since(proven) => {
-                now.saturating_duration_since(proven) < ack_wait - ack_wait / MARGIN
+            Self::Since(since) => {
+                now.saturating_duration_since(since) < ack_wait - ack_wait / MARGIN
             }
             Self::Lost => false,
         }
@@ -81,14 +84,14 @@ impl Proof {
     /// Whether the lease can no longer be renewed at `now`.
     fn is_lost(self, now: Instant, ack_wait: Duration) -> bool {
         match self {
-            Self::Since(proven) => now.saturating_duration_since(proven) >= ack_wait,
+            Self::Since(since) => now.saturating_duration_since(since) >= ack_wait,
             Self::Lost => true,
         }
     }
 }
 
 /// Messages of one stream, whose leases are confirmed by one reply.
-type Held = Vec<(Key, Arc<Acker>)>;
+type StreamLeases = Vec<(Key, Arc<Acker>)>;
 
 /// All job leases of this process; cheap to clone.
 #[derive(Clone)]
@@ -97,8 +100,8 @@ pub struct JobLeases {
     generations: Arc<AtomicU64>,
     acks: Acks,
     connections: Connections,
-    /// Whether streams have copies. If so, the jobs of a pull can still come after a reconnect.
-    has_copies: bool,
+    /// Whether streams have replicas. If so, the jobs of a pull can still come after a reconnect.
+    is_replicated: bool,
     ack_wait: Duration,
 }
 
@@ -111,7 +114,7 @@ impl std::fmt::Debug for JobLeases {
 }
 
 impl JobLeases {
-    /// No leases yet, and the task that renews leases and acknowledges settled jobs.
+    /// Returns an empty set, and the task that renews leases and acknowledges settled jobs.
     pub(crate) fn new(
         client: Client,
         settings: &Settings,
@@ -122,16 +125,16 @@ impl JobLeases {
             generations: Arc::default(),
             acks: Acks::new(client, connections.clone(), settings.ack_wait),
             connections,
-            has_copies: settings.replicas > 1,
+            is_replicated: settings.replicas > 1,
             ack_wait: settings.ack_wait,
         };
-        let (keep, acknowledge) = (leases.clone().keep(), leases.acks.clone().keep());
+        let (heartbeat, acknowledge) = (leases.clone().run(), leases.acks.clone().run());
         (leases, async {
-            join(keep, acknowledge).await;
+            join(heartbeat, acknowledge).await;
         })
     }
 
-    /// What this process knows of the stream `name`.
+    /// The local state of the stream `name`.
     pub(crate) fn stream(&self, name: &str) -> Arc<PulledStream> {
         self.acks.stream(name)
     }
@@ -143,30 +146,31 @@ impl JobLeases {
 
     /// The current connection. Waits for one, but not forever.
     pub(crate) async fn connection(&self) -> Result<Connection, QueueError> {
-        self.connections.made_in_time().await
+        self.connections.wait_with_timeout().await
     }
 
     /// Records that the queue had started by `since`, by its own clock. It may have delivered older jobs to another
     /// worker and have forgotten that. This type notices later restarts itself.
-    pub fn came_up(&self, since: Timestamp) {
-        self.connections.came_up(since);
+    pub fn record_start(&self, since: Timestamp) {
+        self.connections.record_start(since);
     }
 
     /// Records that nats-server has just forgotten which worker has which job, as after a restart.
-    pub(crate) fn came_up_anew(&self) {
+    pub(crate) fn record_reset(&self) {
         let now = SystemClock.now();
-        self.came_up(now.checked_add(CLOCKS).unwrap_or(now));
+        self.record_start(now.checked_add(MAX_CLOCK_SKEW).unwrap_or(now));
     }
 
     /// Whether another worker may have a job that was stored at `stored_at`, because nats-server has forgotten its delivery.
-    pub(crate) fn may_have_given(&self, stored_at: Timestamp) -> bool {
-        self.connections.may_have_given(stored_at)
+    pub(crate) fn may_have_delivered(&self, stored_at: Timestamp) -> bool {
+        self.connections.may_have_delivered(stored_at)
     }
 
-    /// Whether a pull over `connection` brings no more jobs: there is a newer connection, and streams have no copies.
+    /// Whether a pull over `connection` brings no more jobs: there is a newer connection, and
+    /// streams are not replicated.
     pub(crate) fn is_cut_off(&self, connection: Connection) -> bool {
         let current = self.connections.current();
-        !self.has_copies && current.is_some_and(|current| current != connection)
+        !self.is_replicated && current.is_some_and(|current| current != connection)
     }
 
     /// Sends all outstanding acknowledgements, at the end of a process.
@@ -185,13 +189,13 @@ impl JobLeases {
             sequence: delivery.sequence,
             stored_at: delivery.stored_at,
         };
-        let proof = Proof::Since(pulled_at);
+        let validity = Validity::Since(pulled_at);
         let mut entries = self.lock();
         if let Some(entry) = entries.get_mut(&key)
-            && !entry.proof.is_lost(Instant::now(), self.ack_wait)
+            && !entry.validity.is_lost(Instant::now(), self.ack_wait)
         {
-            entry.was_given_before |= self.has_forgotten(entry);
-            (entry.delivery, entry.proof) = (delivery, proof);
+            entry.was_forgotten |= self.may_be_forgotten(entry);
+            (entry.delivery, entry.validity) = (delivery, validity);
             return None;
         }
         let generation = self.generations.fetch_add(1, Ordering::Relaxed);
@@ -199,8 +203,8 @@ impl JobLeases {
             key.clone(),
             Entry {
                 delivery,
-                proof,
-                was_given_before: false,
+                validity,
+                was_forgotten: false,
                 generation,
             },
         );
@@ -217,52 +221,52 @@ impl JobLeases {
         self.lock().len()
     }
 
-    async fn keep(self) {
+    async fn run(self) {
         let mut rounds = tokio::time::interval(self.ack_wait / 3);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             rounds.tick().await;
-            self.beat().await;
+            self.renew_all().await;
         }
     }
 
     /// One round of the heartbeat: renews every lease that is not lost.
-    async fn beat(&self) {
-        let mut streams: HashMap<Arc<str>, Held> = HashMap::new();
+    async fn renew_all(&self) {
+        let mut streams: HashMap<Arc<str>, StreamLeases> = HashMap::new();
         for (key, entry) in self.lock().iter() {
-            if entry.proof != Proof::Lost {
-                let held = (key.clone(), Arc::clone(&entry.delivery.acker));
+            if entry.validity != Validity::Lost {
+                let lease = (key.clone(), Arc::clone(&entry.delivery.acker));
                 let stream = Arc::clone(&key.stream);
-                streams.entry(stream).or_default().push(held);
+                streams.entry(stream).or_default().push(lease);
             }
         }
         join_all(
             streams
                 .into_iter()
-                .map(|(stream, held)| self.prove(stream, held)),
+                .map(|(stream, leases)| self.renew(stream, leases)),
         )
         .await;
     }
 
-    async fn prove(&self, stream: Arc<str>, held: Held) {
+    async fn renew(&self, stream: Arc<str>, leases: StreamLeases) {
         let asked = Instant::now();
-        if let Err(error) = ask(&held).await {
-            tracing::warn!(%stream, %error, held = held.len(), "job leases not confirmed by the nats-server");
+        if let Err(error) = send_progress(&leases).await {
+            tracing::warn!(%stream, %error, leases = leases.len(), "job leases not confirmed by the nats-server");
             return;
         }
         let answered = Instant::now();
         let mut entries = self.lock();
-        for (key, _) in held {
+        for (key, _) in leases {
             if let Some(entry) = entries.get_mut(&key) {
-                entry.proof = entry.proof.renewed(asked, answered, self.ack_wait);
+                entry.validity = entry.validity.renewed(asked, answered, self.ack_wait);
             }
         }
     }
 
     /// Whether nats-server may have forgotten that this worker has the message.
-    fn has_forgotten(&self, entry: &Entry) -> bool {
+    fn may_be_forgotten(&self, entry: &Entry) -> bool {
         let delivery = &entry.delivery;
-        delivery.forgot != delivery.stream.times_forgotten()
+        delivery.resets != delivery.stream.resets()
             || !self.connections.remembers(delivery.connection)
     }
 
@@ -272,8 +276,8 @@ impl JobLeases {
 }
 
 /// Sends an in-progress acknowledgement for each message. Only the last one asks for a reply, which confirms all of them.
-async fn ask(held: &[(Key, Arc<Acker>)]) -> Result<(), QueueError> {
-    let Some(((_, last), rest)) = held.split_last() else {
+async fn send_progress(leases: &[(Key, Arc<Acker>)]) -> Result<(), QueueError> {
+    let Some(((_, last), rest)) = leases.split_last() else {
         return Ok(());
     };
     for (_, acker) in rest {
@@ -297,10 +301,14 @@ pub struct LeaseHandle {
 
 impl LeaseHandle {
     /// Whether the lease is valid, and stays valid for a while.
-    pub fn is_proven(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let entries = self.leases.lock();
         let entry = self.entry(&entries);
-        entry.is_some_and(|entry| entry.proof.holds(Instant::now(), self.leases.ack_wait))
+        entry.is_some_and(|entry| {
+            entry
+                .validity
+                .is_valid(Instant::now(), self.leases.ack_wait)
+        })
     }
 
     /// How the message was delivered. `None` if a newer lease has replaced this one.
@@ -314,11 +322,11 @@ impl LeaseHandle {
     pub(crate) fn may_be_shared(&self) -> bool {
         let entries = self.leases.lock();
         let entry = self.entry(&entries);
-        entry.is_some_and(|entry| entry.was_given_before || self.leases.has_forgotten(entry))
+        entry.is_some_and(|entry| entry.was_forgotten || self.leases.may_be_forgotten(entry))
     }
 
     /// Whether `pending` was stored after the message, in the same stream.
-    pub(crate) fn is_followed_by(&self, pending: &Pending) -> bool {
+    pub(crate) fn is_followed_by(&self, pending: &PendingSchedule) -> bool {
         *self.key.stream == *pending.stream && self.key.sequence < pending.sequence
     }
 
@@ -352,23 +360,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_in_time_proves_from_the_moment_of_the_question() {
-        let proof = Proof::Since(after(0)).renewed(after(10), after(11), ACK_WAIT);
-        assert_eq!(proof, Proof::Since(after(10)));
-        assert!(proof.holds(after(29), ACK_WAIT) && !proof.holds(after(30), ACK_WAIT));
+    async fn a_renewal_counts_from_the_time_of_the_request() {
+        let validity = Validity::Since(after(0)).renewed(after(10), after(11), ACK_WAIT);
+        assert_eq!(validity, Validity::Since(after(10)));
+        assert!(validity.is_valid(after(29), ACK_WAIT) && !validity.is_valid(after(30), ACK_WAIT));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_answer_proves_no_lease() {
-        let stopped = Proof::Since(after(0)).renewed(after(40), after(40), ACK_WAIT);
-        assert_eq!(stopped, Proof::Lost);
-        assert_eq!(stopped.renewed(after(41), after(41), ACK_WAIT), Proof::Lost);
-        assert!(!stopped.holds(after(41), ACK_WAIT));
+    async fn a_late_renewal_loses_the_lease_for_good() {
+        let stopped = Validity::Since(after(0)).renewed(after(40), after(40), ACK_WAIT);
+        assert_eq!(stopped, Validity::Lost);
+        assert_eq!(
+            stopped.renewed(after(41), after(41), ACK_WAIT),
+            Validity::Lost
+        );
+        assert!(!stopped.is_valid(after(41), ACK_WAIT));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_answer_proves_nothing_either() {
-        let slow = Proof::Since(after(0)).renewed(after(10), after(31), ACK_WAIT);
-        assert_eq!(slow, Proof::Lost);
+    async fn a_slow_reply_loses_the_lease() {
+        let slow = Validity::Since(after(0)).renewed(after(10), after(31), ACK_WAIT);
+        assert_eq!(slow, Validity::Lost);
     }
 }

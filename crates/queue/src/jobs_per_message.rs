@@ -3,40 +3,40 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// So many parts are one job.
-const PARTS: u64 = 256;
-/// One message in so many is remembered.
-const MEMORY: u64 = 8;
+/// The fixed-point scale: this value stands for one job.
+const SCALE: u64 = 256;
+/// A new message has a weight of 1/`SMOOTHING` in the average.
+const SMOOTHING: u64 = 8;
 
-/// A mean in which each message counts less than the one after it.
+/// An exponential moving average.
 #[derive(Debug)]
 pub(crate) struct JobsPerMessage(AtomicU64);
 
 impl JobsPerMessage {
-    /// Every message has so many jobs, as far as is known.
+    /// Starts the average at `jobs`.
     pub(crate) fn of(jobs: usize) -> Self {
-        Self(AtomicU64::new(jobs as u64 * PARTS))
+        Self(AtomicU64::new(jobs as u64 * SCALE))
     }
 
-    /// A message of so many jobs.
-    pub(crate) fn note(&self, jobs: usize) {
+    /// Records a message with `jobs` jobs.
+    pub(crate) fn record(&self, jobs: usize) {
         let before = self.0.load(Ordering::Relaxed);
-        let parts = (before * (MEMORY - 1) + jobs as u64 * PARTS) / MEMORY;
-        self.0.store(parts, Ordering::Relaxed);
+        let scaled = (before * (SMOOTHING - 1) + jobs as u64 * SCALE) / SMOOTHING;
+        self.0.store(scaled, Ordering::Relaxed);
     }
 
-    /// About how many jobs so many messages have.
+    /// Estimates the number of jobs in `messages` messages.
     pub(crate) fn jobs(&self, messages: u64) -> u64 {
-        messages * self.parts() / PARTS
+        messages * self.scaled() / SCALE
     }
 
-    /// About how many messages have so many jobs; at least one.
+    /// Estimates the number of messages for `jobs` jobs. At least one.
     pub(crate) fn messages(&self, jobs: usize) -> usize {
-        (jobs * PARTS as usize / self.parts() as usize).max(1)
+        (jobs * SCALE as usize / self.scaled() as usize).max(1)
     }
 
-    fn parts(&self) -> u64 {
-        self.0.load(Ordering::Relaxed).max(PARTS)
+    fn scaled(&self) -> u64 {
+        self.0.load(Ordering::Relaxed).max(SCALE)
     }
 }
 
@@ -45,13 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_as_many_jobs_as_those_before() {
-        let density = JobsPerMessage::of(1);
-        assert_eq!((density.jobs(250), density.messages(250)), (250, 250));
-        (0..100).for_each(|_| density.note(50));
-        assert!((490..=500).contains(&density.jobs(10)));
-        assert_eq!((density.messages(250), density.messages(10)), (5, 1));
-        (0..100).for_each(|_| density.note(1));
-        assert_eq!((density.jobs(250), density.messages(250)), (250, 250));
+    fn the_average_follows_recent_messages() {
+        let average = JobsPerMessage::of(1);
+        assert_eq!((average.jobs(250), average.messages(250)), (250, 250));
+        (0..100).for_each(|_| average.record(50));
+        assert!((490..=500).contains(&average.jobs(10)));
+        assert_eq!((average.messages(250), average.messages(10)), (5, 1));
+        (0..100).for_each(|_| average.record(1));
+        assert_eq!((average.jobs(250), average.messages(250)), (250, 250));
     }
 }

@@ -13,10 +13,10 @@ use model::{Class, Domain, EgressGroup, JobId};
 
 use crate::LaneName;
 
-/// What the subjects of ready jobs begin with; of schedules, of the lists of jobs that share one, and of jobs that have come due.
+/// The subject prefixes of ready jobs, schedules, batch indexes and due jobs.
 const READY: &str = "q";
 const SCHEDULED: &str = "ds";
-const LISTED: &str = "dl";
+const INDEX: &str = "dl";
 const DUE: &str = "dr";
 
 /// Whether a job is ready to be sent or waits for its time.
@@ -40,11 +40,11 @@ enum Kind {
     Hashed,
     /// Ready jobs of tenants that have more waiting than their share of another lane.
     Overflow,
-    /// A share of the jobs for one provider, which this domain stands for.
+    /// A share of one provider's jobs. The domain identifies the provider.
     Own(Domain),
 }
 
-/// One line of jobs within an egress group.
+/// One partition of an egress group's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lane {
     group: EgressGroup,
@@ -53,17 +53,17 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// Number `number` of those that share the domains.
+    /// A lane for a share of the domains.
     pub(crate) fn hashed(group: &EgressGroup, number: u32) -> Self {
         Self::new(group, format!("h{number}"), Kind::Hashed)
     }
 
-    /// Number `number` of those that take what is above a tenant's share.
+    /// A lane for jobs that exceed their tenant's share.
     pub(crate) fn overflow(group: &EgressGroup, number: u32) -> Self {
         Self::new(group, format!("o{number}"), Kind::Overflow)
     }
 
-    /// Number `number` of those that the provider of `owner` has for itself.
+    /// A lane that belongs to the provider of the domain `owner`.
     pub(crate) fn own(group: &EgressGroup, name: &LaneName, number: u32, owner: &Domain) -> Self {
         Self::new(group, format!("{name}-{number}"), Kind::Own(owner.clone()))
     }
@@ -94,7 +94,7 @@ impl Lane {
         }
     }
 
-    /// The stages it has streams for. A job that is deferred goes to the lane of its domain, wherever it came from.
+    /// The stages for which the lane has streams. Deferred jobs never go to an overflow lane.
     pub fn stages(&self) -> &'static [Stage] {
         match self.kind {
             Kind::Hashed | Kind::Own(_) => &Stage::ALL,
@@ -113,7 +113,7 @@ impl Lane {
         format!("{kind}-{}-{}", self.group, self.key)
     }
 
-    /// What the jobs in that stream are under. Schedules are not.
+    /// The subject filter for the jobs in that stream. It does not match schedules.
     pub(crate) fn jobs(&self, class: Class, stage: Stage) -> String {
         let kind = match stage {
             Stage::Ready => READY,
@@ -127,18 +127,18 @@ impl Lane {
         let jobs = self.jobs(class, stage);
         match stage {
             Stage::Ready => vec![jobs],
-            Stage::Deferred => vec![self.schedules(class), self.lists(class), jobs],
+            Stage::Deferred => vec![self.schedules(class), self.indexes(class), jobs],
         }
     }
 
-    /// What schedules are under.
+    /// The subject filter for schedules.
     pub(crate) fn schedules(&self, class: Class) -> String {
         format!("{SCHEDULED}.{}.>", self.scope(class))
     }
 
-    /// What the lists of jobs that share a schedule are under.
-    pub(crate) fn lists(&self, class: Class) -> String {
-        format!("{LISTED}.{}.>", self.scope(class))
+    /// The subject filter for batch indexes.
+    pub(crate) fn indexes(&self, class: Class) -> String {
+        format!("{INDEX}.{}.>", self.scope(class))
     }
 
     /// The subject of ready jobs: `q.<class>.<group>.<lane>.<domain>`.
@@ -146,14 +146,15 @@ impl Lane {
         self.subject(READY, class, to)
     }
 
-    /// The subject of a schedule: `ds.<class>.<group>.<lane>.<domain>.<id>`. The id is that of its job, or one of its own where jobs share it.
+    /// The subject of a schedule: `ds.<class>.<group>.<lane>.<domain>.<id>`. The id identifies the
+    /// job or the batch.
     pub(crate) fn schedule_subject(&self, class: Class, to: &Domain, id: JobId) -> String {
         format!("{}.{id}", self.subject(SCHEDULED, class, to))
     }
 
-    /// The subject of the list of the jobs that share a schedule: `dl.<class>.<group>.<lane>.<domain>.<id>`.
-    pub(crate) fn list_subject(&self, class: Class, to: &Domain, id: JobId) -> String {
-        format!("{}.{id}", self.subject(LISTED, class, to))
+    /// The subject of a batch index: `dl.<class>.<group>.<lane>.<domain>.<id>`.
+    pub(crate) fn index_subject(&self, class: Class, to: &Domain, id: JobId) -> String {
+        format!("{}.{id}", self.subject(INDEX, class, to))
     }
 
     /// The subject on which schedules become due: `dr.<class>.<group>.<lane>.<domain>`.
@@ -185,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lane_names_its_streams_and_subjects_as_the_design_has_them() {
+    fn a_lane_names_its_streams_and_subjects() {
         let lane = Lane::hashed(&EgressGroup::default(), 0);
         assert_eq!(
             lane.stream(Class::Transactional, Stage::Ready),
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn overflow_lanes_hold_ready_jobs_alone() {
+    fn overflow_lanes_hold_only_ready_jobs() {
         let lane = Lane::overflow(&EgressGroup::default(), 0);
         assert!(lane.is_overflow() && lane.owner().is_none());
         assert_eq!((lane.key(), lane.stages()), ("o0", &[Stage::Ready][..]));

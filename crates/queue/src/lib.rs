@@ -1,4 +1,5 @@
-//! The durable queue on JetStream: streams, lanes, publishing, pulling, settling, events and bodies.
+//! The durable queue on JetStream: streams, lanes, publishing, pulling, settling, events and
+//! bodies.
 //!
 //! The only user of NATS. Does not look into payloads: services encode jobs and events.
 //!
@@ -18,7 +19,6 @@ mod commit;
 mod connect;
 mod connection;
 mod consumer;
-mod copies;
 mod cursor;
 mod depths;
 mod derived;
@@ -35,7 +35,6 @@ mod job_leases;
 mod jobs_per_message;
 mod lane;
 mod lane_owners;
-mod made;
 mod map;
 mod members;
 mod overdue;
@@ -45,15 +44,17 @@ mod publish;
 mod pull;
 mod questions;
 mod ready_batch;
+mod recreated;
+mod replicas;
 mod reports;
 mod scheduled_batch;
 mod schedules;
 mod selected;
 mod settings;
-mod silence;
 mod streams;
 mod suppression_store;
 mod time;
+mod timeout;
 mod untaken;
 mod waiting;
 mod waiting_count;
@@ -62,13 +63,12 @@ pub use backlogs::{Backlog, Backlogs};
 pub use blobs::Blobs;
 pub use cancellations::{Cancellations, Canceller};
 pub use connect::Queue;
-pub use copies::Copies;
 pub use cursor::Cursor;
 pub use depths::Depth;
 pub use derived::Derived;
 pub use dial::{AddressError, check_monitor, check_servers};
-pub use directory::{ChangeError, Directory, Read, Record};
-pub use durability::Condition;
+pub use directory::{ChangeError, Decode, Directory, Record};
+pub use durability::ClusterStatus;
 pub use error::{QueueError, SetupError};
 pub use events::{Encode, EventReader, EventRecorder, RecordedBatch, Since};
 pub use failures::{Failures, PulledFailure, StoredFailure};
@@ -82,11 +82,12 @@ pub use peers::Peers;
 pub use publish::Publisher;
 pub use pull::{Pulled, PulledMessage, Puller};
 pub use questions::Answers;
+pub use replicas::ReplicaStatus;
 pub use reports::{PulledReport, Reports};
 pub use scheduled_batch::{Batching, ScheduledBatch};
 pub use selected::IsSelected;
 pub use settings::{Settings, SyncPolicy};
-pub use suppression_store::{StoredShard, SuppressionNews, SuppressionStore};
+pub use suppression_store::{StoredShard, SuppressionStore, SuppressionUpdate};
 pub use untaken::Untaken;
-pub use waiting::Pending;
+pub use waiting::PendingSchedule;
 pub use waiting_count::WaitingMail;

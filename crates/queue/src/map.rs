@@ -20,13 +20,13 @@ pub struct LaneMap {
     overflow: Vec<Lane>,
     /// The lanes of each provider that has any.
     own: Vec<Vec<Lane>>,
-    /// Which of them are a domain's.
+    /// The position in `own` of each domain's provider.
     owners: HashMap<Domain, usize>,
 }
 
 impl LaneMap {
-    /// `hashed` lanes, at least one, that share the domains of `group` by hash, half as many overflow lanes, and those that
-    /// big providers have for themselves.
+    /// Creates the lanes of `group`: `hashed` hashed lanes (at least one), half as many overflow
+    /// lanes (rounded up), and the providers' `own` lanes.
     pub fn new(group: &EgressGroup, hashed: u32, own: &[OwnLanes]) -> Self {
         let hashed = hashed.max(1);
         let mut map = Self {
@@ -40,12 +40,12 @@ impl LaneMap {
             owners: HashMap::new(),
         };
         for provider in own {
-            map.give(group, provider);
+            map.add_provider(group, provider);
         }
         map
     }
 
-    fn give(&mut self, group: &EgressGroup, provider: &OwnLanes) {
+    fn add_provider(&mut self, group: &EgressGroup, provider: &OwnLanes) {
         let Some(owner) = provider.domains.first() else {
             return;
         };
@@ -57,7 +57,7 @@ impl LaneMap {
             .push((0..provider.lanes.max(1)).map(lane).collect());
     }
 
-    /// The lane of a job: one of those that its domain's provider has for itself, or its domain's.
+    /// The lane of a job: one of its provider's own lanes if there are any, or else a hashed lane.
     pub fn lane(&self, to: &Domain, job: JobId) -> &Lane {
         match self.own_lanes(to) {
             Some(lanes) => heaviest(lanes, &job.to_string()),
@@ -65,13 +65,13 @@ impl LaneMap {
         }
     }
 
-    /// Where a job may wait: in its lane, in those that it had when its provider had fewer, and in its domain's, from before
-    /// the provider had any. In this order.
-    pub(crate) fn places(&self, to: &Domain, job: JobId) -> Vec<&Lane> {
+    /// The lanes in which a job may wait, in this order: its current lane, its lanes from when its
+    /// provider had fewer, and its domain's hashed lane.
+    pub(crate) fn candidate_lanes(&self, to: &Domain, job: JobId) -> Vec<&Lane> {
         let own = self.own_lanes(to).unwrap_or_default();
-        let mut places = claimants(own, &job.to_string());
-        places.push(heaviest(&self.hashed, to.as_str()));
-        places
+        let mut candidate_lanes = current_and_former(own, &job.to_string());
+        candidate_lanes.push(heaviest(&self.hashed, to.as_str()));
+        candidate_lanes
     }
 
     fn own_lanes(&self, to: &Domain) -> Option<&[Lane]> {
@@ -84,37 +84,37 @@ impl LaneMap {
         heaviest(&self.overflow, tenant.as_str())
     }
 
-    /// Every lane, of any kind; those of one provider follow one another.
+    /// All lanes. The lanes of one provider are adjacent.
     pub fn lanes(&self) -> impl Iterator<Item = &Lane> {
         let own = self.own.iter().flatten();
         self.hashed.iter().chain(&self.overflow).chain(own)
     }
 }
 
-/// The lane that claims `key` most.
+/// The lane with the highest weight for `key`.
 fn heaviest<'a>(lanes: &'a [Lane], key: &str) -> &'a Lane {
     let weight = |lane: &&Lane| weight(lane.key(), key);
-    // There is at least one, so there is a heaviest.
+    // `lanes` is never empty.
     lanes.iter().max_by_key(weight).unwrap_or(&lanes[0])
 }
 
-/// The lane that claims `key` most, behind it the one that did when there were fewer lanes, and so on.
-fn claimants<'a>(lanes: &'a [Lane], key: &str) -> Vec<&'a Lane> {
-    let (mut claimants, mut most) = (Vec::new(), None);
+/// The current lane of `key`, then the lanes that it had when there were fewer, newest first.
+fn current_and_former<'a>(lanes: &'a [Lane], key: &str) -> Vec<&'a Lane> {
+    let (mut history, mut max) = (Vec::new(), None);
     for lane in lanes {
         let weight = weight(lane.key(), key);
-        if most.is_none_or(|most| weight > most) {
-            most = Some(weight);
-            claimants.insert(0, lane);
+        if max.is_none_or(|max| weight > max) {
+            max = Some(weight);
+            history.insert(0, lane);
         }
     }
-    claimants
+    history
 }
 
-/// How strongly `claimant` claims `key`: the same in every build and on every machine (rendezvous hashing).
-pub(crate) fn weight(claimant: &str, key: &str) -> [u8; 32] {
+/// The rendezvous weight of `node` for `key`. It is the same in every build and on every machine.
+pub(crate) fn weight(node: &str, key: &str) -> [u8; 32] {
     Sha256::new()
-        .chain_update(claimant)
+        .chain_update(node)
         .chain_update(b"/")
         .chain_update(key)
         .finalize()
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn half_as_many_lanes_take_what_overflows() {
+    fn there_are_half_as_many_overflow_lanes() {
         let map = LaneMap::new(&EgressGroup::default(), 3, &[]);
         assert!(map.overflow(&"acme".parse().unwrap()).is_overflow());
         assert_eq!(map.lanes().filter(|lane| lane.is_overflow()).count(), 2);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_looked_for_wherever_its_lane_was_before() {
+    fn candidate_lanes_include_former_lanes() {
         let (now, then, at_first) = (
             with_own(5),
             with_own(2),
@@ -214,14 +214,14 @@ mod tests {
         let mut has_moved = HashSet::new();
         for _ in 0..100 {
             let job = JobId::fresh();
-            let places = now.places(&gmail(), job);
-            assert_eq!(places.first(), Some(&now.lane(&gmail(), job)));
-            assert!(places.contains(&then.lane(&gmail(), job)));
-            assert_eq!(places.last(), Some(&at_first.lane(&gmail(), job)));
+            let candidate_lanes = now.candidate_lanes(&gmail(), job);
+            assert_eq!(candidate_lanes.first(), Some(&now.lane(&gmail(), job)));
+            assert!(candidate_lanes.contains(&then.lane(&gmail(), job)));
+            assert_eq!(candidate_lanes.last(), Some(&at_first.lane(&gmail(), job)));
             has_moved.insert(now.lane(&gmail(), job) != then.lane(&gmail(), job));
         }
         assert_eq!(has_moved.len(), 2, "some jobs moved and some did not");
         let (other, job) = (domain(1), JobId::fresh());
-        assert_eq!(now.places(&other, job), [now.lane(&other, job)]);
+        assert_eq!(now.candidate_lanes(&other, job), [now.lane(&other, job)]);
     }
 }

@@ -1,7 +1,7 @@
 //! The live workers. They decide which worker owns which lane (ADR 3).
 //!
 //! Every worker writes a heartbeat into a bucket once a second, and watches the heartbeats of the others. A worker
-//! without a heartbeat for [`LIFETIME`] counts as dead. A worker that sees no others pulls all lanes. If two workers
+//! without a heartbeat for [`HEARTBEAT_TTL`] counts as dead. A worker that sees no others pulls all lanes. If two workers
 //! pull the same lane, mail is shared less fairly for a while, but none is lost.
 //!
 //! The bucket is in the servers' memory. If it is gone after a restart, the workers create it again.
@@ -16,23 +16,23 @@ use model::{Clock as _, SystemClock, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::connection::CLOCKS;
+use crate::connection::MAX_CLOCK_SKEW;
 use crate::time::timestamp;
 use crate::{QueueError, Settings};
 
-/// The bucket of their signs of life.
+/// The bucket of the heartbeats.
 const WORKERS: &str = "workers";
-/// How often a worker gives a sign of life.
-const BEAT: Duration = Duration::from_secs(1);
-/// How long a sign of life is good.
-const LIFETIME: Duration = Duration::from_secs(5);
-/// How long the bucket keeps one: only so that the dead do not stay in it for ever.
-const KEPT: Duration = Duration::from_secs(60);
+/// How often a worker writes its heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a worker counts as alive after its last heartbeat.
+const HEARTBEAT_TTL: Duration = Duration::from_secs(5);
+/// How long the bucket keeps a heartbeat. This only cleans up the keys of dead workers.
+const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The live workers of this one's egress group, itself among them.
+/// The live workers of this egress group, including this one.
 #[derive(Debug)]
 pub struct Members {
-    own: String,
+    own_id: String,
     group: String,
     alive: watch::Sender<BTreeSet<String>>,
     jetstream: jetstream::Context,
@@ -40,12 +40,12 @@ pub struct Members {
 }
 
 impl Members {
-    /// This worker, alone as far as it knows.
+    /// Starts with this worker as the only member.
     pub(crate) fn new(jetstream: jetstream::Context, settings: &Settings) -> Self {
-        let own = uuid::Uuid::now_v7().simple().to_string();
-        let alone = BTreeSet::from([own.clone()]);
+        let own_id = uuid::Uuid::now_v7().simple().to_string();
+        let alone = BTreeSet::from([own_id.clone()]);
         Self {
-            own,
+            own_id,
             group: settings.egress_group.to_string(),
             alive: watch::Sender::new(alone),
             jetstream,
@@ -53,31 +53,31 @@ impl Members {
         }
     }
 
-    /// This worker's name among them, unique to this start.
-    pub fn own(&self) -> &str {
-        &self.own
+    /// This worker's id. Each start gets a new one.
+    pub fn own_id(&self) -> &str {
+        &self.own_id
     }
 
-    /// The live workers, whenever they change.
+    /// Watches the ids of the live workers.
     pub fn alive(&self) -> watch::Receiver<BTreeSet<String>> {
         self.alive.subscribe()
     }
 
-    /// The latest time at which the queue can have started, by its own clock. Without copies it started shortly
-    /// before its bucket was created, which is in memory. With copies the bucket survives each server, so this is the
-    /// current time.
-    pub async fn since(&self) -> Timestamp {
+    /// The latest time at which the queue can have started, by its own clock. With one replica,
+    /// this is when the in-memory bucket was created. With more, the bucket survives a restart, so
+    /// this is the current time plus the maximum clock skew.
+    pub async fn queue_started_by(&self) -> Timestamp {
         if self.replicas == 1 {
-            match self.bucket_made().await {
-                Ok(made) => return made,
+            match self.bucket_created_at().await {
+                Ok(created_at) => return created_at,
                 Err(error) => tracing::debug!(%error, "start time of the nats-server not known"),
             }
         }
         let now = SystemClock.now();
-        now.checked_add(CLOCKS).unwrap_or(now)
+        now.checked_add(MAX_CLOCK_SKEW).unwrap_or(now)
     }
 
-    async fn bucket_made(&self) -> Result<Timestamp, QueueError> {
+    async fn bucket_created_at(&self) -> Result<Timestamp, QueueError> {
         let status = self.bucket().await?.status().await;
         let created = status.map_err(QueueError::refused)?.info.created;
         timestamp(created)
@@ -89,11 +89,11 @@ impl Members {
             if let Err(error) = self.follow().await {
                 tracing::warn!(%error, "list of workers not followed, trying again");
             }
-            tokio::time::sleep(BEAT).await;
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
-    /// Says goodbye, so that the others need not wait for this one's last sign of life to grow old.
+    /// Deletes this worker's heartbeat, so that the others need not wait for it to expire.
     pub async fn leave(&self) {
         let left = match self.jetstream.get_key_value(WORKERS).await {
             Ok(store) => store.delete(self.key()).await.map_err(QueueError::refused),
@@ -106,12 +106,12 @@ impl Members {
 
     async fn follow(&self) -> Result<(), QueueError> {
         let store = self.bucket().await?;
-        let mut signs = store.watch_all().await.map_err(QueueError::refused)?;
-        // After the broker was away nobody is dead before having had the time to speak.
+        let mut entries = store.watch_all().await.map_err(QueueError::refused)?;
+        // After an outage of nats-server, every known worker gets a full TTL to send a heartbeat.
         let known = self.alive.borrow().clone();
-        let mut heard: HashMap<String, Instant> =
+        let mut last_seen: HashMap<String, Instant> =
             known.into_iter().map(|one| (one, Instant::now())).collect();
-        let mut beats = tokio::time::interval(BEAT);
+        let mut beats = tokio::time::interval(HEARTBEAT_INTERVAL);
         beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut last_revision = 0;
         loop {
@@ -125,25 +125,25 @@ impl Members {
                         return Ok(());
                     }
                     last_revision = revision;
-                    heard.retain(|_, last| last.elapsed() < LIFETIME);
+                    last_seen.retain(|_, last| last.elapsed() < HEARTBEAT_TTL);
                 }
-                sign = signs.next() => {
-                    let Some(sign) = sign else { return Ok(()) };
-                    let sign = sign.map_err(QueueError::refused)?;
-                    let Some(member) = self.member(&sign.key) else { continue };
-                    match sign.operation {
-                        Operation::Put => drop(heard.insert(member, Instant::now())),
-                        Operation::Delete | Operation::Purge => drop(heard.remove(&member)),
+                entry = entries.next() => {
+                    let Some(entry) = entry else { return Ok(()) };
+                    let entry = entry.map_err(QueueError::refused)?;
+                    let Some(member) = self.member(&entry.key) else { continue };
+                    match entry.operation {
+                        Operation::Put => drop(last_seen.insert(member, Instant::now())),
+                        Operation::Delete | Operation::Purge => drop(last_seen.remove(&member)),
                     }
                 }
             }
-            self.tell(&heard);
+            self.update_alive(&last_seen);
         }
     }
 
-    fn tell(&self, heard: &HashMap<String, Instant>) {
-        let mut alive: BTreeSet<String> = heard.keys().cloned().collect();
-        alive.insert(self.own.clone());
+    fn update_alive(&self, last_seen: &HashMap<String, Instant>) {
+        let mut alive: BTreeSet<String> = last_seen.keys().cloned().collect();
+        alive.insert(self.own_id.clone());
         self.alive.send_if_modified(|known| {
             let is_new = *known != alive;
             *known = alive;
@@ -155,8 +155,8 @@ impl Members {
         let config = kv::Config {
             bucket: WORKERS.to_owned(),
             history: 1,
-            max_age: KEPT,
-            // What it holds is worth nothing after a restart.
+            max_age: MAX_AGE,
+            // Heartbeats are useless after a restart.
             storage: StorageType::Memory,
             num_replicas: self.replicas,
             ..kv::Config::default()
@@ -168,10 +168,10 @@ impl Members {
     }
 
     fn key(&self) -> String {
-        format!("{}.{}", self.group, self.own)
+        format!("{}.{}", self.group, self.own_id)
     }
 
-    /// The worker a key names, if it is of this group.
+    /// The worker id in `key`, if the worker belongs to this egress group.
     fn member(&self, key: &str) -> Option<String> {
         let (group, member) = key.rsplit_once('.')?;
         (group == self.group).then(|| member.to_owned())

@@ -1,6 +1,6 @@
-//! Finds schedules that are due but have not fired, and stores them again. A single nats-server that had no room for
-//! a due job does not try again before a restart (2.15.1). If streams have copies, the leader hands over to another
-//! server, which does.
+//! Finds schedules that are due but have not fired, and republishes them. A single nats-server that
+//! had no room for a due job does not try again before a restart (2.15.1). If streams have
+//! replicas, the leader hands over to another server, which does.
 
 use std::time::Duration;
 
@@ -12,63 +12,66 @@ use model::{Class, Clock as _, SystemClock, Timestamp};
 
 use crate::commit::Entry;
 use crate::schedules::last;
-use crate::waiting::schedule_of;
+use crate::waiting::schedule_headers_of;
 use crate::{Lane, Publisher, QueueError, Stage};
 
-/// The broker may be behind by so much.
+/// How late nats-server may fire a schedule before it counts as overdue.
 const GRACE: Duration = Duration::from_secs(10);
-/// Schedules looked at at once.
-const AT_ONCE: usize = 16;
+/// How many schedules are checked at once.
+const CONCURRENCY: usize = 16;
 
 impl Publisher {
-    /// Stores all overdue schedules again, so that they fire, and returns their number. Use it only after the storage
-    /// was full: it checks all waiting jobs.
-    pub async fn rouse_overdue(&self) -> Result<usize, QueueError> {
-        let mut roused = 0;
+    /// Republishes all overdue schedules, so that they fire, and returns their number. Use it only
+    /// after the storage was full: it checks all waiting jobs.
+    pub async fn republish_overdue(&self) -> Result<usize, QueueError> {
+        let mut republished = 0;
         for lane in self.lanes.lanes() {
             if lane.stages().contains(&Stage::Deferred) {
                 for class in Class::ALL {
-                    roused += self.rouse_in(lane, class).await?;
+                    republished += self.republish_overdue_in(lane, class).await?;
                 }
             }
         }
-        Ok(roused)
+        Ok(republished)
     }
 
-    async fn rouse_in(&self, lane: &Lane, class: Class) -> Result<usize, QueueError> {
+    async fn republish_overdue_in(&self, lane: &Lane, class: Class) -> Result<usize, QueueError> {
         let stream = &self.deferred_stream(lane, class).await?;
         let now = SystemClock.now();
         let latest = now.checked_sub(GRACE).unwrap_or(now);
         let subjects = stream.info_with_subjects(lane.schedules(class)).await;
         let schedules = subjects.map_err(QueueError::refused)?;
         let schedules = schedules.map_err(QueueError::refused);
-        let rousing = schedules.map_ok(|(subject, _)| async move {
+        let republishing = schedules.map_ok(|(subject, _)| async move {
             let message = last(stream, &subject).await?;
             let Some(overdue) = message.filter(|message| is_due(message, latest)) else {
                 return Ok(0);
             };
-            match self.store_again(overdue, None).await {
+            match self.republish(overdue, None).await {
                 Err(error) if !error.is_transient() => {
-                    // It keeps no other from it.
-                    tracing::warn!(subject, %error, "schedule is overdue and cannot be stored again");
+                    // Continue with the other schedules.
+                    tracing::warn!(subject, %error, "overdue schedule not republished, its mail stays in the queue");
                     Ok(0)
                 }
                 stored => stored,
             }
         });
-        rousing
-            .try_buffer_unordered(AT_ONCE)
-            .try_fold(0, |sum, roused| std::future::ready(Ok(sum + roused)))
+        republishing
+            .try_buffer_unordered(CONCURRENCY)
+            .try_fold(0, |sum, republished| {
+                std::future::ready(Ok(sum + republished))
+            })
             .await
     }
 
-    /// Puts a schedule in its own place, due at `at` where that is given, unless it has fired meanwhile; answers how many that were.
-    pub(crate) async fn store_again(
+    /// Stores a schedule again, due at `at` if that is given. Returns 1, or 0 if the schedule has
+    /// fired or changed in the meantime.
+    pub(crate) async fn republish(
         &self,
         schedule: StreamMessage,
         at: Option<Timestamp>,
     ) -> Result<usize, QueueError> {
-        let mut headers = schedule_of(&schedule);
+        let mut headers = schedule_headers_of(&schedule);
         if let Some(at) = at {
             headers.insert(NATS_SCHEDULE, format!("@at {at}"));
         }
@@ -76,12 +79,12 @@ impl Publisher {
             NATS_EXPECTED_LAST_SUBJECT_SEQUENCE,
             HeaderValue::from(schedule.sequence),
         );
-        let anew = Entry {
+        let replacement = Entry {
             subject: schedule.subject.to_string(),
             headers,
             payload: schedule.payload,
         };
-        match self.publish_once(anew).await {
+        match self.publish_once(replacement).await {
             Ok(_) => Ok(1),
             Err(QueueError::Superseded) => Ok(0),
             Err(error) => Err(error),
@@ -89,7 +92,7 @@ impl Publisher {
     }
 }
 
-/// Whether it is a schedule that was due at `latest`.
+/// Whether `message` is a schedule that is due at or before `latest`.
 pub(crate) fn is_due(message: &StreamMessage, latest: Timestamp) -> bool {
     due_at(&message.headers).is_some_and(|time| time <= latest)
 }

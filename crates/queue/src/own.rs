@@ -5,13 +5,13 @@ use std::str::FromStr;
 
 use model::Domain;
 
-/// The longest name: a stream's name holds more than this one.
-const LONGEST: usize = 32;
+/// The maximum length of a name. It leaves room for the other parts of a stream name.
+const MAX_LENGTH: usize = 32;
 
 /// A provider with lanes of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnLanes {
-    /// What its lanes are called.
+    /// The name of its lanes.
     pub name: LaneName,
     /// The domains whose mail uses these lanes. The first identifies the provider.
     pub domains: Vec<Domain>,
@@ -24,17 +24,17 @@ pub struct OwnLanes {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LaneName(String);
 
-/// Not a name for lanes.
+/// Why a lane name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LaneNameError {
-    /// It holds what a stream's name or a subject must not.
+    /// The name has a wrong length or a forbidden character.
     #[error(
-        "{0:?} must be 1 to {LONGEST} characters from a-z and 0-9 and begin with a letter, because it is part of stream names"
+        "{0:?} must be 1 to {MAX_LENGTH} characters from a-z and 0-9 and begin with a letter, because it is part of stream names"
     )]
     Characters(String),
-    /// It reads like the key of a lane that every installation has.
+    /// The name looks like the key of a hashed or overflow lane.
     #[error("{0:?} looks like a hashed lane (h0) or an overflow lane (o0); use another name")]
-    Taken(String),
+    Reserved(String),
 }
 
 impl fmt::Display for LaneName {
@@ -48,14 +48,14 @@ impl FromStr for LaneName {
 
     fn from_str(text: &str) -> Result<Self, LaneNameError> {
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-        let begins_well = text.starts_with(|c: char| c.is_ascii_lowercase());
-        if !begins_well || text.len() > LONGEST || !text.chars().all(is_plain) {
-            let shown = text.chars().take(2 * LONGEST).collect();
+        let begins_with_letter = text.starts_with(|c: char| c.is_ascii_lowercase());
+        if !begins_with_letter || text.len() > MAX_LENGTH || !text.chars().all(is_plain) {
+            let shown = text.chars().take(2 * MAX_LENGTH).collect();
             return Err(LaneNameError::Characters(shown));
         }
         let number = text.strip_prefix(['h', 'o']).unwrap_or_default();
         if !number.is_empty() && number.chars().all(|c| c.is_ascii_digit()) {
-            return Err(LaneNameError::Taken(text.to_owned()));
+            return Err(LaneNameError::Reserved(text.to_owned()));
         }
         Ok(Self(text.to_owned()))
     }
@@ -70,7 +70,7 @@ mod tests {
         for good in ["gmail", "microsoft365", "hotmail", "o2online", "h"] {
             assert_eq!(good.parse::<LaneName>().unwrap().to_string(), good);
         }
-        let long = "x".repeat(LONGEST + 1);
+        let long = "x".repeat(MAX_LENGTH + 1);
         for bad in [
             "", "Gmail", "1and1", "g-mail", "g.mail", "*", ">", "gmäil", "g mail", &long,
         ] {
@@ -83,10 +83,10 @@ mod tests {
     }
 
     #[test]
-    fn no_name_reads_like_a_lane_that_there_is_anyway() {
+    fn names_of_hashed_and_overflow_lanes_are_reserved() {
         for bad in ["h0", "o12"] {
             let refused = bad.parse::<LaneName>();
-            assert_eq!(refused, Err(LaneNameError::Taken(bad.to_owned())));
+            assert_eq!(refused, Err(LaneNameError::Reserved(bad.to_owned())));
         }
     }
 }

@@ -12,12 +12,11 @@ use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// On which subject they tell them.
+/// The subject on which processes publish their settings.
 const SUBJECT: &str = "settings";
-/// How often.
-const EVERY: Duration = Duration::from_secs(10);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the log repeats that a setting differs.
-const REPEAT: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The other processes that use the same queue.
 #[derive(Debug)]
@@ -25,12 +24,12 @@ pub struct Peers {
     client: Client,
 }
 
-/// What a process tells of itself.
+/// The message that each process publishes.
 #[derive(Debug, Serialize, Deserialize)]
-struct Told {
-    /// Where it runs, for people.
+struct Announcement {
+    /// Identifies the process in logs.
     process: String,
-    /// Settings by key, as "nats.lanes".
+    /// Settings by key, for example "nats.lanes".
     settings: BTreeMap<String, String>,
 }
 
@@ -42,7 +41,7 @@ impl Peers {
     /// Compares `settings` by key with those of other processes, until the connection is closed. `process` identifies
     /// this process to them.
     pub async fn compare(self, process: String, settings: BTreeMap<String, String>) {
-        let own = Told { process, settings };
+        let own = Announcement { process, settings };
         let Ok(payload) = serde_json::to_vec(&own) else {
             return;
         };
@@ -52,20 +51,20 @@ impl Peers {
                 return tracing::warn!(%error, "settings not compared with those of other processes");
             }
         };
-        let mut told: HashMap<String, Instant> = HashMap::new();
-        let mut turns = interval(EVERY);
-        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut last_logged: HashMap<String, Instant> = HashMap::new();
+        let mut ticks = interval(PUBLISH_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = turns.tick() => {
+                _ = ticks.tick() => {
                     if let Err(error) = self.client.publish(SUBJECT, payload.clone().into()).await {
                         tracing::debug!(%error, "settings not published for other processes");
                     }
                 }
                 message = others.next() => {
                     let Some(message) = message else { return };
-                    if let Ok(other) = serde_json::from_slice::<Told>(&message.payload) {
-                        complain(&own, &other, &mut told);
+                    if let Ok(other) = serde_json::from_slice::<Announcement>(&message.payload) {
+                        log_differences(&own, &other, &mut last_logged);
                     }
                 }
             }
@@ -73,16 +72,20 @@ impl Peers {
     }
 }
 
-/// Logs what differs, each setting once in a while.
-fn complain(own: &Told, other: &Told, told: &mut HashMap<String, Instant>) {
+/// Logs each differing setting, at most once per [`LOG_INTERVAL`].
+fn log_differences(
+    own: &Announcement,
+    other: &Announcement,
+    last_logged: &mut HashMap<String, Instant>,
+) {
     for (setting, here, there) in differences(own, other) {
-        if told
+        if last_logged
             .get(setting)
-            .is_some_and(|last| last.elapsed() < REPEAT)
+            .is_some_and(|last| last.elapsed() < LOG_INTERVAL)
         {
             continue;
         }
-        told.insert(setting.to_owned(), Instant::now());
+        last_logged.insert(setting.to_owned(), Instant::now());
         tracing::error!(
             setting,
             here,
@@ -93,10 +96,11 @@ fn complain(own: &Told, other: &Told, told: &mut HashMap<String, Instant>) {
     }
 }
 
-/// Settings that both have, with different values. One that only one of them has is of another version.
+/// The settings with different values. A setting that one process lacks is skipped: that process
+/// runs another version.
 fn differences<'a>(
-    own: &'a Told,
-    other: &'a Told,
+    own: &'a Announcement,
+    other: &'a Announcement,
 ) -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
     own.settings.iter().filter_map(|(setting, here)| {
         let there = other.settings.get(setting)?;
@@ -108,18 +112,18 @@ fn differences<'a>(
 mod tests {
     use super::*;
 
-    fn told(settings: &[(&str, &str)]) -> Told {
+    fn announcement(settings: &[(&str, &str)]) -> Announcement {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        Told {
+        Announcement {
             process: "host (pid 1)".to_owned(),
             settings: settings.iter().map(owned).collect(),
         }
     }
 
     #[test]
-    fn only_what_both_have_can_differ() {
-        let own = told(&[("nats.lanes", "8"), ("nats.ack_wait", "30s"), ("new", "1")]);
-        let other = told(&[("nats.lanes", "4"), ("nats.ack_wait", "30s"), ("old", "1")]);
+    fn only_settings_of_both_processes_are_compared() {
+        let own = announcement(&[("nats.lanes", "8"), ("nats.ack_wait", "30s"), ("new", "1")]);
+        let other = announcement(&[("nats.lanes", "4"), ("nats.ack_wait", "30s"), ("old", "1")]);
         let found: Vec<_> = differences(&own, &other).collect();
         assert_eq!(found, [("nats.lanes", "8", "4")]);
     }

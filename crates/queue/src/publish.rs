@@ -13,24 +13,24 @@ use crate::commit::{self, Entry};
 use crate::group::{Committed, Groups};
 use crate::jobs_per_message::JobsPerMessage;
 use crate::ready_batch::ReadyJob;
-use crate::scheduled_batch::{self, Finder, WaitingJob};
+use crate::scheduled_batch::{self, IndexCache, WaitingJob};
 use crate::{Batching, Lane, LaneMap, QueueError, Stage};
 
 /// The header of a job that may have been stored before.
 pub(crate) const REPEATED: &str = "Postrider-Repeated";
 
-/// How often an unacknowledged publish is repeated, and how long to wait before.
-const PAUSES: [Duration; 3] = [
+/// The delay before each retry of an unacknowledged publish.
+const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_millis(100),
     Duration::from_millis(500),
     Duration::from_millis(1500),
 ];
 
-/// Far below what nats-server takes, 50 batches of one stream.
-const OPENED_AT_ONCE: usize = 8;
-/// With thousands at once, after the queue was away, a nats-server drops what it cannot take in, and each repetition makes
-/// that worse.
-const ALONE: usize = 64;
+/// Far below nats-server's limit of 50 batches for one stream.
+const UNPACK_CONCURRENCY: usize = 8;
+/// After an outage, thousands of publishes could start at once. nats-server would drop some, and
+/// their retries would add to the overload.
+const SINGLE_PUBLISH_CONCURRENCY: usize = 64;
 
 /// Puts jobs into the queue; cheap to clone.
 #[derive(Debug, Clone)]
@@ -39,50 +39,51 @@ pub struct Publisher {
     pub(crate) lanes: LaneMap,
     ready: Arc<Groups<ReadyJob>>,
     pub(crate) waiting: Arc<Groups<WaitingJob>>,
-    /// What is stored together, by stream of ready jobs.
-    pub(crate) densities: Arc<HashMap<String, JobsPerMessage>>,
-    /// By stream.
-    pub(crate) finders: Arc<HashMap<String, Finder>>,
-    /// How many batches that are due are unpacked at once.
-    pub(crate) opening: Arc<Semaphore>,
-    /// How many schedules are stored alone at once, when they were not together.
-    pub(crate) alone: Arc<Semaphore>,
+    /// The average size of published batches, by name of the ready stream.
+    pub(crate) jobs_per_message: Arc<HashMap<String, JobsPerMessage>>,
+    /// The cached batch indexes, by name of the deferred stream.
+    pub(crate) index_caches: Arc<HashMap<String, IndexCache>>,
+    /// Limits how many due batches are unpacked at once.
+    pub(crate) unpack_permits: Arc<Semaphore>,
+    /// Limits concurrent publishes outside a group commit: retried schedules and requeued jobs.
+    pub(crate) single_publish_permits: Arc<Semaphore>,
 }
 
 impl Publisher {
     pub(crate) fn new(jetstream: jetstream::Context, lanes: LaneMap) -> Self {
-        let density =
+        let average =
             |lane: &Lane, class| (lane.stream(class, Stage::Ready), JobsPerMessage::of(1));
-        let densities = lanes
+        let jobs_per_message = lanes
             .lanes()
-            .flat_map(|lane| Class::ALL.map(|class| density(lane, class)))
+            .flat_map(|lane| Class::ALL.map(|class| average(lane, class)))
             .collect();
-        let finder = |lane: &Lane, class| (lane.stream(class, Stage::Deferred), Finder::default());
-        let finders = lanes
+        let index_cache =
+            |lane: &Lane, class| (lane.stream(class, Stage::Deferred), IndexCache::default());
+        let index_caches = lanes
             .lanes()
-            .flat_map(|lane| Class::ALL.map(|class| finder(lane, class)))
+            .flat_map(|lane| Class::ALL.map(|class| index_cache(lane, class)))
             .collect();
         Self {
             jetstream,
-            ready: Arc::new(Groups::of(&lanes, commit::MOST)),
-            waiting: Arc::new(Groups::of(&lanes, scheduled_batch::MOST)),
-            densities: Arc::new(densities),
-            finders: Arc::new(finders),
-            opening: Arc::new(Semaphore::new(OPENED_AT_ONCE)),
-            alone: Arc::new(Semaphore::new(ALONE)),
+            ready: Arc::new(Groups::of(&lanes, commit::BATCH_LIMITS)),
+            waiting: Arc::new(Groups::of(&lanes, scheduled_batch::BATCH_LIMITS)),
+            jobs_per_message: Arc::new(jobs_per_message),
+            index_caches: Arc::new(index_caches),
+            unpack_permits: Arc::new(Semaphore::new(UNPACK_CONCURRENCY)),
+            single_publish_permits: Arc::new(Semaphore::new(SINGLE_PUBLISH_CONCURRENCY)),
             lanes,
         }
     }
 
-    /// Which lane takes what.
+    /// The map that assigns jobs to lanes.
     pub fn lanes(&self) -> &LaneMap {
         &self.lanes
     }
 
     /// Makes a job ready in `lane`. Once this returns, the job is stored and synced on a quorum.
     ///
-    /// Jobs that come while others of their stream are being stored are committed together, and synced once for all (ADR 18); those to the same
-    /// domain travel in one message (ADR 18).
+    /// Jobs that arrive during a commit to their stream share the next commit and its sync. Jobs
+    /// for the same domain also share a message (ADR 18).
     pub async fn ready(
         &self,
         lane: &Lane,
@@ -96,9 +97,9 @@ impl Publisher {
         self.store_ready(lane, class, job).await
     }
 
-    /// The same for a job that an earlier call may have stored, in this lane or another. It gets its own message, and
-    /// the worker treats it as [redelivered](crate::Pulled::redelivered). If this is repeated in the same lane within
-    /// five minutes, the job is stored once.
+    /// Like `ready`, for a job that an earlier call may have stored, in this lane or another. It
+    /// gets its own message, and the worker treats it as [redelivered](crate::Pulled::redelivered).
+    /// If this is repeated in the same lane within five minutes, the job is stored once.
     pub async fn ready_again(
         &self,
         lane: &Lane,
@@ -121,26 +122,26 @@ impl Publisher {
         let store = |jobs| self.store_ready_jobs(lane, class, jobs);
         let stored = match self.ready.group(lane, class) {
             Some(group) => group.commit(job.clone(), store).await,
-            None => Committed::Alone,
+            None => Committed::RetryAlone,
         };
         match stored {
             Committed::Stored => Ok(()),
-            // The stream does not know it by its id.
+            // The job may be stored in a batch. Then the stream could not deduplicate a retry.
             Committed::Unknown if job.batching == Batching::Allowed => Err(QueueError::NotKnown),
-            Committed::Alone | Committed::Unknown => self.publish(job.entry).await.map(drop),
+            Committed::RetryAlone | Committed::Unknown => self.publish(job.entry).await.map(drop),
         }
     }
 
-    /// Publishes until it is acknowledged, a few times at most.
+    /// Publishes `entry`. Retries a few times after transient errors.
     pub(crate) async fn publish(&self, entry: Entry) -> Result<PublishAck, QueueError> {
-        let mut pauses = PAUSES.iter();
+        let mut delays = RETRY_DELAYS.iter();
         loop {
             let error = match self.publish_once(entry.clone()).await {
                 Ok(stored) => return Ok(stored),
                 Err(error) => error,
             };
-            match pauses.next() {
-                Some(pause) if error.is_transient() => tokio::time::sleep(*pause).await,
+            match delays.next() {
+                Some(delay) if error.is_transient() => tokio::time::sleep(*delay).await,
                 Some(_) | None => return Err(error),
             }
         }
@@ -155,7 +156,7 @@ impl Publisher {
     }
 }
 
-/// A job that is published now, and that its stream keeps once.
+/// An unbatched job, which the stream deduplicates by its id.
 fn ready_job(lane: &Lane, class: Class, to: &Domain, id: JobId, payload: Bytes) -> ReadyJob {
     let subject = lane.ready_subject(class, to);
     ReadyJob {

@@ -1,8 +1,9 @@
 //! Pulls jobs in batches, limited by number and size.
 //!
-//! If a stream has copies, nats-server replicates each delivery before it sends the job. But it sends the end of the
-//! batch without waiting, so the end can arrive before some of the jobs. The end says how many jobs were *not*
-//! delivered. So a pull continues until all others have arrived. (The client library stops at the end of the batch.)
+//! If a stream has replicas, nats-server replicates each delivery before it sends the job. But it
+//! sends the end of the batch without waiting, so the end can arrive before some of the jobs. The
+//! end says how many jobs were *not* delivered. So a pull continues until all others have arrived.
+//! (The client library stops at the end of the batch.)
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,27 +22,28 @@ use crate::connection::Connection;
 use crate::consumer::{self, WORKERS};
 use crate::jobs_per_message::JobsPerMessage;
 use crate::publish::REPEATED;
-use crate::ready_batch::WayBack;
+use crate::ready_batch::Requeuer;
 use crate::scheduled_batch;
 use crate::time::timestamp;
 use crate::{
     JobLease, JobLeases, Lane, Publisher, QueueError, ScheduledBatch, Settings, Stage, ready_batch,
 };
 
-/// How long a pull waits for jobs. Also bounds how stale the proof of a fresh hold is.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// The most bytes of one pull.
+/// How long a pull waits for jobs. A new lease counts from the start of its pull, so this also
+/// limits its initial age.
+const PULL_EXPIRY: Duration = Duration::from_secs(2);
+/// The size limit of one pull.
 const BATCH_BYTES: usize = 8 << 20;
-/// What the broker counts beside a message's payload: its subjects.
-const ENVELOPE: usize = 4 << 10;
-/// How long what was handed out may take to come; what takes longer comes again after `ack_wait`.
-const UNDERWAY: Duration = Duration::from_secs(5);
-/// How often it is looked at whether the connection is another. What was asked before may have been asked over that one, so
-/// it is waited once more.
-const LOOK: Duration = Duration::from_millis(100);
-/// What the broker says of a batch whose consumer is removed.
-const GONE: &str = "Consumer Deleted";
-/// How many jobs of a batch were not handed out (ADR-13 of NATS).
+/// Room for a message's subjects, which nats-server counts in addition to the payload.
+const MESSAGE_OVERHEAD: usize = 4 << 10;
+/// How long to wait for messages in transit. Later ones are redelivered after `ack_wait`.
+const TRANSIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a pull checks for a reconnect. After one, it waits one more interval, because the
+/// request may have been sent over the new connection.
+const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The status text with which nats-server ends a pull if the consumer is deleted.
+const CONSUMER_DELETED: &str = "Consumer Deleted";
+/// The header with the number of requested messages that were not delivered (ADR-13 of NATS).
 const PENDING: &str = "Nats-Pending-Messages";
 
 /// A NATS message that was pulled: a job, or several.
@@ -51,7 +53,7 @@ pub enum PulledMessage {
     Job(Pulled),
     /// Jobs that share a message (ADR 18).
     ReadyBatch(Vec<Pulled>),
-    /// Jobs that came due together, to be taken apart with [`Publisher::unpack`](crate::Publisher::unpack).
+    /// Jobs that became due together. See [`Publisher::unpack`](crate::Publisher::unpack).
     ScheduledBatch(ScheduledBatch),
 }
 
@@ -60,14 +62,14 @@ pub enum PulledMessage {
 pub struct Pulled {
     /// The bytes that were published.
     pub payload: Bytes,
-    /// Whether it may have been in other hands before: delivered more than once, or stored again by a repeated call.
+    /// Whether a worker may have had the job before: it was delivered or stored more than once.
     pub redelivered: bool,
     /// Whether another worker may have it, too, because the nats-server has died, or because an earlier call also
     /// stored it.
-    pub may_have_been_given: bool,
-    /// When the broker stored it, by the broker's clock.
+    pub may_be_shared: bool,
+    /// When nats-server stored the job, by its own clock.
     pub stored_at: Timestamp,
-    /// Whether it waited for its time, or is fresh.
+    /// Whether the job came from a ready or a deferred stream.
     pub stage: Stage,
     /// Whether it came through an overflow lane: a repeated call may have put the same job into its domain's lane.
     pub overflowed: bool,
@@ -76,11 +78,11 @@ pub struct Pulled {
 }
 
 impl Pulled {
-    /// The jobs of a message that is several, each with a lease of its own, and with octets of its own: one that stays in hand for long keeps
-    /// no others in memory.
-    pub(crate) fn share(self, jobs: &[(JobId, Bytes)], way: WayBack) -> Vec<Self> {
+    /// Splits a batch into jobs, each with its own lease. Copies the payloads, so that a slow job
+    /// does not keep the whole batch in memory.
+    pub(crate) fn share(self, jobs: &[(JobId, Bytes)], requeuer: Requeuer) -> Vec<Self> {
         let own = jobs.iter().map(|(_, job)| Bytes::copy_from_slice(job));
-        let jobs = self.lease.share(own.collect(), way).into_iter();
+        let jobs = self.lease.share(own.collect(), requeuer).into_iter();
         let jobs = jobs.map(|(payload, lease)| Self {
             payload,
             lease,
@@ -93,27 +95,27 @@ impl Pulled {
 /// Pulls jobs from one stream.
 #[derive(Debug)]
 pub struct Puller {
-    /// For what came with others and goes back by itself.
+    /// Provides the JetStream context, and requeues single jobs of a batch.
     publisher: Arc<Publisher>,
-    /// How its consumer is made.
+    /// The configuration for creating the consumer if it is missing.
     consumer: pull::Config,
     /// The last connection over which the consumer was found.
-    found_over: Mutex<Connection>,
-    from: Arc<PulledStream>,
+    checked_connection: Mutex<Connection>,
+    stream: Arc<PulledStream>,
     lane: Lane,
     class: Class,
     stage: Stage,
     leases: JobLeases,
-    /// The number of the last delivery: the broker counts all that it makes of the stream, to whomever.
+    /// The consumer sequence of the last delivery. It counts the deliveries to all workers.
     last_delivery: AtomicU64,
-    /// A window is full soon enough, and is not to be overfull at first.
-    density: JobsPerMessage,
-    /// The same for what is left, of which too much is not to be told at first.
-    density_of_left: JobsPerMessage,
+    /// Sizes the pulls. Starts at the maximum, so that the first pulls do not overfill the window.
+    jobs_per_message: JobsPerMessage,
+    /// Estimates the untaken jobs. Starts at one, so that the first estimates are not too high.
+    jobs_per_untaken_message: JobsPerMessage,
 }
 
 impl Puller {
-    /// For the jobs of `class` in `stage` in `lane`. Asks nobody yet.
+    /// A puller for the stream of `lane`, `class` and `stage`. Sends no request yet.
     pub(crate) fn new(
         publisher: Publisher,
         lane: &Lane,
@@ -126,62 +128,63 @@ impl Puller {
         Self {
             publisher: Arc::new(publisher),
             consumer: consumer::config(&jobs, stage, settings),
-            found_over: Mutex::default(),
-            from: leases.stream(&stream),
+            checked_connection: Mutex::default(),
+            stream: leases.stream(&stream),
             lane: lane.clone(),
             class,
             stage,
             leases,
             last_delivery: AtomicU64::default(),
-            density: JobsPerMessage::of(ready_batch::JOBS),
-            density_of_left: JobsPerMessage::of(1),
+            jobs_per_message: JobsPerMessage::of(ready_batch::MAX_JOBS),
+            jobs_per_untaken_message: JobsPerMessage::of(1),
         }
     }
 
-    /// The connection to pull over. At its other end there is a consumer, and what that remembers is known.
+    /// Returns the connection to pull over. After a reconnect or a failed pull, ensures that the
+    /// consumer exists, and checks whether it was reset.
     async fn connection(&self) -> Result<Connection, QueueError> {
-        let mut found_over = self.found_over.lock().await;
+        let mut checked_connection = self.checked_connection.lock().await;
         let connection = self.leases.connection().await?;
-        if *found_over == connection {
+        if *checked_connection == connection {
             return Ok(connection);
         }
         let (jetstream, stream) = (&self.publisher.jetstream, self.stream());
-        let found = consumer::find(jetstream, &self.consumer, stream).await;
+        let found = consumer::get_or_create(jetstream, &self.consumer, stream).await;
         let found = found.map_err(QueueError::refused)?;
         let deliveries = found.cached_info().delivered.consumer_sequence;
         self.last_delivery.store(deliveries, Ordering::Relaxed);
-        let last = self.from.count_from(deliveries);
+        let last = self.stream.replace_deliveries(deliveries);
         if deliveries < last {
-            self.note_forgetting(deliveries, last);
+            self.record_reset(deliveries, last);
         }
-        *found_over = connection;
+        *checked_connection = connection;
         Ok(connection)
     }
 
     /// The stream it pulls from.
     pub fn stream(&self) -> &str {
-        self.from.name()
+        self.stream.name()
     }
 
     /// About how many messages this number of jobs will have, based on earlier ones. At least one.
     pub fn messages(&self, jobs: usize) -> usize {
-        self.density.messages(jobs)
+        self.jobs_per_message.messages(jobs)
     }
 
-    /// Pulls up to `limit` messages with up to `octets` bytes together, at least the size of one message and at most
+    /// Pulls up to `limit` messages with up to `bytes` bytes together, at least the size of one message and at most
     /// 8 MiB. Ends after that many messages, or after two seconds. A job has no lease before it is read, so do not
     /// ask for more than there is room for.
     pub async fn pull(
         &self,
         limit: usize,
-        octets: usize,
+        bytes: usize,
     ) -> Result<impl Stream<Item = Result<PulledMessage, QueueError>> + '_, QueueError> {
         let connection = self.connection().await?;
         let began = Instant::now();
         let client = self.publisher.jetstream.client();
-        let largest = client.server_info().max_payload + ENVELOPE;
-        let octets = octets.clamp(largest, BATCH_BYTES.max(largest));
-        let batch = Batch::ask(&client, self.stream(), limit, octets).await?;
+        let largest = client.server_info().max_payload + MESSAGE_OVERHEAD;
+        let bytes = bytes.clamp(largest, BATCH_BYTES.max(largest));
+        let batch = PullRequest::send(&client, self.stream(), limit, bytes).await?;
         let is_cut_off = move || self.leases.is_cut_off(connection);
         let jobs = stream::unfold(Some(batch), move |batch| async move {
             let mut batch = batch?;
@@ -189,16 +192,16 @@ impl Puller {
                 Ok(Some(message)) => Some((Ok(message), Some(batch))),
                 Ok(None) => {
                     if batch.received == 0 {
-                        self.leave_untaken(0);
+                        self.set_untaken(0);
                     }
                     None
                 }
                 Err(error) => {
                     if batch.consumer_is_gone {
-                        self.note_loss();
+                        self.record_consumer_deleted();
                     }
-                    // It may have to be made again.
-                    *self.found_over.lock().await = Connection::default();
+                    // The next pull checks whether the consumer still exists.
+                    *self.checked_connection.lock().await = Connection::default();
                     Some((Err(error), None))
                 }
             }
@@ -210,23 +213,23 @@ impl Puller {
         }))
     }
 
-    /// The broker has made its `delivery`th delivery. One that counts anew has forgotten to whom it gave what (ADR 10).
-    fn note_delivery(&self, delivery: u64) {
+    /// Records a consumer sequence. If it did not increase, the consumer was reset (ADR 10).
+    fn record_delivery(&self, delivery: u64) {
         let last = self.last_delivery.swap(delivery, Ordering::Relaxed);
-        self.from.count(delivery);
+        self.stream.record_deliveries(delivery);
         if delivery <= last {
-            self.note_forgetting(delivery, last);
+            self.record_reset(delivery, last);
         }
     }
 
-    /// What remembered to whom it gave what is removed; the next counts from the beginning.
-    fn note_loss(&self) {
+    /// Records that the consumer was deleted. Its replacement counts from zero.
+    fn record_consumer_deleted(&self) {
         let last = self.last_delivery.swap(0, Ordering::Relaxed);
-        self.from.count_from(0);
-        self.note_forgetting(0, last);
+        self.stream.replace_deliveries(0);
+        self.record_reset(0, last);
     }
 
-    fn note_forgetting(&self, delivery: u64, last: u64) {
+    fn record_reset(&self, delivery: u64, last: u64) {
         let stream = self.stream();
         tracing::info!(
             stream,
@@ -234,20 +237,22 @@ impl Puller {
             last,
             "consumer state was reset, jobs in progress will be redelivered"
         );
-        self.leases.came_up_anew();
-        self.from.note_forgetting();
+        self.leases.record_reset();
+        self.stream.record_reset();
     }
 
-    /// A message was so many jobs.
-    fn note_jobs(&self, jobs: usize) {
-        self.density.note(jobs);
-        self.density_of_left.note(jobs);
+    /// Records the number of jobs in a pulled message.
+    fn record_jobs(&self, jobs: usize) {
+        self.jobs_per_message.record(jobs);
+        self.jobs_per_untaken_message.record(jobs);
     }
 
-    /// So many messages are left. What a provider has for itself waits for its limit rather than for a worker.
-    fn leave_untaken(&self, messages: u64) {
+    /// Records how many messages are left. Skips a provider's own lanes: their jobs wait for the
+    /// provider's limit, not for a worker.
+    fn set_untaken(&self, messages: u64) {
         if self.lane.owner().is_none() {
-            self.from.leave_untaken(self.density_of_left.jobs(messages));
+            self.stream
+                .set_untaken(self.jobs_per_untaken_message.jobs(messages));
         }
     }
 
@@ -261,17 +266,17 @@ impl Puller {
         let message = jetstream::Message { message, context };
         let info = message.info().map_err(QueueError::refused)?;
         let (sequence, delivered) = (info.stream_sequence, info.delivered);
-        self.note_delivery(info.consumer_sequence);
-        self.leave_untaken(info.pending);
+        self.record_delivery(info.consumer_sequence);
+        self.set_untaken(info.pending);
         let stored_at = timestamp(info.published)?;
         let (message, acker) = message.split();
         let delivery = Delivery {
             acker: Arc::new(acker),
             connection,
-            stream: Arc::clone(&self.from),
+            stream: Arc::clone(&self.stream),
             sequence,
             stored_at,
-            forgot: self.from.times_forgotten(),
+            resets: self.stream.resets(),
         };
         let Some(lease) = self.leases.take(delivery, began) else {
             return Ok(None);
@@ -281,7 +286,7 @@ impl Puller {
         let pulled = Pulled {
             payload: message.payload.clone(),
             redelivered: delivered > 1 || is_repeated,
-            may_have_been_given: is_repeated || self.leases.may_have_given(stored_at),
+            may_be_shared: is_repeated || self.leases.may_have_delivered(stored_at),
             stored_at,
             stage: self.stage,
             overflowed: self.lane.is_overflow(),
@@ -290,100 +295,100 @@ impl Puller {
         Ok(Some(self.contents(&message, pulled)))
     }
 
-    /// What a message is: a job or several.
+    /// Decodes a message as a scheduled batch, a ready batch or a single job.
     fn contents(&self, message: &async_nats::Message, pulled: Pulled) -> PulledMessage {
         let (headers, payload) = (message.headers.as_ref(), &message.payload);
-        let way = || WayBack {
+        let requeuer = || Requeuer {
             publisher: Arc::clone(&self.publisher),
             subject: message.subject.to_string(),
         };
-        if let Some((list, jobs)) = scheduled_batch::jobs(headers, payload) {
-            self.note_jobs(jobs.len());
+        if let Some((index_subject, jobs)) = scheduled_batch::jobs(headers, payload) {
+            self.record_jobs(jobs.len());
             return PulledMessage::ScheduledBatch(ScheduledBatch {
-                list,
+                index_subject,
                 lane: self.lane.clone(),
                 class: self.class,
                 jobs,
                 message: pulled,
-                way: way(),
+                requeuer: requeuer(),
             });
         }
         let Some(jobs) = ready_batch::jobs(headers, payload) else {
-            self.note_jobs(1);
+            self.record_jobs(1);
             return PulledMessage::Job(pulled);
         };
-        self.note_jobs(jobs.len());
-        PulledMessage::ReadyBatch(pulled.share(&jobs, way()))
+        self.record_jobs(jobs.len());
+        PulledMessage::ReadyBatch(pulled.share(&jobs, requeuer()))
     }
 }
 
 impl Drop for Puller {
     fn drop(&mut self) {
-        // Whoever pulls the stream from now on counts what is left.
-        self.from.leave_untaken(0);
+        // The lane's next owner reports the untaken jobs.
+        self.stream.set_untaken(0);
     }
 }
 
-/// One request for jobs, and what has come of it.
-struct Batch {
+/// One pull request and its progress.
+struct PullRequest {
     messages: Subscriber,
-    /// Jobs asked for.
+    /// The number of messages requested.
     limit: usize,
-    /// Jobs that will come, as far as the broker has said.
+    /// The number of messages expected: `limit`, until nats-server reports fewer.
     expected: usize,
     received: usize,
-    /// When to stop waiting for the next one.
+    /// When to stop waiting for messages.
     deadline: Instant,
-    /// When to look whether the connection is another.
-    look_at: Instant,
-    /// Whether it was when that was looked at last, and nothing has come since.
+    /// When to check for a reconnect.
+    check_at: Instant,
+    /// Whether the last check found the pull cut off, and no message has arrived since.
     was_cut_off: bool,
-    /// Whether it ended because its consumer is no more.
+    /// Whether the pull ended because the consumer was deleted.
     consumer_is_gone: bool,
 }
 
-impl Batch {
-    async fn ask(
+impl PullRequest {
+    async fn send(
         client: &Client,
         stream: &str,
         limit: usize,
-        octets: usize,
+        bytes: usize,
     ) -> Result<Self, QueueError> {
         let inbox = client.new_inbox();
         let messages = client.subscribe(inbox.clone()).await;
         let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{WORKERS}");
-        let expires = PATIENCE.as_nanos();
-        let request = format!(r#"{{"batch":{limit},"max_bytes":{octets},"expires":{expires}}}"#);
+        let expires = PULL_EXPIRY.as_nanos();
+        let request = format!(r#"{{"batch":{limit},"max_bytes":{bytes},"expires":{expires}}}"#);
         let batch = Self {
             messages: messages.map_err(QueueError::refused)?,
             limit,
             expected: limit,
             received: 0,
-            deadline: Instant::now() + PATIENCE + UNDERWAY,
-            look_at: Instant::now() + LOOK,
+            deadline: Instant::now() + PULL_EXPIRY + TRANSIT_TIMEOUT,
+            check_at: Instant::now() + CONNECTION_CHECK_INTERVAL,
             was_cut_off: false,
             consumer_is_gone: false,
         };
-        let asked = client
+        let sent = client
             .publish_with_reply(subject, inbox, request.into())
             .await;
-        asked.map_err(QueueError::refused)?;
+        sent.map_err(QueueError::refused)?;
         Ok(batch)
     }
 
-    /// The next job; `None` once all that were handed out have come, and where no more can come.
+    /// The next message. `None` after the last one, after the deadline, or if the pull is cut off.
     async fn next(
         &mut self,
         is_cut_off: impl Fn() -> bool,
     ) -> Result<Option<async_nats::Message>, QueueError> {
         while self.received < self.expected {
-            let until = self.deadline.min(self.look_at);
+            let until = self.deadline.min(self.check_at);
             let Ok(message) = tokio::time::timeout_at(until, self.messages.next()).await else {
                 let was_cut_off = std::mem::replace(&mut self.was_cut_off, is_cut_off());
                 if until == self.deadline || was_cut_off {
                     return Ok(None);
                 }
-                self.look_at = Instant::now() + LOOK;
+                self.check_at = Instant::now() + CONNECTION_CHECK_INTERVAL;
                 continue;
             };
             self.was_cut_off = false;
@@ -394,22 +399,23 @@ impl Batch {
                 self.received += 1;
                 return Ok(Some(message));
             }
-            self.note_end(&message)?;
+            self.record_end(&message)?;
         }
         Ok(None)
     }
 
-    /// The broker hands out no more: the time is up, or the batch is full by count or by octets.
-    fn note_end(&mut self, end: &async_nats::Message) -> Result<(), QueueError> {
+    /// Reads the status that ends a pull. It is an error unless the pull expired or reached a
+    /// limit.
+    fn record_end(&mut self, end: &async_nats::Message) -> Result<(), QueueError> {
         let headers = end.headers.as_ref();
         let pending = headers.and_then(|headers| headers.get(PENDING)?.as_str().parse().ok());
         let Some(pending) = pending else {
             let reason = end.description.as_deref().unwrap_or("no reason given");
-            self.consumer_is_gone = reason == GONE;
+            self.consumer_is_gone = reason == CONSUMER_DELETED;
             return Err(QueueError::Refused(format!("pull ended: {reason}")));
         };
         self.expected = self.expected.min(self.limit.saturating_sub(pending));
-        self.deadline = Instant::now() + UNDERWAY;
+        self.deadline = Instant::now() + TRANSIT_TIMEOUT;
         Ok(())
     }
 }

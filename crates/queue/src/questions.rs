@@ -14,12 +14,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{Members, Queue, QueueError};
 
-/// On which subject they are asked.
+/// The subject of the questions.
 const SUBJECT: &str = "workers";
-/// How long a worker has to answer. Most take a few milliseconds; one that is busy, or dead, is not waited for any longer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for a busy or dead worker. Most answer in a few milliseconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The worker that answers, all that it takes to be alive, and in how many messages the answer comes.
+/// The headers of an answer: the worker's id, the live workers that it knows, and the number of
+/// parts.
 const WORKER: &str = "Postrider-Worker";
 const ALIVE: &str = "Postrider-Workers";
 const PARTS: &str = "Postrider-Parts";
@@ -44,20 +45,20 @@ impl Queue {
         let mut answers = answers.map_err(QueueError::refused)?;
         let asked = client.publish_with_reply(SUBJECT, inbox, question).await;
         asked.map_err(QueueError::refused)?;
-        let deadline = Instant::now() + PATIENCE;
-        let mut heard = Heard::default();
-        while !heard.is_complete()
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let mut collector = Collector::default();
+        while !collector.is_complete()
             && let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await
         {
             if answer.status == Some(StatusCode::NO_RESPONDERS) {
                 return Ok(Answers::default());
             }
-            heard.take(answer);
+            collector.add(answer);
         }
-        Ok(heard.into_answers())
+        Ok(collector.into_answers())
     }
 
-    /// Answers questions as the worker that `members` knows as its own, until the connection is closed.
+    /// Answers questions under this worker's id, until the connection is closed.
     pub async fn answer_questions<Answering>(
         &self,
         members: Arc<Members>,
@@ -92,7 +93,7 @@ async fn reply(
     }
     let alive: Vec<String> = members.alive().borrow().iter().cloned().collect();
     let mut headers = HeaderMap::new();
-    headers.insert(WORKER, members.own());
+    headers.insert(WORKER, members.own_id());
     headers.insert(ALIVE, alive.join(" "));
     headers.insert(PARTS, parts.len().to_string());
     for part in parts {
@@ -102,17 +103,17 @@ async fn reply(
     Ok(())
 }
 
-/// Who has answered so far.
+/// Collects the answers, and tracks which are missing.
 #[derive(Debug, Default)]
-struct Heard {
+struct Collector {
     parts: Vec<Bytes>,
     /// By worker, how many parts are still to come.
     missing: HashMap<String, usize>,
     alive: BTreeSet<String>,
 }
 
-impl Heard {
-    fn take(&mut self, answer: Message) {
+impl Collector {
+    fn add(&mut self, answer: Message) {
         let headers = answer.headers.unwrap_or_default();
         let header = |name| headers.get(name).map(|value| value.as_str());
         let (Some(worker), Some(parts)) = (header(WORKER), header(PARTS)) else {
@@ -168,24 +169,24 @@ mod tests {
     }
 
     #[test]
-    fn silence_does_not_mean_that_there_is_no_worker() {
-        let answers = Heard::default().into_answers();
+    fn no_answer_counts_as_one_silent_worker() {
+        let answers = Collector::default().into_answers();
         assert_eq!((answers.workers, answers.silent), (0, 1));
     }
 
     #[test]
     fn every_live_worker_is_waited_for() {
-        let mut heard = Heard::default();
-        assert!(!heard.is_complete());
-        heard.take(answer("a", "a b", 2));
-        heard.take(answer("b", "a b", 1));
-        assert!(!heard.is_complete(), "a has more to say");
-        heard.take(answer("a", "a b", 2));
-        assert!(heard.is_complete());
-        // One that the others have not heard of yet, and one that does not answer.
-        heard.take(answer("c", "a b c d", 1));
-        assert!(!heard.is_complete());
-        let answers = heard.into_answers();
+        let mut collector = Collector::default();
+        assert!(!collector.is_complete());
+        collector.add(answer("a", "a b", 2));
+        collector.add(answer("b", "a b", 1));
+        assert!(!collector.is_complete(), "a part of a is missing");
+        collector.add(answer("a", "a b", 2));
+        assert!(collector.is_complete());
+        // The others do not know c yet, and d does not answer.
+        collector.add(answer("c", "a b c d", 1));
+        assert!(!collector.is_complete());
+        let answers = collector.into_answers();
         assert_eq!(
             (answers.workers, answers.silent, answers.parts.len()),
             (3, 1, 4)

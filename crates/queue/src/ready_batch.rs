@@ -21,36 +21,36 @@ use crate::{Batching, Lane, Publisher, QueueError, Stage};
 
 /// The header of a batch.
 pub(crate) const HEADER: &str = "Postrider-Ready-Batch";
-/// The most jobs in one. All of them come again if their worker dies.
-pub(crate) const JOBS: usize = 64;
-/// The most octets of one, unless its one job is larger.
-const OCTETS: usize = 512 << 10;
-/// How long a job that goes back is tried to be stored: it comes again with the others otherwise.
-const STORING: Duration = Duration::from_secs(5);
+/// The maximum number of jobs in a batch. All of them are redelivered if their worker dies.
+pub(crate) const MAX_JOBS: usize = 64;
+/// The size limit of a batch. A single job may exceed it.
+const MAX_BYTES: usize = 512 << 10;
+/// How long requeuing a job may take. If it fails, the whole batch is redelivered.
+const REQUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A job on its way into a stream of ready jobs.
+/// A ready job to publish.
 #[derive(Debug, Clone)]
 pub(crate) struct ReadyJob {
     pub(crate) id: JobId,
-    /// The message that it has for itself, where it does not travel with others. Its subject is that of all jobs to its domain.
+    /// The message to publish if the job is not batched. Jobs for one domain have the same subject.
     pub(crate) entry: Entry,
     pub(crate) batching: Batching,
 }
 
 impl Item for ReadyJob {
-    fn octets(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.entry.payload.len()
     }
 }
 
-/// The jobs of a batch, in order; `None` where these are not the headers or the payload of one.
+/// Decodes the jobs of a ready batch, in order. `None` if the message is not a valid ready batch.
 pub(crate) fn jobs(headers: Option<&HeaderMap>, payload: &Bytes) -> Option<Vec<(JobId, Bytes)>> {
     headers?.get(HEADER)?;
     scheduled_batch::decode(payload.clone()).ok()
 }
 
 impl Publisher {
-    /// Stores jobs of one stream; what became of each, in order.
+    /// Stores jobs of one stream. Returns the result for each job, in order.
     pub(crate) async fn store_ready_jobs(
         &self,
         lane: &Lane,
@@ -58,38 +58,47 @@ impl Publisher {
         jobs: Vec<ReadyJob>,
     ) -> Vec<Committed> {
         let batches = sort(&jobs);
-        if let Some(density) = self.densities.get(&lane.stream(class, Stage::Ready)) {
-            batches.iter().for_each(|places| density.note(places.len()));
+        if let Some(average) = self.jobs_per_message.get(&lane.stream(class, Stage::Ready)) {
+            batches
+                .iter()
+                .for_each(|positions| average.record(positions.len()));
         }
-        let messages: Vec<Entry> = batches.iter().map(|places| pack(&jobs, places)).collect();
-        // A few go side by side, each by itself.
-        let together = match messages.len() {
-            few if few < commit::LEAST => 1,
+        let messages: Vec<Entry> = batches
+            .iter()
+            .map(|positions| pack(&jobs, positions))
+            .collect();
+        // A few messages are published separately and concurrently.
+        let chunk_size = match messages.len() {
+            few if few < commit::MIN_BATCH => 1,
             many => many,
         };
         let storing = messages
-            .chunks(together)
+            .chunks(chunk_size)
             .map(|batch| self.store_batch(batch));
         let stored = join_all(storing).await.into_iter().flatten();
         let mut outcomes = vec![Committed::Unknown; jobs.len()];
-        for (places, outcome) in batches.iter().zip(stored) {
-            places.iter().for_each(|place| outcomes[*place] = outcome);
+        for (positions, outcome) in batches.iter().zip(stored) {
+            positions
+                .iter()
+                .for_each(|position| outcomes[*position] = outcome);
         }
         outcomes
     }
 
-    /// Stores all of `batch` together. Where that is refused, or not acknowledged, some of it may be stored: each message is published again by
-    /// itself, and its stream keeps it once.
+    /// Stores `batch` atomically. After an error, a part of it may be stored. Then each message is
+    /// published again separately, and the stream deduplicates it.
     async fn store_batch(&self, batch: &[Entry]) -> Vec<Committed> {
         let Err(error) = commit::store_all(&self.jetstream, batch).await else {
             return vec![Committed::Stored; batch.len()];
         };
-        tracing::debug!(%error, messages = batch.len(), "batch not stored, publishing each job again");
+        tracing::debug!(%error, messages = batch.len(), "batch not stored, publishing each message again");
         let publishing = batch.iter().map(async |message| {
             match self.publish(message.clone()).await {
                 Ok(_) => Committed::Stored,
-                // Each of its jobs may fit where all do not, and hears for itself why it does not.
-                Err(again) if !error.is_transient() && !again.is_transient() => Committed::Alone,
+                // A single job may fit although the batch does not. If not, it gets its own error.
+                Err(again) if !error.is_transient() && !again.is_transient() => {
+                    Committed::RetryAlone
+                }
                 Err(_) => Committed::Unknown,
             }
         });
@@ -97,63 +106,66 @@ impl Publisher {
     }
 }
 
-/// Sorts jobs into messages, in order; the numbers are places in `jobs`. Those that may share one do with others to the same domain.
+/// Groups jobs into messages, in order, and returns their positions in `jobs`. Jobs for the same
+/// domain share a message if they allow batching.
 fn sort(jobs: &[ReadyJob]) -> Vec<Vec<usize>> {
     let mut messages: Vec<Vec<usize>> = Vec::new();
-    // The last message to each domain that has room, and its octets.
+    // For each domain: the position and size of the message that is being filled.
     let mut last: HashMap<&str, (usize, usize)> = HashMap::new();
-    for (place, job) in jobs.iter().enumerate() {
+    for (position, job) in jobs.iter().enumerate() {
         let shares = job.batching == Batching::Allowed;
-        let has_room = |message: usize, octets: usize| {
-            messages[message].len() < JOBS && octets + job.octets() <= OCTETS
+        let has_room = |message: usize, bytes: usize| {
+            messages[message].len() < MAX_JOBS && bytes + job.bytes() <= MAX_BYTES
         };
         match last.get_mut(&*job.entry.subject) {
-            Some((message, octets)) if shares && has_room(*message, *octets) => {
-                *octets += job.octets();
-                messages[*message].push(place);
+            Some((message, bytes)) if shares && has_room(*message, *bytes) => {
+                *bytes += job.bytes();
+                messages[*message].push(position);
             }
             Some(_) | None => {
                 if shares {
-                    last.insert(&job.entry.subject, (messages.len(), job.octets()));
+                    last.insert(&job.entry.subject, (messages.len(), job.bytes()));
                 }
-                messages.push(vec![place]);
+                messages.push(vec![position]);
             }
         }
     }
     messages
 }
 
-/// The message of the jobs at `places`.
-fn pack(jobs: &[ReadyJob], places: &[usize]) -> Entry {
-    if let [only] = places {
+/// The message of the jobs at `positions`.
+fn pack(jobs: &[ReadyJob], positions: &[usize]) -> Entry {
+    if let [only] = positions {
         return jobs[*only].entry.clone();
     }
-    let packed = places.iter().map(|place| &jobs[*place]);
+    let packed = positions.iter().map(|position| &jobs[*position]);
     let subject = packed.clone().next().map(|job| job.entry.subject.clone());
     let (payload, _) = scheduled_batch::encode(packed.map(|job| (job.id, &job.entry.payload)));
     let id = JobId::fresh().to_string();
     let mut batch = Entry::once(subject.unwrap_or_default(), &id, payload);
-    batch.headers.insert(HEADER, places.len().to_string());
+    batch.headers.insert(HEADER, positions.len().to_string());
     batch
 }
 
-/// How a job that came with others goes back into the queue: by itself.
+/// Returns one job of a batch to the queue, as a separate message.
 #[derive(Debug, Clone)]
-pub(crate) struct WayBack {
+pub(crate) struct Requeuer {
     pub(crate) publisher: Arc<Publisher>,
-    /// That of the message that it came in.
+    /// The subject of the batch.
     pub(crate) subject: String,
 }
 
-impl WayBack {
-    /// Stores the job once more, if that does not take long. Should the batch come again, either copy is reserved before it is sent.
+impl Requeuer {
+    /// Publishes the job again, with a timeout. If the batch is redelivered too, each duplicate
+    /// needs the send lock before it is sent.
     ///
-    /// Each time under an id of its own: a job may go back more than once, and a stream that knew it would not store it.
+    /// Each call uses a new message id. A job may be requeued several times, and the stream would
+    /// discard a repeated id.
     pub(crate) async fn store(&self, payload: Bytes) -> Result<(), QueueError> {
         let mut job = Entry::once(self.subject.clone(), &JobId::fresh().to_string(), payload);
         job.headers.insert(REPEATED, "1");
-        let _turn = self.publisher.alone.acquire().await;
-        let stored = tokio::time::timeout(STORING, self.publisher.publish(job)).await;
+        let _permit = self.publisher.single_publish_permits.acquire().await;
+        let stored = tokio::time::timeout(REQUEUE_TIMEOUT, self.publisher.publish(job)).await;
         stored.unwrap_or(Err(QueueError::NotKnown)).map(drop)
     }
 }
@@ -162,11 +174,11 @@ impl WayBack {
 mod tests {
     use super::*;
 
-    fn job(to: &str, octets: usize) -> ReadyJob {
+    fn job(to: &str, bytes: usize) -> ReadyJob {
         let id = JobId::fresh();
         ReadyJob {
             id,
-            entry: Entry::once(to.to_owned(), &id.to_string(), vec![b'x'; octets].into()),
+            entry: Entry::once(to.to_owned(), &id.to_string(), vec![b'x'; bytes].into()),
             batching: Batching::Allowed,
         }
     }
@@ -180,9 +192,9 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_bounded_by_jobs_and_octets() {
-        let sizes = |octets: &[usize]| {
-            let jobs: Vec<ReadyJob> = octets.iter().map(|octets| job("a", *octets)).collect();
+    fn a_message_is_bounded_by_jobs_and_bytes() {
+        let sizes = |bytes: &[usize]| {
+            let jobs: Vec<ReadyJob> = bytes.iter().map(|bytes| job("a", *bytes)).collect();
             sort(&jobs).iter().map(Vec::len).collect::<Vec<_>>()
         };
         assert_eq!(sizes(&[10; 150]), [64, 64, 22]);

@@ -19,16 +19,17 @@ use crate::{Publisher, QueueError, Settings};
 pub(crate) const REPORTS: &str = "REPORTS";
 pub(crate) const UNREAD: &str = "UNREAD_REPORTS";
 
-/// Both take what is small beside the limit of events, and so need no limits of their own in the configuration.
+/// Divisors of `nats.event_bytes`. Both streams are small, so they have no settings of their own.
 const REPORTS_SHARE: u64 = 8;
 const UNREAD_SHARE: u64 = 32;
 const UNREAD_AGE: Duration = Duration::from_secs(30 * 86_400);
-/// Within it a report that is sent again is stored once.
+/// A report that is published again within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(300);
-/// Reports on their way to one reader.
-const ASKED_FOR: usize = 64;
+/// How many reports a reader requests at once.
+const PREFETCH: usize = 64;
 
-/// The two streams. What was not read yet is never thrown away: new reports are refused where there is no room, and their senders try again.
+/// The two streams. REPORTS never discards a report. If it is full, it refuses new reports, and
+/// their senders try again.
 pub(crate) fn streams(settings: &Settings) -> [Config; 2] {
     let stream = |name: &str, share| Config {
         name: name.to_owned(),
@@ -82,22 +83,22 @@ impl Reports {
         self.publish(REPORTS, id, report).await
     }
 
-    /// Keeps a report from which nothing follows.
+    /// Stores a report that led to no event in UNREAD_REPORTS.
     pub async fn keep_unread(&self, id: &str, report: Bytes) -> Result<(), QueueError> {
         self.publish(UNREAD, id, report).await
     }
 
-    /// Those that were kept unread, the oldest first. A mailbox for people, and so read in one piece.
+    /// Returns all of UNREAD_REPORTS, the oldest first. People read it, so there is no paging.
     pub async fn unread(&self) -> Result<Vec<Bytes>, QueueError> {
         let stream = self.jetstream.get_stream(UNREAD).await;
         let stream = stream.map_err(QueueError::refused)?;
         let state = &stream.cached_info().state;
         let mut unread = Vec::new();
-        // An empty stream begins with 0, which no message has.
+        // The first sequence of an empty stream is 0, which no message has.
         for sequence in state.first_sequence.max(1)..=state.last_sequence {
             match stream.get_raw_message(sequence).await {
                 Ok(message) => unread.push(message.payload),
-                // It has become too old by now.
+                // The report has expired in the meantime.
                 Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => {}
                 Err(error) => return Err(QueueError::refused(error)),
             }
@@ -110,7 +111,7 @@ impl Reports {
         self.publisher.publish(entry).await.map(drop)
     }
 
-    /// Reports as they come in, shared by all processes that read them.
+    /// Pulls reports as they arrive. All processes share one consumer.
     pub async fn pull(
         &self,
     ) -> Result<impl Stream<Item = Result<PulledReport, QueueError>> + Send + use<>, QueueError>
@@ -123,7 +124,7 @@ impl Reports {
         };
         let created = self.jetstream.create_consumer_on_stream(config, REPORTS);
         let consumer: PullConsumer = created.await.map_err(QueueError::refused)?;
-        let messages = consumer.stream().max_messages_per_batch(ASKED_FOR);
+        let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         let messages = messages.messages().await.map_err(QueueError::refused)?;
         Ok(messages.map(|message| {
             let message = message.map_err(QueueError::refused)?;

@@ -16,46 +16,48 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use model::{Class, Domain, JobId, Timestamp};
 use tokio::time::Instant;
 
-use crate::browse::{Portion, browse};
-use crate::group::{Item, Most};
-use crate::ready_batch::WayBack;
+use crate::browse::{PageSize, browse};
+use crate::group::{BatchLimits, Item};
+use crate::ready_batch::Requeuer;
 use crate::{Lane, Pulled, QueueError};
 
-/// Whoever defers while others do waits a moment for more: nobody waits for a deferral.
-pub(crate) const MOST: Most = Most {
+/// Under load, a commit waits briefly for more jobs, because a deferral is not urgent.
+pub(crate) const BATCH_LIMITS: BatchLimits = BatchLimits {
     items: 256,
-    octets: 1 << 20,
-    pause: Duration::from_millis(50),
+    bytes: 1 << 20,
+    linger: Duration::from_millis(50),
 };
-/// The most jobs of one batch.
-const JOBS: usize = 64;
-/// The most octets of one, unless its one job is larger.
-const OCTETS: usize = 256 << 10;
-/// How far apart the jobs of a batch may be due, as a part of the time until then. All fire with the last.
+/// The maximum number of jobs in a batch.
+const MAX_JOBS: usize = 64;
+/// The size limit of a batch. A single job may exceed it.
+const MAX_BYTES: usize = 256 << 10;
+/// How far apart the due times in a batch may be, as a fraction of the time until the first one.
+/// The batch fires at the last one.
 const SPREAD: f64 = 1.0 / 64.0;
 const SHORTEST_SPREAD: Duration = Duration::from_millis(250);
 const LONGEST_SPREAD: Duration = Duration::from_secs(2);
 
-/// The header of a batch: the subject of its list.
+/// The header that marks a scheduled batch. Its value is the subject of the batch index.
 pub(crate) const HEADER: &str = "Postrider-Scheduled-Batch";
-/// Octets of a job's id, in a list.
-const ID: usize = 16;
-/// How many lists one request asks for.
-const LISTS: Portion = Portion {
+/// The size of an encoded job id.
+const ID_BYTES: usize = 16;
+/// How many batch indexes one request reads.
+const INDEX_PAGE: PageSize = PageSize {
     messages: 500,
-    octets: 8 << 20,
+    bytes: 8 << 20,
 };
 
 /// Whether a job may share its message with others (ADR 18).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Batching {
-    /// No, because somebody may store the same job again. A ready job is then stored once, and a schedule replaces the one before.
+    /// No, because the same job may be stored again. The stream then deduplicates a ready job, and
+    /// a schedule replaces the previous one.
     Single,
     /// Yes. Jobs that are due at about the same time then come with the last of them, two seconds late at most.
     Allowed,
 }
 
-/// A job that is to wait for its time.
+/// A job to schedule.
 #[derive(Debug, Clone)]
 pub(crate) struct WaitingJob {
     pub(crate) id: JobId,
@@ -66,37 +68,37 @@ pub(crate) struct WaitingJob {
 }
 
 impl Item for WaitingJob {
-    fn octets(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.payload.len()
     }
 }
 
-/// Sorts jobs into batches; the numbers are places in `jobs`. One that is due when no other to its domain is, or may not share, has a
-/// batch for itself.
+/// Groups jobs into batches by domain and due time, and returns their positions in `jobs`. A job
+/// that matches no other, or does not allow batching, forms a batch of one.
 pub(crate) fn sort(jobs: &[WaitingJob], now: Timestamp) -> Vec<Vec<usize>> {
-    let mut places: Vec<usize> = (0..jobs.len()).collect();
-    places.sort_by_key(|place| {
-        let job = &jobs[*place];
+    let mut positions: Vec<usize> = (0..jobs.len()).collect();
+    positions.sort_by_key(|position| {
+        let job = &jobs[*position];
         (job.batching == Batching::Allowed, &job.to, job.at)
     });
     let mut batches: Vec<Vec<usize>> = Vec::new();
-    let mut octets = 0;
-    for place in places {
-        let job = &jobs[place];
-        octets += job.payload.len();
+    let mut bytes = 0;
+    for position in positions {
+        let job = &jobs[position];
+        bytes += job.payload.len();
         match batches.last_mut() {
             Some(batch)
                 if jobs[batch[0]].batching == Batching::Allowed
                     && jobs[batch[0]].to == job.to
-                    && batch.len() < JOBS
-                    && octets <= OCTETS
+                    && batch.len() < MAX_JOBS
+                    && bytes <= MAX_BYTES
                     && between(jobs[batch[0]].at, job.at) <= spread(now, jobs[batch[0]].at) =>
             {
-                batch.push(place);
+                batch.push(position);
             }
             Some(_) | None => {
-                octets = job.payload.len();
-                batches.push(vec![place]);
+                bytes = job.payload.len();
+                batches.push(vec![position]);
             }
         }
     }
@@ -113,23 +115,23 @@ fn between(from: Timestamp, to: Timestamp) -> Duration {
     Duration::try_from(from.duration_until(to)).unwrap_or_default()
 }
 
-/// A batch's payload, and the list of its jobs.
+/// Returns the payload of a batch and its batch index.
 pub(crate) fn encode<'a>(jobs: impl Iterator<Item = (JobId, &'a Bytes)>) -> (Bytes, Bytes) {
-    let (mut payload, mut list) = (BytesMut::new(), BytesMut::new());
+    let (mut payload, mut index) = (BytesMut::new(), BytesMut::new());
     for (id, job) in jobs {
-        list.extend_from_slice(id.as_bytes());
+        index.extend_from_slice(id.as_bytes());
         payload.extend_from_slice(id.as_bytes());
         payload.put_u32(u32::try_from(job.len()).unwrap_or(u32::MAX));
         payload.extend_from_slice(job);
     }
-    (payload.freeze(), list.freeze())
+    (payload.freeze(), index.freeze())
 }
 
 /// The jobs of a batch's payload, in order.
 pub(crate) fn decode(mut payload: Bytes) -> Result<Vec<(JobId, Bytes)>, QueueError> {
     let mut jobs = Vec::new();
     while payload.has_remaining() {
-        let mut id = [0; ID];
+        let mut id = [0; ID_BYTES];
         let length = payload
             .try_copy_to_slice(&mut id)
             .and_then(|()| payload.try_get_u32());
@@ -137,7 +139,7 @@ pub(crate) fn decode(mut payload: Bytes) -> Result<Vec<(JobId, Bytes)>, QueueErr
             Ok(length) if length <= payload.len() => {
                 jobs.push((JobId::from_bytes(id), payload.split_to(length)));
             }
-            Ok(_) | Err(_) => return Err(QueueError::refused("a batch of jobs is cut off")),
+            Ok(_) | Err(_) => return Err(QueueError::refused("a batch of jobs is truncated")),
         }
     }
     Ok(jobs)
@@ -146,24 +148,25 @@ pub(crate) fn decode(mut payload: Bytes) -> Result<Vec<(JobId, Bytes)>, QueueErr
 /// Jobs that came due together.
 #[derive(Debug)]
 pub struct ScheduledBatch {
-    /// The subject of its list.
-    pub(crate) list: String,
-    /// Where it came from.
+    /// The subject of the batch index.
+    pub(crate) index_subject: String,
+    /// The lane that the batch was pulled from.
     pub(crate) lane: Lane,
     pub(crate) class: Class,
     pub(crate) jobs: Vec<(JobId, Bytes)>,
-    /// As it was pulled.
+    /// The whole batch, as it was pulled.
     pub(crate) message: Pulled,
-    pub(crate) way: WayBack,
+    pub(crate) requeuer: Requeuer,
 }
 
-/// The subject of a batch's list, and its jobs, in order; `None` where these are not the headers or the payload of one.
+/// Decodes a scheduled batch: the subject of its index, and its jobs in order. `None` if the
+/// message is not a valid scheduled batch.
 pub(crate) fn jobs(
     headers: Option<&HeaderMap>,
     payload: &Bytes,
 ) -> Option<(String, Vec<(JobId, Bytes)>)> {
-    let list = headers?.get(HEADER)?.as_str().to_owned();
-    Some((list, decode(payload.clone()).ok()?))
+    let index = headers?.get(HEADER)?.as_str().to_owned();
+    Some((index, decode(payload.clone()).ok()?))
 }
 
 impl ScheduledBatch {
@@ -179,10 +182,10 @@ impl ScheduledBatch {
 
     /// Its jobs, each with a lease of its own.
     pub(crate) fn into_jobs(self) -> Vec<Pulled> {
-        self.message.share(&self.jobs, self.way)
+        self.message.share(&self.jobs, self.requeuer)
     }
 
-    /// The same, of one that somebody else has had.
+    /// Like `into_jobs`, but marks the jobs as redelivered.
     pub(crate) fn into_redelivered(mut self) -> Vec<Pulled> {
         self.message.redelivered = true;
         self.into_jobs()
@@ -206,90 +209,91 @@ impl StoredBatch {
     }
 }
 
-/// Which batch of one stream a job waits in, as it was read last.
+/// Caches the batch indexes of one stream.
 #[derive(Debug, Default)]
-pub(crate) struct Finder(tokio::sync::Mutex<Option<Reading>>);
+pub(crate) struct IndexCache(tokio::sync::Mutex<Option<CachedIndex>>);
 
 #[derive(Debug, Clone)]
-struct Reading {
+struct CachedIndex {
     at: Instant,
-    lists: Arc<BatchIndex>,
+    indexes: Arc<BatchIndex>,
 }
 
-/// Which list names a job. There may be a million of them, which take 20 octets each.
+/// The merged batch indexes of a stream. There may be a million jobs, at 20 bytes each.
 #[derive(Debug, Default)]
 pub(crate) struct BatchIndex {
     subjects: Vec<Arc<str>>,
-    /// Sorted, each with the place of its list's subject.
+    /// Sorted job ids, each with a position in `subjects`.
     jobs: Vec<(JobId, u32)>,
 }
 
 impl BatchIndex {
     pub(crate) fn add(&mut self, subject: &str, jobs: impl Iterator<Item = JobId>) {
-        let place = self.subjects.len() as u32;
+        let position = self.subjects.len() as u32;
         self.subjects.push(subject.into());
-        self.jobs.extend(jobs.map(|job| (job, place)));
+        self.jobs.extend(jobs.map(|job| (job, position)));
     }
 
-    /// The subjects of all lists.
+    /// The subjects of all indexes.
     pub(crate) fn subjects(&self) -> impl Iterator<Item = &str> {
         self.subjects.iter().map(|subject| &**subject)
     }
 
-    /// Every job, with the subject of its list.
+    /// Every job, with the subject of its index.
     pub(crate) fn jobs(&self) -> impl Iterator<Item = (&str, JobId)> {
         let jobs = self.jobs.iter();
-        jobs.map(|(job, place)| (&*self.subjects[*place as usize], *job))
+        jobs.map(|(job, position)| (&*self.subjects[*position as usize], *job))
     }
 
-    /// The subject of the last list that names `job`.
+    /// The subject of the last index that contains `job`.
     fn find(&self, job: JobId) -> Option<Arc<str>> {
         let end = self.jobs.partition_point(|(id, _)| *id <= job);
-        let (id, place) = self.jobs[..end].last()?;
-        (*id == job).then(|| Arc::clone(&self.subjects[*place as usize]))
+        let (id, position) = self.jobs[..end].last()?;
+        (*id == job).then(|| Arc::clone(&self.subjects[*position as usize]))
     }
 }
 
-impl Finder {
-    /// The subject of the list that names `job`, if one did at `since` or later. `lists` are the subjects of all.
+impl IndexCache {
+    /// The subject of the index that contains `job`. Reloads the cache if it is older than `since`.
+    /// `indexes` is the subject filter for all indexes.
     pub(crate) async fn find(
         &self,
         jetstream: &jetstream::Context,
         stream: &str,
-        lists: &str,
+        indexes: &str,
         job: JobId,
         since: Instant,
     ) -> Result<Option<Arc<str>>, QueueError> {
         let mut last = self.0.lock().await;
-        let reading = match &*last {
-            Some(reading) if reading.at >= since => reading.clone(),
+        let cached = match &*last {
+            Some(cached) if cached.at >= since => cached.clone(),
             Some(_) | None => {
                 let at = Instant::now();
-                // Two of them at a time would be too much.
+                // Free the old index first, to save memory.
                 *last = None;
-                let lists = Arc::new(read_all(jetstream, stream, lists).await?);
-                last.insert(Reading { at, lists }).clone()
+                let indexes = Arc::new(read_all(jetstream, stream, indexes).await?);
+                last.insert(CachedIndex { at, indexes }).clone()
             }
         };
-        Ok(reading.lists.find(job))
+        Ok(cached.indexes.find(job))
     }
 }
 
-/// Every list of a stream, in requests of some hundred.
+/// Reads all batch indexes of a stream, page by page.
 pub(crate) async fn read_all(
     jetstream: &jetstream::Context,
     stream: &str,
-    lists: &str,
+    indexes: &str,
 ) -> Result<BatchIndex, QueueError> {
     let mut found = BatchIndex::default();
     let mut next = Some(1);
     while let Some(from) = next {
-        let (read, rest) = browse(jetstream, stream, lists, from, LISTS).await?;
+        let (read, rest) = browse(jetstream, stream, indexes, from, INDEX_PAGE).await?;
         next = rest;
-        for list in read {
-            let ids = list.payload.chunks_exact(ID);
+        for index in read {
+            let ids = index.payload.chunks_exact(ID_BYTES);
             let ids = ids.filter_map(|id| id.try_into().ok());
-            found.add(&list.subject, ids.map(JobId::from_bytes));
+            found.add(&index.subject, ids.map(JobId::from_bytes));
         }
     }
     found.jobs.sort_unstable();
@@ -300,12 +304,12 @@ pub(crate) async fn read_all(
 mod tests {
     use super::*;
 
-    fn job(due_ms: i64, octets: usize) -> WaitingJob {
+    fn job(due_ms: i64, bytes: usize) -> WaitingJob {
         WaitingJob {
             id: JobId::fresh(),
             to: "gmail.com".parse().unwrap(),
             at: Timestamp::from_millisecond(due_ms).unwrap(),
-            payload: vec![b'x'; octets].into(),
+            payload: vec![b'x'; bytes].into(),
             batching: Batching::Allowed,
         }
     }
@@ -316,15 +320,15 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_found_in_the_last_list_that_names_it() {
+    fn a_job_is_found_in_the_last_index_that_names_it() {
         let [known, moved, other] = [(); 3].map(|()| JobId::fresh());
-        let mut lists = BatchIndex::default();
-        lists.add("first", [moved, known].into_iter());
-        lists.add("second", [other, moved].into_iter());
-        lists.jobs.sort_unstable();
-        assert_eq!(lists.find(known).as_deref(), Some("first"));
-        assert_eq!(lists.find(moved).as_deref(), Some("second"));
-        assert_eq!(lists.find(JobId::fresh()), None);
+        let mut indexes = BatchIndex::default();
+        indexes.add("first", [moved, known].into_iter());
+        indexes.add("second", [other, moved].into_iter());
+        indexes.jobs.sort_unstable();
+        assert_eq!(indexes.find(known).as_deref(), Some("first"));
+        assert_eq!(indexes.find(moved).as_deref(), Some("second"));
+        assert_eq!(indexes.find(JobId::fresh()), None);
     }
 
     #[test]
@@ -351,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_bounded_by_jobs_and_by_octets() {
+    fn a_batch_is_bounded_by_jobs_and_by_bytes() {
         let small: Vec<WaitingJob> = (0..130).map(|_| job(1000, 10)).collect();
         assert_eq!(sizes(&small), [64, 64, 2]);
         let large: Vec<WaitingJob> = (0..5).map(|_| job(1000, 100 << 10)).collect();
@@ -360,12 +364,12 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_gives_back_what_was_put_in() {
+    fn a_batch_survives_encoding_and_decoding() {
         let jobs = [job(1, 0), job(2, 10), job(3, 300_000)];
-        let (payload, list) = encode(jobs.iter().map(|job| (job.id, &job.payload)));
+        let (payload, index) = encode(jobs.iter().map(|job| (job.id, &job.payload)));
         let given = jobs.iter().map(|job| (job.id, job.payload.clone()));
         assert_eq!(decode(payload.clone()).unwrap(), given.collect::<Vec<_>>());
-        assert_eq!(list.len(), 48);
+        assert_eq!(index.len(), 48);
         assert!(decode(payload.slice(..payload.len() - 1)).is_err());
         assert!(decode(payload.slice(..17)).is_err());
     }

@@ -16,13 +16,13 @@ use crate::group::Committed;
 use crate::scheduled_batch::{self, Batching, WaitingJob};
 use crate::{Lane, Publisher, Pulled, QueueError, ScheduledBatch, Stage};
 
-/// How long to try to find what was perhaps stored.
-const FINDING: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(500);
-/// No stream comes this far.
-const NO_SEQUENCE: u64 = 1 << 53;
-/// When a batch is taken again whose list was not removed.
-const OPENED_LATER: Duration = Duration::from_secs(1);
+/// How long to check whether an unconfirmed commit was stored.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// No stream reaches this sequence.
+const IMPOSSIBLE_SEQUENCE: u64 = 1 << 53;
+/// The redelivery delay of a batch whose index could not be removed.
+const UNPACK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Publisher {
     /// Schedules a job for `at`. A later schedule of the job replaces an earlier one.
@@ -53,7 +53,7 @@ impl Publisher {
         self.store_waiting(lane, class, job).await
     }
 
-    /// Stores a job's schedule, together with others where others come with it.
+    /// Stores a job's schedule in a group commit, or separately if that fails and a retry is safe.
     async fn store_waiting(
         &self,
         lane: &Lane,
@@ -63,12 +63,12 @@ impl Publisher {
         let store = |jobs| self.store_schedules(lane, class, jobs);
         let stored = match self.waiting.group(lane, class) {
             Some(group) => group.commit(job.clone(), store).await,
-            None => Committed::Alone,
+            None => Committed::RetryAlone,
         };
         match stored {
             Committed::Stored => Ok(()),
             Committed::Unknown if job.batching == Batching::Allowed => Err(QueueError::NotKnown),
-            Committed::Alone | Committed::Unknown => self.store_own(lane, class, &job).await,
+            Committed::RetryAlone | Committed::Unknown => self.store_own(lane, class, &job).await,
         }
     }
 
@@ -79,24 +79,24 @@ impl Publisher {
         class: Class,
         jobs: Vec<WaitingJob>,
     ) -> Vec<Committed> {
-        // The broker fires by real time, and so this is real time as well.
+        // nats-server fires schedules by real time, so use the system clock.
         let mut batches = scheduled_batch::sort(&jobs, SystemClock.now());
-        // The list of the last tells of all.
-        batches.sort_by_key(|places| places.len() > 1);
-        let has_batches = batches.last().is_some_and(|places| places.len() > 1);
+        // Put batches last. Then the last entry is an index, and shows whether all were stored.
+        batches.sort_by_key(|positions| positions.len() > 1);
+        let has_batches = batches.last().is_some_and(|positions| positions.len() > 1);
         let entries: Vec<Entry> = batches
             .iter()
-            .flat_map(|places| match &places[..] {
+            .flat_map(|positions| match &positions[..] {
                 [only] => vec![schedule(lane, class, &jobs[*only])],
                 _ => {
-                    let jobs: Vec<_> = places.iter().map(|place| &jobs[*place]).collect();
+                    let jobs: Vec<_> = positions.iter().map(|position| &jobs[*position]).collect();
                     batch_schedule(lane, class, &jobs)
                 }
             })
             .collect();
         let stored = match entries.last() {
-            Some(list) if has_batches => {
-                self.store_batches(lane, class, &entries, &list.subject)
+            Some(index) if has_batches => {
+                self.store_batches(lane, class, &entries, &index.subject)
                     .await
             }
             Some(_) | None => self.store_singles(&entries).await,
@@ -104,80 +104,88 @@ impl Publisher {
         vec![stored; jobs.len()]
     }
 
-    /// Stores schedules of single jobs. What is stored once more, each under its own subject, replaces what was.
+    /// Stores schedules of single jobs. A retry is safe: it replaces the schedule on the same
+    /// subject.
     async fn store_singles(&self, entries: &[Entry]) -> Committed {
         let outcomes = commit::store(&self.jetstream, entries).await;
         let is_stored = |outcome: &Committed| *outcome == Committed::Stored;
         if outcomes.iter().all(is_stored) {
             Committed::Stored
         } else {
-            Committed::Alone
+            Committed::RetryAlone
         }
     }
 
-    /// Stores schedules, the last of them a batch's, with its list behind it. Where the broker does not say that it did, it is looked
-    /// whether that `list` stands: whoever gets one of their jobs again looks as well, and forgets a job that waits. The broker
-    /// stores in order, and not to the end where its storage fills up: what was stored in front then is stored again.
+    /// Stores `entries`, which end with the batch index on the subject `index`.
+    ///
+    /// If the commit is not confirmed, checks whether this index exists. A worker that gets one of
+    /// the jobs again also checks the indexes, and drops a job that is already scheduled.
+    ///
+    /// nats-server stores in order, and stops if its storage fills up. Then the index is missing,
+    /// and the callers store all jobs again, including those that were stored.
     async fn store_batches(
         &self,
         lane: &Lane,
         class: Class,
         entries: &[Entry],
-        list: &str,
+        index: &str,
     ) -> Committed {
         let Err(error) = commit::store_all(&self.jetstream, entries).await else {
             return Committed::Stored;
         };
         tracing::debug!(%error, "scheduled batch not committed, looking for its schedules");
-        let finding = async {
-            self.pass(list).await?;
+        let lookup = async {
+            self.write_barrier(index).await?;
             let stream = self.deferred_stream(lane, class).await?;
-            last(&stream, list).await
+            last(&stream, index).await
         };
-        match tokio::time::timeout(FINDING, finding).await {
+        match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(Some(_))) => Committed::Stored,
-            Ok(Ok(None)) => Committed::Alone,
+            Ok(Ok(None)) => Committed::RetryAlone,
             Ok(Err(_)) | Err(_) => {
                 tracing::warn!(
                     schedules = entries.len(),
-                    "not known whether jobs were scheduled"
+                    "nats-server did not confirm schedules, they may or may not be stored"
                 );
                 Committed::Unknown
             }
         }
     }
 
-    /// Waits until the broker has come to whatever was sent to a stream before, by way of a message that it refuses, for whatever
-    /// reason: however late that comes, it changes nothing.
-    async fn pass(&self, subject: &str) -> Result<(), QueueError> {
+    /// Waits until nats-server has processed all earlier publishes to the stream of `subject`.
+    /// Sends a message that nats-server always refuses, so it is harmless even if it arrives late.
+    async fn write_barrier(&self, subject: &str) -> Result<(), QueueError> {
         let mut headers = HeaderMap::new();
-        headers.insert(NATS_EXPECTED_LAST_SEQUENCE, HeaderValue::from(NO_SEQUENCE));
-        let behind = Entry {
+        headers.insert(
+            NATS_EXPECTED_LAST_SEQUENCE,
+            HeaderValue::from(IMPOSSIBLE_SEQUENCE),
+        );
+        let barrier = Entry {
             subject: subject.to_owned(),
             headers,
             payload: Bytes::new(),
         };
         loop {
-            match self.publish_once(behind.clone()).await {
+            match self.publish_once(barrier.clone()).await {
                 Ok(_)
                 | Err(QueueError::Superseded | QueueError::StorageFull(_) | QueueError::Full(_)) => {
                     return Ok(());
                 }
                 Err(error) if !error.is_transient() => return Err(error),
-                Err(error) => tracing::debug!(%error, "schedules not read, trying again"),
+                Err(error) => tracing::debug!(%error, "write barrier not answered, trying again"),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Stores a job's schedule under the job's own subject, where it is replaced by the next.
+    /// Stores a schedule on the job's own subject. A later schedule on this subject replaces it.
     async fn store_own(
         &self,
         lane: &Lane,
         class: Class,
         job: &WaitingJob,
     ) -> Result<(), QueueError> {
-        let _turn = self.alone.acquire().await;
+        let _permit = self.single_publish_permits.acquire().await;
         let stored = self.publish(schedule(lane, class, job)).await?;
         if stored.duplicate && !Sabotage::ScheduleWithId.is_on() {
             Err(QueueError::ScheduleNotStored)
@@ -189,23 +197,30 @@ impl Publisher {
     /// Unpacks the jobs of a due batch, each with its own lease. Returns none if another worker may have the batch.
     /// After an error, the batch is delivered again soon.
     pub async fn unpack(&self, batch: ScheduledBatch) -> Result<Vec<Pulled>, QueueError> {
-        let _turn = self.opening.acquire().await;
-        if !batch.message.lease.is_proven() {
+        let _permit = self.unpack_permits.acquire().await;
+        if !batch.message.lease.is_valid() {
             return Ok(vec![]);
         }
-        // From here on nobody takes its jobs for waiting.
-        match self.purge(&batch.lane, batch.class, &batch.list).await {
-            // Somebody has had the jobs.
+        // Without the index, the jobs no longer count as waiting.
+        match self
+            .purge(&batch.lane, batch.class, &batch.index_subject)
+            .await
+        {
+            // The index is already gone, so a worker may have unpacked the batch before.
             Ok(0) => Ok(batch.into_redelivered()),
             Ok(_) => Ok(batch.into_jobs()),
             Err(error) => {
-                batch.message.lease.give_back_after(OPENED_LATER).await;
+                batch
+                    .message
+                    .lease
+                    .give_back_after(UNPACK_RETRY_DELAY)
+                    .await;
                 Err(error)
             }
         }
     }
 
-    /// Removes what stands under a subject of a stream of deferred jobs; answers how much that was.
+    /// Removes the messages on `subject` from a deferred stream, and returns their number.
     pub(crate) async fn purge(
         &self,
         lane: &Lane,
@@ -243,31 +258,31 @@ fn schedule(lane: &Lane, class: Class, job: &WaitingJob) -> Entry {
     }
 }
 
-/// The schedule that `jobs` to the same domain share, which fires with the last, and the list of them.
+/// The schedule and the index of a batch for one domain. It fires when its last job is due.
 fn batch_schedule(lane: &Lane, class: Class, jobs: &[&WaitingJob]) -> Vec<Entry> {
     let Some(WaitingJob { to, .. }) = jobs.first() else {
         return vec![];
     };
     let id = JobId::fresh();
-    let listed = lane.list_subject(class, to, id);
+    let index_subject = lane.index_subject(class, to, id);
     let at = jobs.iter().map(|job| job.at).max().unwrap_or_default();
-    let (payload, list) = scheduled_batch::encode(jobs.iter().map(|job| (job.id, &job.payload)));
+    let (payload, index) = scheduled_batch::encode(jobs.iter().map(|job| (job.id, &job.payload)));
     let mut headers = schedule_headers(at, lane.due_subject(class, to));
-    headers.insert(scheduled_batch::HEADER, listed.as_str());
+    headers.insert(scheduled_batch::HEADER, index_subject.as_str());
     let schedule = Entry {
         subject: lane.schedule_subject(class, to, id),
         headers,
         payload,
     };
-    let list = Entry {
-        subject: listed,
+    let index = Entry {
+        subject: index_subject,
         headers: HeaderMap::new(),
-        payload: list,
+        payload: index,
     };
-    vec![schedule, list]
+    vec![schedule, index]
 }
 
-/// A schedule that puts its payload under `due_subject` at `at`.
+/// The headers of a schedule that publishes its payload on `due_subject` at `at`.
 pub(crate) fn schedule_headers(at: Timestamp, due_subject: String) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert(NATS_SCHEDULE, format!("@at {at}"));

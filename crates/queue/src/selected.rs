@@ -6,23 +6,24 @@ use futures_util::future::try_join_all;
 use model::{Class, Domain, JobId, Timestamp};
 use tokio::time::Instant;
 
-use crate::browse::{Portion, browse};
+use crate::browse::{PageSize, browse};
 use crate::overdue::is_due;
 use crate::{Lane, Publisher, QueueError, Stage, ready_batch, scheduled_batch};
 
-/// What is read at once.
-const PORTION: Portion = Portion {
+/// The limits of one read request.
+const PAGE_SIZE: PageSize = PageSize {
     messages: 200,
-    octets: 8 << 20,
+    bytes: 8 << 20,
 };
-/// How many schedules are stored anew at once.
-const AT_ONCE: usize = 16;
+/// How many schedules are republished concurrently.
+const CONCURRENCY: usize = 16;
 
 /// Decides from a job's bytes whether it is selected.
 pub type IsSelected<'a> = &'a (dyn Fn(&Bytes) -> bool + Send + Sync);
 
 impl Publisher {
-    /// Makes selected jobs that wait for their time due at `at`, unless they are sooner, and answers how many these are.
+    /// Makes the selected scheduled jobs due at `at`, unless they are due earlier. Returns the
+    /// number of selected jobs, including the earlier ones.
     pub async fn hasten_selected(
         &self,
         is_selected: IsSelected<'_>,
@@ -33,11 +34,11 @@ impl Publisher {
             let (stream, schedules) = (lane.stream(class, Stage::Deferred), lane.schedules(class));
             let mut next = Some(1);
             while let Some(from) = next {
-                let read = browse(&self.jetstream, &stream, &schedules, from, PORTION).await?;
+                let read = browse(&self.jetstream, &stream, &schedules, from, PAGE_SIZE).await?;
                 next = read.1;
-                for some in read.0.chunks(AT_ONCE) {
-                    let hastening = some.iter().map(|schedule| {
-                        self.hasten_those(lane, class, schedule, is_selected, at, began)
+                for chunk in read.0.chunks(CONCURRENCY) {
+                    let hastening = chunk.iter().map(|schedule| {
+                        self.hasten_schedule(lane, class, schedule, is_selected, at, began)
                     });
                     selected += try_join_all(hastening).await?.iter().sum::<u64>();
                 }
@@ -46,45 +47,45 @@ impl Publisher {
         Ok(selected)
     }
 
-    /// How many selected jobs are ready or have come due, in workers' hands or not.
+    /// Counts the selected jobs that are ready or due, including jobs in progress.
     pub async fn count_selected(&self, is_selected: IsSelected<'_>) -> Result<u64, QueueError> {
-        let places = self.places_of_jobs();
-        self.count_in(&places, is_selected, u64::MAX).await
+        let streams = self.job_streams();
+        self.count_in(&streams, is_selected, u64::MAX).await
     }
 
-    /// Whether any waiting job is selected: ready, due, or for later.
+    /// Whether any waiting job is selected: ready, due or scheduled.
     pub async fn has_selected(&self, is_selected: IsSelected<'_>) -> Result<bool, QueueError> {
-        let mut places = self.places_of_jobs();
-        // Last, because workers move jobs there meanwhile.
+        let mut streams = self.job_streams();
+        // Read the schedules last, because workers turn jobs into schedules during the scan.
         for (lane, class) in self.lanes_of(Stage::Deferred) {
-            places.push((lane.stream(class, Stage::Deferred), lane.schedules(class)));
+            streams.push((lane.stream(class, Stage::Deferred), lane.schedules(class)));
         }
-        Ok(self.count_in(&places, is_selected, 1).await? > 0)
+        Ok(self.count_in(&streams, is_selected, 1).await? > 0)
     }
 
-    /// The streams of jobs that are ready or have come due, each with the subjects of these jobs.
-    fn places_of_jobs(&self) -> Vec<(String, String)> {
-        let mut places = Vec::new();
+    /// The name and subject filter of each stream with ready or due jobs.
+    fn job_streams(&self) -> Vec<(String, String)> {
+        let mut streams = Vec::new();
         for stage in Stage::ALL {
             for (lane, class) in self.lanes_of(stage) {
-                places.push((lane.stream(class, stage), lane.jobs(class, stage)));
+                streams.push((lane.stream(class, stage), lane.jobs(class, stage)));
             }
         }
-        places
+        streams
     }
 
-    /// How many selected jobs these streams have under these subjects. Stops as soon as there are `enough`.
+    /// Counts the selected jobs in `streams`. Reads no more pages after it has found `enough`.
     async fn count_in(
         &self,
-        places: &[(String, String)],
+        streams: &[(String, String)],
         is_selected: IsSelected<'_>,
         enough: u64,
     ) -> Result<u64, QueueError> {
         let mut selected = 0;
-        for (stream, subjects) in places {
+        for (stream, subjects) in streams {
             let mut next = Some(1);
             while let Some(from) = next.filter(|_| selected < enough) {
-                let read = browse(&self.jetstream, stream, subjects, from, PORTION).await?;
+                let read = browse(&self.jetstream, stream, subjects, from, PAGE_SIZE).await?;
                 next = read.1;
                 let jobs = read.0.iter().flat_map(jobs_of);
                 selected += jobs.filter(|(_, job)| is_selected(job)).count() as u64;
@@ -101,8 +102,8 @@ impl Publisher {
             .collect()
     }
 
-    /// The same with one schedule. Of jobs that share it with others only the selected ones come.
-    async fn hasten_those(
+    /// Makes the selected jobs of one schedule due at `at`. Other jobs of a batch keep their time.
+    async fn hasten_schedule(
         &self,
         lane: &Lane,
         class: Class,
@@ -121,7 +122,7 @@ impl Publisher {
             return Ok(selected.len() as u64);
         }
         if selected.len() == jobs.len() {
-            self.store_again(schedule.clone(), Some(at)).await?;
+            self.republish(schedule.clone(), Some(at)).await?;
         } else if let Some(to) = domain_in(&schedule.subject) {
             for id in &selected {
                 self.hasten(class, &to, *id, at, began).await?;
@@ -133,13 +134,13 @@ impl Publisher {
     }
 }
 
-/// The jobs of a message, which may have several: ready ones, or such as wait together.
+/// The jobs of a NATS message: a ready batch, a scheduled batch or a single job.
 fn jobs_of(message: &StreamMessage) -> Vec<(JobId, Bytes)> {
     let (headers, payload) = (Some(&message.headers), &message.payload);
     let batch = ready_batch::jobs(headers, payload)
         .or_else(|| scheduled_batch::jobs(headers, payload).map(|(_, jobs)| jobs));
     batch.unwrap_or_else(|| {
-        // Only schedules name their job, and only of these it is needed.
+        // Callers need the id only for schedules, which have it in their subject.
         let id = message.subject.split('.').nth(5);
         let id = id.and_then(|id| id.parse().ok());
         let id = id.unwrap_or_else(|| JobId::from_bytes([0; 16]));

@@ -19,7 +19,7 @@ pub(crate) const EVENTS: &str = "EVENTS";
 pub(crate) const EVENT_SUBJECT: &str = "ev.0";
 /// The bucket of large bodies.
 pub(crate) const BODIES: &str = "bodies";
-/// The stream of the bodies of jobs that wait.
+/// The stream of the bodies of scheduled jobs.
 pub(crate) const WAITING_BODIES: &str = "BODIES";
 /// The bucket of cancelled jobs.
 pub(crate) const CANCELLED: &str = "cancelled";
@@ -30,14 +30,14 @@ pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
 
-/// Within it a job published again under the same id is stored once.
+/// A job that is published again with the same id within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// How long a body outlives the last moment its job could need it.
 const BODY_GRACE: Duration = Duration::from_secs(3600);
-/// The age limit of what is kept until somebody removes it.
-const FOR_EVER: Duration = Duration::ZERO;
+/// JetStream treats a `max_age` of zero as unlimited.
+const NO_MAX_AGE: Duration = Duration::ZERO;
 
-/// Makes what is missing and changes what differs.
+/// Creates or updates all streams, consumers and buckets.
 pub(crate) async fn set_up(
     jetstream: &jetstream::Context,
     lanes: &LaneMap,
@@ -53,24 +53,24 @@ pub(crate) async fn set_up(
                     Stage::Deferred => deferred_stream(lane, class, settings),
                 };
                 let consumer = consumer::config(&lane.jobs(class, *stage), *stage, settings);
-                make(jetstream, config, &consumer).await?;
+                ensure_lane_stream(jetstream, config, &consumer).await?;
             }
         }
     }
-    make_stream(jetstream, event_stream(settings)).await?;
+    ensure_stream(jetstream, event_stream(settings)).await?;
     for config in reports::streams(settings) {
-        make_stream(jetstream, config).await?;
+        ensure_stream(jetstream, config).await?;
     }
-    make_stream(jetstream, failures::stream(settings)).await?;
-    let kept = keeping(jetstream, WAITING_BODIES, settings).await?;
-    make_stream(jetstream, waiting_bodies(kept, settings)).await?;
-    let kept = keeping(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
-    make_bucket(jetstream, CANCELLED, kept, settings).await?;
-    make_stream(jetstream, suppressions(settings)).await?;
+    ensure_stream(jetstream, failures::stream(settings)).await?;
+    let max_age = max_age_for(jetstream, WAITING_BODIES, settings).await?;
+    ensure_stream(jetstream, waiting_bodies(max_age, settings)).await?;
+    let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
+    ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
+    ensure_stream(jetstream, suppressions(settings)).await?;
     for bucket in [DIRECTORY, ORDERS] {
-        make_bucket(jetstream, bucket, FOR_EVER, settings).await?;
+        ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
-    make_bodies(jetstream, settings).await
+    ensure_object_store(jetstream, settings).await
 }
 
 fn ready_stream(lane: &Lane, class: Class, max_bytes: u64, settings: &Settings) -> Config {
@@ -121,7 +121,7 @@ fn event_stream(settings: &Settings) -> Config {
     }
 }
 
-/// A body for each job that waits, removed when the job has come to its end; the age is for what was forgotten.
+/// One body for each scheduled job. It is removed when the job ends. `max_age` removes orphans.
 fn waiting_bodies(max_age: Duration, settings: &Settings) -> Config {
     Config {
         name: WAITING_BODIES.to_owned(),
@@ -137,7 +137,7 @@ fn waiting_bodies(max_age: Duration, settings: &Settings) -> Config {
     }
 }
 
-/// A record for each part of the list, which a later one replaces.
+/// Keeps the latest record of each shard of the suppression list.
 fn suppressions(settings: &Settings) -> Config {
     Config {
         name: SUPPRESSIONS.to_owned(),
@@ -157,35 +157,36 @@ pub(crate) fn waiting_body_subject(id: &str) -> String {
     format!("body.{id}")
 }
 
-/// A lane's stream, with its one consumer.
-async fn make(
+/// Creates or updates a lane's stream and its only consumer.
+async fn ensure_lane_stream(
     jetstream: &jetstream::Context,
     config: Config,
     consumer: &pull::Config,
 ) -> Result<(), SetupError> {
     let name = config.name.clone();
-    make_stream(jetstream, config).await?;
-    let made = consumer::make(jetstream, consumer, &name).await;
-    made.map_err(|error| SetupError::Asset {
+    ensure_stream(jetstream, config).await?;
+    let result = consumer::create_or_update(jetstream, consumer, &name).await;
+    result.map_err(|error| SetupError::Asset {
         what: format!("consumer {WORKERS} of {name}"),
         problem: error.to_string(),
     })
 }
 
-async fn make_stream(jetstream: &jetstream::Context, config: Config) -> Result<(), SetupError> {
+async fn ensure_stream(jetstream: &jetstream::Context, config: Config) -> Result<(), SetupError> {
     let what = format!("stream {}", config.name);
     if let Some(existing) = config_of(jetstream, &config.name).await? {
         check_replicas(&what, existing.num_replicas, config.num_replicas)?;
     }
-    let made = jetstream.create_or_update_stream(config).await;
-    made.map(drop).map_err(|error| SetupError::Asset {
+    let result = jetstream.create_or_update_stream(config).await;
+    result.map(drop).map_err(|error| SetupError::Asset {
         what,
         problem: error.to_string(),
     })
 }
 
-/// How long a stream is to keep what belongs to jobs that wait: no shorter than it does, as another process may know of longer lives.
-async fn keeping(
+/// The `max_age` of a stream with data of waiting jobs. It never decreases, because another process
+/// may be configured with a longer message lifetime.
+async fn max_age_for(
     jetstream: &jetstream::Context,
     stream: &str,
     settings: &Settings,
@@ -195,7 +196,8 @@ async fn keeping(
     Ok(existing.map_or(wanted, |existing| existing.max_age.max(wanted)))
 }
 
-/// The configuration of a stream, if there is such a stream. Whoever took one that does not answer for none could thin out its copies.
+/// The configuration of a stream, or `None` if it does not exist. An unavailable stream is an
+/// error: if it counted as missing, the caller could reduce its replicas.
 async fn config_of(
     jetstream: &jetstream::Context,
     stream: &str,
@@ -217,7 +219,7 @@ fn is_missing(error: &GetStreamError) -> bool {
     )
 }
 
-/// A process with a default configuration must not thin out a cluster's copies.
+/// A process with a default configuration must not reduce a cluster's replicas.
 fn check_replicas(what: &str, existing: usize, wanted: usize) -> Result<(), SetupError> {
     if wanted >= existing {
         return Ok(());
@@ -229,7 +231,7 @@ fn check_replicas(what: &str, existing: usize, wanted: usize) -> Result<(), Setu
     })
 }
 
-/// Refuses where a lane that no configuration names any more still holds mail: nobody would ever pull it.
+/// Fails if a lane that is no longer configured still contains mail. No worker would pull it.
 async fn check_orphans(
     jetstream: &jetstream::Context,
     lanes: &LaneMap,
@@ -256,7 +258,7 @@ async fn check_orphans(
     Ok(())
 }
 
-/// The streams that [`set_up`] makes and that are not there.
+/// The streams that [`set_up`] creates and that do not exist.
 pub(crate) async fn missing(
     jetstream: &jetstream::Context,
     lanes: &LaneMap,
@@ -296,7 +298,7 @@ fn lane_streams(lane: &Lane) -> Vec<String> {
 }
 
 /// A bucket that keeps the last value of each key for `max_age`.
-async fn make_bucket(
+async fn ensure_bucket(
     jetstream: &jetstream::Context,
     bucket: &str,
     max_age: Duration,
@@ -314,22 +316,23 @@ async fn make_bucket(
         num_replicas: settings.replicas,
         ..kv::Config::default()
     };
-    let made = jetstream.create_or_update_key_value(config).await;
-    made.map(drop).map_err(|error| SetupError::Asset {
+    let result = jetstream.create_or_update_key_value(config).await;
+    result.map(drop).map_err(|error| SetupError::Asset {
         what,
         problem: error.to_string(),
     })
 }
 
-/// An object store has no call that updates it, but the stream behind it has.
-async fn make_bodies(
+/// Creates the object store of large bodies. There is no call that updates an object store, so an
+/// existing one is updated through its stream.
+async fn ensure_object_store(
     jetstream: &jetstream::Context,
     settings: &Settings,
 ) -> Result<(), SetupError> {
     let max_age = settings.body_age + BODY_GRACE;
     let config = object_store::Config {
         bucket: BODIES.to_owned(),
-        // The broker itself collects what no job can need any more.
+        // nats-server deletes the bodies that no job can need any more.
         max_age,
         storage: StorageType::File,
         num_replicas: settings.replicas,
@@ -351,7 +354,7 @@ async fn make_bodies(
         config.num_replicas,
         settings.replicas,
     )?;
-    // Another process may know of longer stays.
+    // Another process may be configured with a longer message lifetime.
     config.max_age = config.max_age.max(max_age);
     config.num_replicas = settings.replicas;
     jetstream

@@ -19,22 +19,23 @@ use uuid::Uuid;
 
 use crate::commit::{self, Entry};
 use crate::group::{Committed, Group};
-use crate::made::{made, made_anew};
-use crate::silence::in_time;
+use crate::recreated::{creation_time, recreated};
 use crate::streams::SUPPRESSIONS;
+use crate::timeout::with_timeout;
 use crate::{ChangeError, QueueError};
 
-/// The pause before reading that ended begins again.
-const PAUSE: Duration = Duration::from_secs(1);
-/// How long the stream may be silent while what stands in it is read. Reading goes on where it was.
-const SILENCE: Duration = Duration::from_secs(3);
-/// So many readings in a row may fail and bring nothing new before there is a warning: a server with a busy disk is silent for seconds.
-const PATIENCE: u32 = 2;
-/// The most shards that are on their way to a process at once.
+/// The delay before reading resumes after an error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The timeout for each shard while a process catches up. Reading resumes at the same position.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many reads in a row may fail without progress before a warning is logged. A server with a
+/// busy disk can stall for seconds.
+const FAILURES_BEFORE_WARNING: u32 = 2;
+/// How many shards a process requests at once.
 const READ_AHEAD: i64 = 64;
 /// The subject of the secret that recipients are hashed with.
 const SECRET: &str = "sup.secret";
-/// What the subjects of shards begin with.
+/// The prefix of the subjects of shards.
 const SHARD: &str = "sup.shard.";
 
 /// Reads and replaces shards; cheap to clone.
@@ -48,29 +49,29 @@ pub struct SuppressionStore {
 /// A stored shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredShard {
-    /// Grows with every change of any shard; 0 of one that was never stored.
+    /// The stream sequence of the shard's last change, or 0 if it was never stored.
     pub revision: u64,
-    /// What it holds.
-    pub octets: Bytes,
+    /// The encoded shard.
+    pub bytes: Bytes,
 }
 
 /// A change for a process that follows the list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SuppressionNews {
-    /// The list begins, or begins anew: what was told before is gone.
-    Begins {
-        /// What recipients are hashed with.
+pub enum SuppressionUpdate {
+    /// The list is read from the start. Discard all earlier updates.
+    Reset {
+        /// The secret that recipients are hashed with.
         secret: u64,
     },
-    /// A shard is so now.
+    /// The current content of a shard.
     Shard {
-        /// Which one.
+        /// The number of the shard.
         number: u16,
-        /// How it stands there.
+        /// Its revision and content.
         stored: StoredShard,
     },
-    /// Everything that stood there was told.
-    Current,
+    /// All stored shards have been read.
+    CaughtUp,
 }
 
 impl SuppressionStore {
@@ -79,7 +80,7 @@ impl SuppressionStore {
         Ok(Self {
             jetstream: jetstream.clone(),
             stream: stream.map_err(QueueError::refused)?,
-            changes: Arc::new(Group::new(commit::MOST)),
+            changes: Arc::new(Group::new(commit::BATCH_LIMITS)),
         })
     }
 
@@ -89,15 +90,15 @@ impl SuppressionStore {
         Ok(stored.unwrap_or_default())
     }
 
-    /// Replaces the shard `number` with the revision `based_on`. Shards that are changed at the same time are stored
+    /// Replaces shard `number` if its revision is still `based_on`. Concurrent changes are stored
     /// together. To change many shards, use a separate task for each.
     pub async fn replace(
         &self,
         number: u16,
-        octets: Vec<u8>,
+        bytes: Vec<u8>,
         based_on: u64,
     ) -> Result<(), ChangeError> {
-        let shard = entry(&format!("{SHARD}{number}"), octets.into(), based_on);
+        let shard = entry(&format!("{SHARD}{number}"), bytes.into(), based_on);
         let store =
             |shards: Vec<Entry>| async move { commit::store(&self.jetstream, &shards).await };
         if self.changes.commit(shard.clone(), store).await == Committed::Stored {
@@ -110,25 +111,25 @@ impl SuppressionStore {
         }
     }
 
-    /// The secret that recipients are hashed with. Whoever asks first makes it.
+    /// The secret that recipients are hashed with. The first caller creates it.
     async fn secret(&self) -> Result<u64, QueueError> {
-        // The last 8 octets of a UUIDv7 are random but for two bits.
+        // The last 8 bytes of a UUIDv7 are random, except for two bits.
         let fresh = Bytes::copy_from_slice(&Uuid::now_v7().as_bytes()[8..]);
         match commit::publish_one(&self.jetstream, &entry(SECRET, fresh, 0)).await {
             Ok(()) | Err(QueueError::Superseded) => {}
             Err(error) => return Err(error),
         }
         let stored = self.last(SECRET).await?.unwrap_or_default();
-        let secret = stored.octets.as_ref().try_into().map(u64::from_be_bytes);
+        let secret = stored.bytes.as_ref().try_into().map(u64::from_be_bytes);
         secret.map_err(|_| QueueError::refused("the suppression list has no secret"))
     }
 
-    /// What was stored last under `subject`.
+    /// Reads the latest record of `subject`.
     async fn last(&self, subject: &str) -> Result<Option<StoredShard>, QueueError> {
         match self.stream.direct_get_last_for_subject(subject).await {
             Ok(message) => Ok(Some(StoredShard {
                 revision: message.sequence,
-                octets: message.payload,
+                bytes: message.payload,
             })),
             Err(error) if error.kind() == DirectGetErrorKind::NotFound => Ok(None),
             Err(error) => Err(QueueError::refused(error)),
@@ -136,7 +137,7 @@ impl SuppressionStore {
     }
 }
 
-/// A record that is stored only in the place of the one with the revision `based_on`.
+/// A record that is stored only if the subject's revision is still `based_on`.
 fn entry(subject: &str, payload: Bytes, based_on: u64) -> Entry {
     let mut headers = HeaderMap::new();
     headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, based_on.to_string());
@@ -147,54 +148,54 @@ fn entry(subject: &str, payload: Bytes, based_on: u64) -> Entry {
     }
 }
 
-/// Tells `hear` what stands in the stream, and then every change; for ever.
+/// Passes all stored shards to `on_update`, and then every change, forever.
 pub(crate) async fn follow(
     jetstream: jetstream::Context,
-    mut hear: impl FnMut(SuppressionNews) + Send,
+    mut on_update: impl FnMut(SuppressionUpdate) + Send,
 ) {
     let mut position = ReadPosition::default();
-    let mut in_vain = 0;
+    let mut failures = 0;
     loop {
         let before = position.sequence;
-        if let Err(error) = read(&jetstream, &mut position, &mut hear).await {
-            in_vain = match position.sequence > before {
+        if let Err(error) = read(&jetstream, &mut position, &mut on_update).await {
+            failures = match position.sequence > before {
                 true => 0,
-                false => in_vain + 1,
+                false => failures + 1,
             };
-            match in_vain > PATIENCE {
+            match failures > FAILURES_BEFORE_WARNING {
                 true => tracing::warn!(%error, "suppression list not followed, trying again"),
                 false => {
                     tracing::info!(%error, "reading the suppression list was interrupted, trying again")
                 }
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// How far a process has read.
 #[derive(Debug, Default)]
 struct ReadPosition {
-    /// When the stream was made, in milliseconds.
-    made_at: Option<i64>,
+    /// When the stream was created, in Unix milliseconds.
+    created_at: Option<i64>,
     sequence: u64,
 }
 
 async fn read(
     jetstream: &jetstream::Context,
     position: &mut ReadPosition,
-    hear: &mut (impl FnMut(SuppressionNews) + Send),
+    on_update: &mut (impl FnMut(SuppressionUpdate) + Send),
 ) -> Result<(), QueueError> {
     let stream = jetstream.get_stream(SUPPRESSIONS).await;
     let stream = stream.map_err(QueueError::refused)?;
     let info = stream.cached_info();
-    let (made_at, last) = (made(info), info.state.last_sequence);
-    // A server that has lost its last changes goes on counting where it is.
-    if position.made_at != Some(made_at) || position.sequence > info.state.last_sequence {
+    let (created_at, last) = (creation_time(info), info.state.last_sequence);
+    // Also start over if the server has lost its latest changes: it will reuse their sequences.
+    if position.created_at != Some(created_at) || position.sequence > info.state.last_sequence {
         let secret = SuppressionStore::open(jetstream).await?.secret().await?;
-        hear(SuppressionNews::Begins { secret });
+        on_update(SuppressionUpdate::Reset { secret });
         *position = ReadPosition {
-            made_at: Some(made_at),
+            created_at: Some(created_at),
             sequence: 0,
         };
     }
@@ -208,38 +209,40 @@ async fn read(
     };
     let consumer = stream.create_consumer(config).await;
     let consumer = consumer.map_err(QueueError::refused)?;
-    // Seen once, behind a restart: what waits was not counted down to 0.
-    let is_all = |waiting: u64, sequence: u64| waiting == 0 || sequence >= last;
-    let mut is_current = is_all(consumer.cached_info().num_pending, position.sequence);
+    // Check the sequence too. Once, after a restart, the pending count never reached 0.
+    let is_at_end = |pending: u64, sequence: u64| pending == 0 || sequence >= last;
+    let mut is_current = is_at_end(consumer.cached_info().num_pending, position.sequence);
     if is_current {
-        hear(SuppressionNews::Current);
+        on_update(SuppressionUpdate::CaughtUp);
     }
     let messages = consumer.messages().await.map_err(QueueError::refused)?;
-    let is_gone = made_anew(jetstream.clone(), SUPPRESSIONS.to_owned(), made_at);
+    let is_gone = recreated(jetstream.clone(), SUPPRESSIONS.to_owned(), created_at);
     let mut messages = messages.take_until(Box::pin(is_gone));
     loop {
         let next = match is_current {
             true => messages.next().await,
-            false => in_time(SILENCE, messages.next()).await?,
+            false => with_timeout(READ_TIMEOUT, messages.next()).await?,
         };
         let Some(message) = next else {
-            return Err(QueueError::refused("the nats-server has lost the list"));
+            return Err(QueueError::refused(
+                "the nats-server has lost the suppression list",
+            ));
         };
         let message = message.map_err(QueueError::refused)?;
         let info = message.info().map_err(QueueError::refused)?;
-        let (sequence, waiting) = (info.stream_sequence, info.pending);
+        let (sequence, pending) = (info.stream_sequence, info.pending);
         let number = message.subject.rsplit('.').next().map(str::parse);
         if let Some(Ok(number)) = number {
             let stored = StoredShard {
                 revision: sequence,
-                octets: message.message.payload,
+                bytes: message.message.payload,
             };
-            hear(SuppressionNews::Shard { number, stored });
+            on_update(SuppressionUpdate::Shard { number, stored });
         }
         position.sequence = position.sequence.max(sequence);
-        if !is_current && is_all(waiting, sequence) {
+        if !is_current && is_at_end(pending, sequence) {
             is_current = true;
-            hear(SuppressionNews::Current);
+            on_update(SuppressionUpdate::CaughtUp);
         }
     }
 }

@@ -16,31 +16,32 @@ use crate::QueueError;
 use crate::streams::EVENTS;
 
 /// How often the clocks are compared.
-const ROUND: Duration = Duration::from_secs(10);
-/// How long an answer may take. It was written at some moment meanwhile.
-const PATIENCE: Duration = Duration::from_secs(1);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+/// The server reads its clock at some point during the request, so this limits the error.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Clocks that are set by NTP differ by less.
 const TOLERANCE: SignedDuration = SignedDuration::from_secs(2);
 
 /// The part of a stream's description that matters here.
 #[derive(Deserialize)]
-struct Described {
-    /// When it was written.
+struct StreamInfo {
+    /// The server's time when it answered.
     ts: Timestamp,
 }
 
-/// Compares the clocks for ever.
+/// Compares the clocks periodically, forever.
 pub(crate) async fn keep(client: Client) {
     loop {
-        tokio::time::sleep(ROUND).await;
+        tokio::time::sleep(COMPARE_INTERVAL).await;
         compare(&client).await;
     }
 }
 
-/// Compares the clocks once, and corrects ours where it is wrong. Without an answer it stays as it is.
+/// Compares the clocks once, and updates the correction of the local clock. Changes nothing if the
+/// server does not answer.
 pub(crate) async fn compare(client: &Client) {
     let before = SystemClock.uncorrected();
-    let asked = timeout(PATIENCE, ask(client)).await;
+    let asked = timeout(REQUEST_TIMEOUT, server_time(client)).await;
     let theirs = match asked.unwrap_or_else(|_| Err(QueueError::refused("no answer in time"))) {
         Ok(theirs) => theirs,
         Err(error) => return tracing::debug!(%error, "time of the nats-server not known"),
@@ -65,28 +66,28 @@ pub(crate) async fn compare(client: &Client) {
     }
 }
 
-/// What is to be added to this machine's clock; nothing where it may be right.
+/// The offset to add to this machine's clock. Zero if it is within [`TOLERANCE`].
 pub(crate) async fn difference(client: &Client) -> Result<SignedDuration, QueueError> {
     let before = SystemClock.uncorrected();
-    let theirs = ask(client).await?;
+    let theirs = server_time(client).await?;
     Ok(correction(before, theirs, SystemClock.uncorrected()))
 }
 
-/// A time of the nats-server, as the client library has it.
+/// Converts a time from the client library's type.
 pub(crate) fn timestamp(time: time::OffsetDateTime) -> Result<Timestamp, QueueError> {
     Timestamp::from_nanosecond(time.unix_timestamp_nanos()).map_err(QueueError::refused)
 }
 
-async fn ask(client: &Client) -> Result<Timestamp, QueueError> {
+async fn server_time(client: &Client) -> Result<Timestamp, QueueError> {
     let subject = format!("$JS.API.STREAM.INFO.{EVENTS}");
     let answer = client.request(subject, "".into()).await;
     let answer = answer.map_err(QueueError::refused)?;
-    let described: Described =
-        serde_json::from_slice(&answer.payload).map_err(QueueError::refused)?;
-    Ok(described.ts)
+    let info: StreamInfo = serde_json::from_slice(&answer.payload).map_err(QueueError::refused)?;
+    Ok(info.ts)
 }
 
-/// What is to be added to our clock, which showed `before` and `after` around the moment `theirs`: nothing where it may be right.
+/// The offset to add to the local clock, or zero if it is within [`TOLERANCE`]. `before` and
+/// `after` are the local times around the request that returned `theirs`.
 fn correction(before: Timestamp, theirs: Timestamp, after: Timestamp) -> SignedDuration {
     let middle = before.duration_until(after) / 2;
     let off = before.duration_until(theirs) - middle;
@@ -114,7 +115,7 @@ mod tests {
             let off = correction(at(0), at(theirs), at(0));
             assert_eq!(off, SignedDuration::from_secs(expected), "{theirs}");
         }
-        // An answer that took a second was written in its middle.
+        // The server is assumed to read its clock halfway through the request.
         let off = correction(at(0), at(3600), at(1));
         assert_eq!(off, SignedDuration::from_millis(3_599_500));
     }

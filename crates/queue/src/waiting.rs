@@ -20,25 +20,26 @@ use crate::scheduled_batch::{self, StoredBatch};
 use crate::schedules::{last, schedule_headers};
 use crate::{Lane, Publisher, QueueError, Stage};
 
-/// How old a reading of the lists may be when a job that came again is looked for: less than `ack_wait`.
-const A_MOMENT_AGO: Duration = Duration::from_secs(3);
+/// The maximum age of the cached batch indexes when a redelivered job is looked up. It must be less
+/// than `ack_wait`.
+const MAX_INDEX_AGE: Duration = Duration::from_secs(3);
 
 /// The schedule of a waiting job: its own, or a shared one.
 #[derive(Debug)]
-pub struct Pending {
-    /// The job, as it comes from there.
+pub struct PendingSchedule {
+    /// The job, as it is stored in the schedule.
     pub payload: Bytes,
-    /// When it comes.
+    /// When the schedule fires.
     pub due_at: Option<Timestamp>,
     pub(crate) stream: String,
     pub(crate) sequence: u64,
 }
 
-/// Whether a job waits in the place in which it was looked for.
+/// Whether a job waits in the lane that was searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
-    Here,
-    NotHere,
+enum Lookup {
+    Found,
+    NotFound,
 }
 
 impl Publisher {
@@ -51,9 +52,9 @@ impl Publisher {
         class: Class,
         to: &Domain,
         job: JobId,
-    ) -> Result<Option<Pending>, QueueError> {
-        for place in self.places(class, to, job) {
-            if let Some(pending) = place.pending().await? {
+    ) -> Result<Option<PendingSchedule>, QueueError> {
+        for location in self.locations(class, to, job) {
+            if let Some(pending) = location.pending().await? {
                 return Ok(Some(pending));
             }
         }
@@ -70,8 +71,8 @@ impl Publisher {
         at: Timestamp,
         since: Instant,
     ) -> Result<(), QueueError> {
-        for place in self.places(class, to, job) {
-            if place.hasten(at, since).await? == Found::Here {
+        for location in self.locations(class, to, job) {
+            if location.hasten(at, since).await? == Lookup::Found {
                 break;
             }
         }
@@ -85,27 +86,27 @@ impl Publisher {
         to: &Domain,
         job: JobId,
     ) -> Result<(), QueueError> {
-        for place in self.places(class, to, job) {
-            place.purge(&place.schedule_subject(job)).await?;
+        for location in self.locations(class, to, job) {
+            location.purge(&location.schedule_subject(job)).await?;
         }
         Ok(())
     }
 
-    fn places<'a>(&'a self, class: Class, to: &'a Domain, job: JobId) -> Vec<Place<'a>> {
-        let lanes = self.lanes.places(to, job).into_iter();
-        let places = lanes.map(|lane| Place {
+    fn locations<'a>(&'a self, class: Class, to: &'a Domain, job: JobId) -> Vec<JobLocation<'a>> {
+        let lanes = self.lanes.candidate_lanes(to, job).into_iter();
+        let locations = lanes.map(|lane| JobLocation {
             publisher: self,
             lane,
             class,
             to,
             job,
         });
-        places.collect()
+        locations.collect()
     }
 }
 
 /// A lane in which a job may wait, alone or in a batch.
-struct Place<'a> {
+struct JobLocation<'a> {
     publisher: &'a Publisher,
     lane: &'a Lane,
     class: Class,
@@ -113,13 +114,13 @@ struct Place<'a> {
     job: JobId,
 }
 
-impl Place<'_> {
-    async fn pending(&self) -> Result<Option<Pending>, QueueError> {
+impl JobLocation<'_> {
+    async fn pending(&self) -> Result<Option<PendingSchedule>, QueueError> {
         let found = match self.last(&self.schedule_subject(self.job)).await? {
             Some(own) => Some((due_at(&own.headers), own.payload, own.sequence)),
             None => self.pending_in_batch().await?,
         };
-        Ok(found.map(|(due_at, payload, sequence)| Pending {
+        Ok(found.map(|(due_at, payload, sequence)| PendingSchedule {
             payload,
             due_at,
             stream: self.lane.stream(self.class, Stage::Deferred),
@@ -127,35 +128,37 @@ impl Place<'_> {
         }))
     }
 
-    /// The job as it is in a batch that waits, and the sequence of the batch's list: a batch out of which another job is taken is stored
-    /// anew, its list stays where it was.
+    /// Finds the job in a scheduled batch. Returns the due time, the job's payload and the sequence
+    /// of the batch index. The batch gets a new sequence when a job is removed, but its index does
+    /// not.
     async fn pending_in_batch(
         &self,
     ) -> Result<Option<(Option<Timestamp>, Bytes, u64)>, QueueError> {
         let now = Instant::now();
-        // As a rule a job comes again long after its schedule was stored. Where it does not it may come twice.
-        let since = now.checked_sub(A_MOMENT_AGO).unwrap_or(now);
+        // A job is usually redelivered long after its schedule was stored. If it comes sooner, the
+        // cache may miss the schedule, and the job may get a duplicate.
+        let since = now.checked_sub(MAX_INDEX_AGE).unwrap_or(now);
         let Some(batch) = self.batch(since).await? else {
             return Ok(None);
         };
-        let list = self.last(&self.list_subject(batch.id)).await?;
+        let index = self.last(&self.index_subject(batch.id)).await?;
         let due_at = due_at(&batch.headers);
-        Ok(list.and_then(|list| Some((due_at, batch.payload(self.job)?, list.sequence))))
+        Ok(index.and_then(|index| Some((due_at, batch.payload(self.job)?, index.sequence))))
     }
 
-    /// The batch that the job waits in, as the lists were at `since` or later.
+    /// The batch that the job waits in, according to indexes read at `since` or later.
     async fn batch(&self, since: Instant) -> Result<Option<StoredBatch>, QueueError> {
         let stream = self.lane.stream(self.class, Stage::Deferred);
-        let Some(finder) = self.publisher.finders.get(&stream) else {
+        let Some(index_cache) = self.publisher.index_caches.get(&stream) else {
             return Ok(None);
         };
-        let (jetstream, lists) = (&self.publisher.jetstream, self.lane.lists(self.class));
-        let found = finder
-            .find(jetstream, &stream, &lists, self.job, since)
+        let (jetstream, indexes) = (&self.publisher.jetstream, self.lane.indexes(self.class));
+        let found = index_cache
+            .find(jetstream, &stream, &indexes, self.job, since)
             .await?;
         let id = found
             .as_deref()
-            .and_then(|list| list.rsplit_once('.')?.1.parse().ok());
+            .and_then(|index| index.rsplit_once('.')?.1.parse().ok());
         match id {
             Some(id) => self.stored_batch(id).await,
             None => Ok(None),
@@ -167,7 +170,7 @@ impl Place<'_> {
         let Some(message) = self.last(&self.schedule_subject(id)).await? else {
             return Ok(None);
         };
-        let headers = schedule_of(&message);
+        let headers = schedule_headers_of(&message);
         Ok(Some(StoredBatch {
             id,
             sequence: message.sequence,
@@ -176,26 +179,31 @@ impl Place<'_> {
         }))
     }
 
-    async fn hasten(&self, at: Timestamp, since: Instant) -> Result<Found, QueueError> {
+    async fn hasten(&self, at: Timestamp, since: Instant) -> Result<Lookup, QueueError> {
         if let Some(own) = self.last(&self.schedule_subject(self.job)).await? {
-            self.fire(at, own.sequence, own.payload).await?;
-            return Ok(Found::Here);
+            self.reschedule(at, own.sequence, own.payload).await?;
+            return Ok(Lookup::Found);
         }
         let Some(batch) = self.batch(since).await? else {
-            return Ok(Found::NotHere);
+            return Ok(Lookup::NotFound);
         };
         let Some(payload) = batch.payload(self.job) else {
-            return Ok(Found::NotHere);
+            return Ok(Lookup::NotFound);
         };
-        // Where what follows fails, the job comes twice, and the second finds how the first has ended.
-        self.fire(at, 0, payload).await?;
-        self.take_out(batch).await?;
-        Ok(Found::Here)
+        // If the removal fails, the job has a duplicate, which later finds how the job has ended.
+        self.reschedule(at, 0, payload).await?;
+        self.remove_from_batch(batch).await?;
+        Ok(Lookup::Found)
     }
 
-    /// Schedules the job at `at` in place of what stands at `sequence` under its own subject. What fires between the two
-    /// calls would be sent and come back as a second job.
-    async fn fire(&self, at: Timestamp, sequence: u64, payload: Bytes) -> Result<(), QueueError> {
+    /// Schedules the job for `at`, if the last sequence on its own subject is still `sequence` (0
+    /// for none). Without this condition, a schedule that has just fired would get a duplicate.
+    async fn reschedule(
+        &self,
+        at: Timestamp,
+        sequence: u64,
+        payload: Bytes,
+    ) -> Result<(), QueueError> {
         let mut headers = schedule_headers(at, self.lane.due_subject(self.class, self.to));
         headers.insert(
             NATS_EXPECTED_LAST_SUBJECT_SEQUENCE,
@@ -212,14 +220,14 @@ impl Place<'_> {
         }
     }
 
-    /// Takes the job out of a batch that waits, or leaves it there where the batch fires first.
-    async fn take_out(&self, mut batch: StoredBatch) -> Result<(), QueueError> {
+    /// Removes the job from a scheduled batch, unless the batch fires first.
+    async fn remove_from_batch(&self, mut batch: StoredBatch) -> Result<(), QueueError> {
         loop {
             batch.jobs.retain(|(id, _)| *id != self.job);
             let subject = self.schedule_subject(batch.id);
             if batch.jobs.is_empty() {
                 self.purge(&subject).await?;
-                return self.purge(&self.list_subject(batch.id)).await;
+                return self.purge(&self.index_subject(batch.id)).await;
             }
             let (payload, _) =
                 scheduled_batch::encode(batch.jobs.iter().map(|(id, job)| (*id, job)));
@@ -238,7 +246,7 @@ impl Place<'_> {
                 Err(QueueError::Superseded) => {}
                 Err(error) => return Err(error),
             }
-            // Another was taken out meanwhile, or it has fired.
+            // In the meantime, the batch has changed or fired.
             match self.stored_batch(batch.id).await? {
                 Some(now) => batch = now,
                 None => return Ok(()),
@@ -251,9 +259,9 @@ impl Place<'_> {
         self.lane.schedule_subject(self.class, self.to, id)
     }
 
-    /// The subject of the list of a batch.
-    fn list_subject(&self, batch: JobId) -> String {
-        self.lane.list_subject(self.class, self.to, batch)
+    /// The subject of a batch index.
+    fn index_subject(&self, batch: JobId) -> String {
+        self.lane.index_subject(self.class, self.to, batch)
     }
 
     async fn last(&self, subject: &str) -> Result<Option<StreamMessage>, QueueError> {
@@ -267,8 +275,8 @@ impl Place<'_> {
     }
 }
 
-/// The headers that make a message a schedule, without those by which it was stored.
-pub(crate) fn schedule_of(message: &StreamMessage) -> HeaderMap {
+/// Copies the headers that define a schedule, without the conditions of its publish.
+pub(crate) fn schedule_headers_of(message: &StreamMessage) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let batch = HeaderName::from_static(scheduled_batch::HEADER);
     for name in [NATS_SCHEDULE, NATS_SCHEDULE_TARGET, batch] {

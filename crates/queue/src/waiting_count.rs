@@ -1,6 +1,7 @@
 //! Counts the waiting mail for each domain, by the subjects of the streams.
 //!
-//! Jobs that wait for their time are counted exactly. Ready jobs can share messages, so their number is approximate.
+//! Scheduled jobs are counted exactly. Ready jobs can share a NATS message, so their number is an
+//! estimate.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,11 +17,11 @@ use crate::{Lane, Publisher, QueueError, Stage};
 /// The mail that waits for one domain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WaitingMail {
-    /// How many jobs.
+    /// The number of jobs, ready or scheduled.
     pub jobs: u64,
-    /// How many of them wait for their time: a later attempt, or one that was asked for.
+    /// How many of them are scheduled: deferred, postponed or planned.
     pub scheduled: u64,
-    /// When the oldest of them was accepted, as far as their ids show.
+    /// When the oldest scheduled job was accepted, according to its id.
     pub oldest: Option<Timestamp>,
 }
 
@@ -31,7 +32,7 @@ impl WaitingMail {
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
     }
 
-    /// Jobs that wait for their time, of which one has this id.
+    /// Scheduled jobs. `id` is the id of one of them, and gives their age.
     fn scheduled(jobs: u64, id: Option<JobId>) -> Self {
         Self {
             jobs,
@@ -48,11 +49,11 @@ impl WaitingMail {
     }
 }
 
-/// By domain, as subjects have it.
-type ByToken = HashMap<String, WaitingMail>;
+/// The key is the domain, encoded as a subject token.
+type ByDomain = HashMap<String, WaitingMail>;
 
 impl Publisher {
-    /// How much waits for each domain, in a worker's hands or in the queue.
+    /// Counts the waiting jobs of each domain, including jobs in progress.
     pub async fn waiting_by_domain(&self) -> Result<HashMap<Domain, WaitingMail>, QueueError> {
         let mut counting = Vec::new();
         for lane in self.lanes.lanes() {
@@ -62,7 +63,7 @@ impl Publisher {
                 }
             }
         }
-        let mut all = ByToken::new();
+        let mut all = ByDomain::new();
         for counted in try_join_all(counting).await? {
             for (token, waiting) in counted {
                 all.entry(token).or_default().add(waiting);
@@ -75,35 +76,35 @@ impl Publisher {
         Ok(named.collect())
     }
 
-    /// The subjects of a stream, with how many messages each has. The client library would ask once more behind the last, and the server counts
-    /// all of them each time.
+    /// Lists the subjects of a stream with their message counts. The client library would request
+    /// an extra page after the last one, and the server counts all subjects for each request.
     async fn subjects(&self, stream: &str) -> Result<Vec<(String, usize)>, QueueError> {
         let mut subjects = Vec::new();
         loop {
-            let question = json!({ "subjects_filter": ">", "offset": subjects.len() });
+            let request = json!({ "subjects_filter": ">", "offset": subjects.len() });
             let to = format!("STREAM.INFO.{stream}");
-            let answer = self.jetstream.request(to, &question).await;
-            let described: Described = answer.map_err(QueueError::refused)?;
-            let is_last = described.state.subjects.is_empty();
-            subjects.extend(described.state.subjects);
-            if is_last || subjects.len() >= described.total {
+            let answer = self.jetstream.request(to, &request).await;
+            let info: StreamInfo = answer.map_err(QueueError::refused)?;
+            let is_last = info.state.subjects.is_empty();
+            subjects.extend(info.state.subjects);
+            if is_last || subjects.len() >= info.total {
                 return Ok(subjects);
             }
         }
     }
 
-    async fn count(&self, lane: &Lane, class: Class, stage: Stage) -> Result<ByToken, QueueError> {
+    async fn count(&self, lane: &Lane, class: Class, stage: Stage) -> Result<ByDomain, QueueError> {
         let name = lane.stream(class, stage);
         let subjects = self.subjects(&name).await?;
         if subjects.is_empty() {
-            return Ok(ByToken::new());
+            return Ok(ByDomain::new());
         }
-        match (stage, self.densities.get(&name)) {
-            (Stage::Ready, Some(density)) => Ok(count_ready(&subjects, density)),
+        match (stage, self.jobs_per_message.get(&name)) {
+            (Stage::Ready, Some(jobs_per_message)) => Ok(count_ready(&subjects, jobs_per_message)),
             (Stage::Ready, None) => Ok(count_ready(&subjects, &JobsPerMessage::of(1))),
             (Stage::Deferred, _) => {
-                let lists = read_all(&self.jetstream, &name, &lane.lists(class)).await?;
-                Ok(count_deferred(&subjects, &lists))
+                let index = read_all(&self.jetstream, &name, &lane.indexes(class)).await?;
+                Ok(count_deferred(&subjects, &index))
             }
         }
     }
@@ -111,9 +112,9 @@ impl Publisher {
 
 /// The part of a stream's description that matters here.
 #[derive(Deserialize)]
-struct Described {
+struct StreamInfo {
     state: State,
-    /// How many subjects there are, in this answer or not.
+    /// The number of subjects on all pages together.
     #[serde(default)]
     total: usize,
 }
@@ -124,33 +125,34 @@ struct State {
     subjects: HashMap<String, usize>,
 }
 
-/// `q.<class>.<group>.<lane>.<domain>`, with the number of messages.
-fn count_ready(subjects: &[(String, usize)], density: &JobsPerMessage) -> ByToken {
-    let mut counted = ByToken::new();
+/// Estimates the ready jobs. Subjects have the form `q.<class>.<group>.<lane>.<domain>`.
+fn count_ready(subjects: &[(String, usize)], jobs_per_message: &JobsPerMessage) -> ByDomain {
+    let mut counted = ByDomain::new();
     for (subject, messages) in subjects {
         if let Some(token) = subject.split('.').nth(4) {
-            let waiting = WaitingMail::ready(density.jobs(*messages as u64));
+            let waiting = WaitingMail::ready(jobs_per_message.jobs(*messages as u64));
             counted.entry(token.to_owned()).or_default().add(waiting);
         }
     }
     counted
 }
 
-/// Schedules and what has come due, of one job each, and the jobs of batches, which `lists` name.
-fn count_deferred(subjects: &[(String, usize)], lists: &BatchIndex) -> ByToken {
-    let mut counted = ByToken::new();
+/// Counts the jobs of a deferred stream. The jobs of batches come from `index`. Every other
+/// schedule or due message counts as one job.
+fn count_deferred(subjects: &[(String, usize)], index: &BatchIndex) -> ByDomain {
+    let mut counted = ByDomain::new();
     let mut add = |subject: &str, waiting| {
         if let Some(token) = subject.split('.').nth(4) {
             counted.entry(token.to_owned()).or_default().add(waiting);
         }
     };
-    for (list, job) in lists.jobs() {
-        add(list, WaitingMail::scheduled(1, Some(job)));
+    for (index_subject, job) in index.jobs() {
+        add(index_subject, WaitingMail::scheduled(1, Some(job)));
     }
-    let of_batches: HashSet<&str> = lists.subjects().filter_map(id_in).collect();
+    let batch_ids: HashSet<&str> = index.subjects().filter_map(id_in).collect();
     for (subject, messages) in subjects {
         let id = id_in(subject);
-        if subject.starts_with("dl.") || id.is_some_and(|id| of_batches.contains(id)) {
+        if subject.starts_with("dl.") || id.is_some_and(|id| batch_ids.contains(id)) {
             continue;
         }
         let jobs = *messages as u64;
@@ -163,7 +165,7 @@ fn count_deferred(subjects: &[(String, usize)], lists: &BatchIndex) -> ByToken {
     counted
 }
 
-/// The id at the end of the subject of a schedule, or of a list.
+/// The id at the end of the subject of a schedule or a batch index.
 fn id_in(subject: &str) -> Option<&str> {
     subject.split('.').nth(5)
 }
@@ -173,29 +175,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_are_counted_that_share_a_schedule() {
-        let [alone, batch, first, second] = [(); 4].map(|()| JobId::fresh());
-        let mut lists = BatchIndex::default();
-        let list = format!("dl.b.default.h0.gmail_com.{batch}");
-        lists.add(&list, [first, second].into_iter());
+    fn each_job_of_a_scheduled_batch_is_counted() {
+        let [single, batch, first, second] = [(); 4].map(|()| JobId::fresh());
+        let mut index = BatchIndex::default();
+        let index_subject = format!("dl.b.default.h0.gmail_com.{batch}");
+        index.add(&index_subject, [first, second].into_iter());
         let subjects = [
-            (format!("ds.b.default.h0.gmail_com.{alone}"), 1),
+            (format!("ds.b.default.h0.gmail_com.{single}"), 1),
             (format!("ds.b.default.h0.gmail_com.{batch}"), 1),
-            (list, 1),
+            (index_subject, 1),
             ("dr.b.default.h0.a=b_example".to_owned(), 3),
         ];
-        let counted = count_deferred(&subjects, &lists);
+        let counted = count_deferred(&subjects, &index);
         let gmail = WaitingMail {
             jobs: 3,
             scheduled: 3,
-            oldest: alone.made_at(),
+            oldest: single.made_at(),
         };
         assert_eq!(counted["gmail_com"], gmail);
         assert_eq!(counted["a=b_example"], WaitingMail::ready(3));
     }
 
     #[test]
-    fn ready_jobs_are_counted_by_how_many_share_a_message() {
+    fn ready_jobs_are_estimated_from_jobs_per_message() {
         let subjects = [("q.t.default.h0.gmail_com".to_owned(), 10)];
         let counted = count_ready(&subjects, &JobsPerMessage::of(5));
         assert_eq!(counted["gmail_com"].jobs, 50);

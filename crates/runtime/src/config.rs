@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_value_is_no_list_and_is_not_repeated() {
+    fn a_scalar_for_a_list_is_refused_without_printing_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("postrider.toml");
         std::fs::write(&path, "listen = \"user:password@host\"").unwrap();
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_variable_is_told_its_right_name() {
+    fn the_error_for_a_misspelt_variable_suggests_the_right_name() {
         let keys = ["nats.replicas", "nats.servers", "ingest.smtp.hostname"].map(String::from);
         for (name, right) in [
             ("POSTRIDER_NATS__REPLICAS", "POSTRIDER__NATS__REPLICAS"),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_without_a_port_is_told_what_to_write() {
+    fn the_error_for_a_missing_port_shows_an_example() {
         let mut faults = Faults::new("delivery");
         for text in ["8.8.8.8", "localhost:53", "::1"] {
             assert_eq!(faults.parse_socket("dns", text, 53), None);

@@ -118,7 +118,7 @@ mod tests {
     use crate::Shutdown;
 
     #[tokio::test]
-    async fn callers_that_say_nothing_keep_nobody_out() {
+    async fn idle_connections_do_not_block_other_clients() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let tasks = Tasks::new(Shutdown::default());

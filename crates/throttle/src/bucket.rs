@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::lease::Terms;
+use crate::lease::LeaseTerms;
 
-/// A bucket, by the moment at which it will be full again (GCRA).
+/// A token bucket, stored as the time at which it will be full again (GCRA).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bucket {
     full_at: Instant,
 }
 
 impl Bucket {
-    /// A bucket with nothing in it: nobody knows what was just sent.
-    pub(crate) fn empty(terms: &Terms, now: Instant) -> Self {
+    /// Starts empty, because the worker does not know how much was just sent.
+    pub(crate) fn empty(terms: &LeaseTerms, now: Instant) -> Self {
         Self {
             full_at: now + full(terms),
         }
     }
 
-    /// Takes one token; where there is none, says in how long there will be.
-    pub(crate) fn take(&mut self, terms: &Terms, now: Instant) -> Result<(), Duration> {
+    /// Takes one token, or returns the time until the next one.
+    pub(crate) fn take(&mut self, terms: &LeaseTerms, now: Instant) -> Result<(), Duration> {
         let full_at = self.full_at.clamp(now, now + full(terms));
         let after = full_at + terms.interval;
         let excess = after.saturating_duration_since(now + full(terms));
@@ -35,7 +35,7 @@ impl Bucket {
     }
 }
 
-fn full(terms: &Terms) -> Duration {
+fn full(terms: &LeaseTerms) -> Duration {
     terms.interval.saturating_mul(terms.capacity)
 }
 
@@ -45,9 +45,9 @@ mod tests {
     use crate::Limits;
     use model::Rate;
 
-    fn terms(rate: u32, burst: u32) -> Terms {
+    fn terms(rate: u32, burst: u32) -> LeaseTerms {
         let limits = Limits::new(Some(Rate::per_second(rate)), 1).with_burst(burst);
-        Terms::of(&limits, Duration::ZERO).unwrap()
+        LeaseTerms::of(&limits, Duration::ZERO).unwrap()
     }
 
     #[tokio::test(start_paused = true)]
@@ -79,7 +79,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_raised_rate_is_not_held_back_by_the_debt_of_the_old_one() {
-        let slow = Terms {
+        let slow = LeaseTerms {
             interval: Duration::from_secs(3600),
             ..terms(1, 1)
         };

@@ -1,5 +1,5 @@
 //! The state of one path in this worker: its tokens, its share of the limits while Redis is down, the waiters for
-//! tokens, and the slots (`token_queue.rs`, `holdings.rs`).
+//! tokens, and the slots (`token_queue.rs`, `slot_table.rs`).
 //!
 //! Locks are held only for a moment, without I/O. The async lock only orders the requests to Redis.
 
@@ -10,83 +10,84 @@ use model::{Class, Path};
 use tokio::time::Instant;
 
 use crate::bucket::Bucket;
-use crate::holdings::{Holdings, SlotId};
-use crate::lease::{Lease, Terms};
+use crate::lease::{LeaseTerms, TokenLease};
 use crate::path_use::PathUse;
 use crate::release::Releases;
 use crate::scripts::Decision;
+use crate::slot_table::{SlotId, SlotTable};
 use crate::token_queue::TokenQueue;
 use crate::waiter::Waiter;
 use crate::{Limits, Mode, Reason, Wait};
 
-/// How long a path that nobody asks about is remembered: longer than any bucket matters.
-const REMEMBERED: Duration = Duration::from_secs(600);
+/// How long the state of an unused path is kept.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How often a worker that uses a path asks how many do.
-const USERS_KNOWN: Duration = Duration::from_millis(250);
+/// How long the number of workers that use a path is cached.
+const USER_COUNT_TTL: Duration = Duration::from_millis(250);
 
-/// How long a refusal tells what mail of a path lacks.
-const LATELY: Duration = Duration::from_secs(2);
+/// How long a refusal counts as the path's bottleneck.
+const BOTTLENECK_TTL: Duration = Duration::from_secs(2);
 
-/// How long an answer that tokens are to be taken from the share stands.
-const APART: Duration = Duration::from_millis(250);
+/// How long a [`Decision::UseShare`] is cached, at most.
+const LOCAL_DECISION_TTL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Gate {
     pub(crate) rate_key: String,
     pub(crate) slots_key: String,
-    /// Who waits for the next token.
+    /// The waiters for tokens.
     pub(crate) token_queue: TokenQueue,
-    /// Held by whoever asks Redis for tokens, so that one question serves all.
-    pub(crate) asking: tokio::sync::Mutex<()>,
-    /// Told when the limits change, for whoever waits under the old ones.
-    pub(crate) relearned: tokio::sync::Notify,
-    /// Told when a slot may be wanted, for those who have one and nothing in hand.
-    pub(crate) stirred: tokio::sync::Notify,
+    /// Held during a token request to Redis, so that concurrent callers share one request.
+    pub(crate) request_lock: tokio::sync::Mutex<()>,
+    /// Wakes the waiter with the turn when the limits change.
+    pub(crate) limits_changed: tokio::sync::Notify,
+    /// Wakes idle sessions when a waiter or another worker may need their slot.
+    pub(crate) slot_wanted: tokio::sync::Notify,
     /// The slots on their way back to Redis.
     pub(crate) releases: Releases,
     state: Mutex<State>,
-    holdings: Mutex<Holdings>,
+    slot_table: Mutex<SlotTable>,
 }
 
 #[derive(Debug)]
 struct State {
-    lease: Lease,
+    lease: TokenLease,
     denial: Option<Denial>,
     share: Option<Share>,
     /// Until when tokens are taken from the share without asking again.
-    apart: Option<Instant>,
+    local_until: Option<Instant>,
     limits: Limits,
     asked_at: Instant,
-    /// How many workers use the path, as Redis said last: negative where this one does not count itself in yet.
+    /// The last user count from Redis. Negative if this worker is not confirmed yet, 0 if unknown.
     users: i32,
     users_known_at: Option<Instant>,
-    /// When a token was refused last, and a connection.
+    /// The times of the last refusals.
     no_token_at: Option<Instant>,
     no_connection_at: Option<Instant>,
 }
 
-/// This worker's own bucket, and from when on it may be used.
+/// This worker's local bucket, and the time from which it may be used.
 #[derive(Debug)]
 struct Share {
     bucket: Bucket,
     opens: Instant,
 }
 
-/// Redis said no, and until when that answer stands while the limits stay the same.
+/// A cached refusal from Redis. It applies until it expires or the limits change.
 #[derive(Debug)]
 struct Denial {
     until: Instant,
     limits: Limits,
-    /// Of the mail that asked. What bulk was refused may be on account of others' transactional mail, and holds for bulk
-    /// alone; transactional mail asks for itself, so that others hear of it.
+    /// The class that was refused. A refusal of bulk applies only to bulk: the cause may be another
+    /// worker's transactional mail. Transactional mail must still ask Redis, to join the wait queue
+    /// there.
     class: Class,
 }
 
 impl Denial {
-    fn stands(&self, limits: &Limits, class: Class, now: Instant) -> bool {
-        let is_meant = self.class == Class::Transactional || class == Class::Bulk;
-        is_meant && self.until > now && self.limits == *limits
+    fn applies(&self, limits: &Limits, class: Class, now: Instant) -> bool {
+        let covers_class = self.class == Class::Transactional || class == Class::Bulk;
+        covers_class && self.until > now && self.limits == *limits
     }
 }
 
@@ -96,15 +97,15 @@ impl Gate {
             rate_key: format!("{{{cell}}}:rate:{path}"),
             slots_key: format!("{{{cell}}}:slots:{path}"),
             token_queue: TokenQueue::default(),
-            asking: tokio::sync::Mutex::default(),
-            relearned: tokio::sync::Notify::new(),
-            stirred: tokio::sync::Notify::new(),
+            request_lock: tokio::sync::Mutex::default(),
+            limits_changed: tokio::sync::Notify::new(),
+            slot_wanted: tokio::sync::Notify::new(),
             releases: Releases::default(),
             state: Mutex::new(State {
-                lease: Lease::default(),
+                lease: TokenLease::default(),
                 denial: None,
                 share: None,
-                apart: None,
+                local_until: None,
                 limits: *limits,
                 asked_at: Instant::now(),
                 users: 0,
@@ -112,17 +113,17 @@ impl Gate {
                 no_token_at: None,
                 no_connection_at: None,
             }),
-            holdings: Mutex::new(Holdings::new()),
+            slot_table: Mutex::new(SlotTable::new()),
         }
     }
 
-    /// Takes note of the path's limits: the latest hold for everybody, also for those who already wait.
-    pub(crate) fn learn(&self, limits: &Limits) {
+    /// Sets the path's limits. They also apply to existing waiters.
+    pub(crate) fn set_limits(&self, limits: &Limits) {
         let mut state = self.state();
         state.asked_at = Instant::now();
         if state.limits != *limits {
             state.limits = *limits;
-            self.relearned.notify_one();
+            self.limits_changed.notify_one();
         }
     }
 
@@ -130,20 +131,21 @@ impl Gate {
         self.state().limits
     }
 
-    /// Uses one of the tokens that this worker holds, if there is one, and says until when it is good.
+    /// Spends a leased token, if there is one, and returns its expiry.
     pub(crate) fn spend(&self) -> Option<Instant> {
         let mut state = self.state();
         let is_spent = state.lease.spend(Instant::now());
         is_spent.then(|| state.lease.expires()).flatten()
     }
 
-    /// Puts back what was spent and not used.
+    /// Returns an unused token to the token lease.
     pub(crate) fn put_back(&self, expires: Instant) {
         self.state().lease.put_back(expires);
     }
 
-    /// Answers one who asks for a token for mail of `class` from what is already known; none where somebody must be asked.
-    pub(crate) fn answer(
+    /// Grants or refuses a token from the token lease or a cached decision. Returns `None` if
+    /// neither applies.
+    pub(crate) fn take_cached(
         &self,
         limits: &Limits,
         share: &Limits,
@@ -156,12 +158,12 @@ impl Gate {
             return Some(Ok(()));
         }
         if mode == Mode::Shared
-            && let Some(until) = state.apart.filter(|until| *until > now)
+            && let Some(until) = state.local_until.filter(|until| *until > now)
         {
-            return Some(state.take_while_apart(share, now, until - now));
+            return Some(state.take_from_share_for(share, now, until - now));
         }
         match (&state.denial, mode) {
-            (Some(denial), Mode::Shared) if denial.stands(limits, class, now) => {
+            (Some(denial), Mode::Shared) if denial.applies(limits, class, now) => {
                 Some(Err(Wait::for_token(denial.until - now)))
             }
             (_, Mode::Shared | Mode::Local) => None,
@@ -169,28 +171,28 @@ impl Gate {
     }
 
     /// How many tokens to ask for.
-    pub(crate) fn demand(&self, terms: &Terms) -> u32 {
+    pub(crate) fn demand(&self, terms: &LeaseTerms) -> u32 {
         self.state().lease.demand(terms.chunk)
     }
 
-    /// Takes in what Redis decided about tokens for mail of `class`; the first of them is the asker's.
-    pub(crate) fn settle(
+    /// Applies the decision of Redis about tokens for `class`. The caller gets the first token.
+    pub(crate) fn apply_decision(
         &self,
         limits: &Limits,
         share: &Limits,
-        terms: &Terms,
+        terms: &LeaseTerms,
         class: Class,
         decision: Decision,
     ) -> Result<(), Wait> {
         let now = Instant::now();
         let mut state = self.state();
-        if let Decision::OfShare { time } = decision {
-            return state.keep_apart(share, now, time);
+        if let Decision::UseShare { time } = decision {
+            return state.use_share_for(share, now, time);
         }
         state.share = None;
-        state.apart = None;
+        state.local_until = None;
         let wait = match decision {
-            Decision::OfShare { .. } => return Ok(()),
+            Decision::UseShare { .. } => return Ok(()),
             Decision::Granted { tokens } => {
                 state.lease.fill(tokens, now + terms.validity);
                 state.denial = None;
@@ -206,28 +208,28 @@ impl Gate {
         Err(Wait::for_token(wait))
     }
 
-    /// Takes a token from this worker's own share.
+    /// Takes a token from the local share.
     ///
-    /// A share that was not in use opens after `delay`: others may find Redis well, and need as long to hear that
-    /// this worker did not.
-    pub(crate) fn take_of_share(&self, share: &Limits, delay: Duration) -> Result<(), Wait> {
-        self.state().take_of_share(share, Instant::now(), delay)
+    /// A new share opens after `delay`. Other workers may still reach Redis, and need this time to
+    /// learn of the outage.
+    pub(crate) fn take_from_share(&self, share: &Limits, delay: Duration) -> Result<(), Wait> {
+        self.state().take_from_share(share, Instant::now(), delay)
     }
 
-    /// Takes a token from this worker's own share, on Redis's word that all do so for `time`.
-    pub(crate) fn keep_apart(&self, share: &Limits, time: Duration) -> Result<(), Wait> {
-        self.state().keep_apart(share, Instant::now(), time)
+    /// Takes a token from the local share, after Redis decided that all workers do so for `time`.
+    pub(crate) fn use_share_for(&self, share: &Limits, time: Duration) -> Result<(), Wait> {
+        self.state().use_share_for(share, Instant::now(), time)
     }
 
-    /// The rate is shared: the next time this worker is alone its share begins anew.
-    pub(crate) fn leave_share(&self) {
+    /// Discards the local bucket, because Redis limits the rate again. The next one starts empty.
+    pub(crate) fn reset_share(&self) {
         let mut state = self.state();
         state.share = None;
-        state.apart = None;
+        state.local_until = None;
     }
 
     /// Takes a slot for `waiter`, and a token with it, from this worker's own share.
-    pub(crate) fn open_of_share(
+    pub(crate) fn open_from_share(
         &self,
         id: SlotId,
         waiter: &Arc<dyn Waiter>,
@@ -235,30 +237,30 @@ impl Gate {
         delay: Duration,
     ) -> Result<(), Wait> {
         let now = Instant::now();
-        let mut holdings = self.holdings();
-        if holdings.len() >= share.connections() as usize {
+        let mut slot_table = self.slot_table();
+        if slot_table.len() >= share.connections() as usize {
             return Err(Wait::for_connection(Duration::MAX));
         }
-        self.state().take_of_share(share, now, delay)?;
-        holdings.hold(id, waiter, now);
+        self.state().take_from_share(share, now, delay)?;
+        slot_table.insert(id, waiter, now);
         Ok(())
     }
 
-    /// Whether slot `id` is one of those this worker may keep where it has no more than `share`: the oldest ones.
+    /// Whether slot `id` fits into `share`. The oldest slots count first.
     pub(crate) fn is_within_share(&self, id: SlotId, share: &Limits) -> bool {
-        self.holdings().is_among_oldest(id, share.connections())
+        self.slot_table().is_among_oldest(id, share.connections())
     }
 
-    /// Notes whether another worker waits for one of this worker's slots.
-    pub(crate) fn want_one(&self, is_wanted: bool) {
-        self.holdings().want_one(is_wanted);
+    /// Records whether another worker has a preemption request for this path.
+    pub(crate) fn set_preemption(&self, is_wanted: bool) {
+        self.slot_table().set_preemption(is_wanted);
         if is_wanted {
-            self.stirred.notify_waiters();
+            self.slot_wanted.notify_waiters();
         }
     }
 
-    /// Takes note of a refusal, for [`lacks`](Self::lacks).
-    pub(crate) fn refused(&self, reason: Reason) {
+    /// Records a refusal, for [`bottleneck`](Self::bottleneck).
+    pub(crate) fn record_refusal(&self, reason: Reason) {
         let mut state = self.state();
         let at = match reason {
             Reason::RateLimited => &mut state.no_token_at,
@@ -267,28 +269,29 @@ impl Gate {
         *at = Some(Instant::now());
     }
 
-    /// What mail of the path waits for: tokens before connections, as connections that wait for tokens are all in use.
-    pub(crate) fn lacks(&self) -> Option<Reason> {
+    /// The limit that delays the path's mail. The rate takes precedence, because sessions that wait
+    /// for tokens also use up the connections.
+    pub(crate) fn bottleneck(&self) -> Option<Reason> {
         let is_waited_for = !self.token_queue.is_empty();
         let state = self.state();
-        let lately = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < LATELY);
-        if lately(state.no_token_at) || is_waited_for && state.no_token_at.is_some() {
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < BOTTLENECK_TTL);
+        if is_recent(state.no_token_at) || is_waited_for && state.no_token_at.is_some() {
             return Some(Reason::RateLimited);
         }
-        lately(state.no_connection_at).then_some(Reason::ConnectionsInUse)
+        is_recent(state.no_connection_at).then_some(Reason::ConnectionsInUse)
     }
 
-    /// How many workers use the path, as Redis said last, if it is to be asked again.
+    /// The cached user count, if it needs a refresh.
     pub(crate) fn outdated_users(&self) -> Option<i32> {
         let state = self.state();
         let is_new = state
             .users_known_at
-            .is_some_and(|at| at.elapsed() < USERS_KNOWN);
+            .is_some_and(|at| at.elapsed() < USER_COUNT_TTL);
         (!is_new).then_some(state.users)
     }
 
-    /// Takes in how many workers use the path, as Redis says; 0 says nothing.
-    pub(crate) fn learn_users(&self, users: i32) {
+    /// Stores the user count from Redis. Ignores 0, which means unknown.
+    pub(crate) fn set_users(&self, users: i32) {
         if users != 0 {
             let mut state = self.state();
             state.users = users;
@@ -296,7 +299,7 @@ impl Gate {
         }
     }
 
-    /// This worker does not count itself among those that use the path any more, if it has not heard of them for `time`.
+    /// Makes this worker a newcomer again if its user count is older than `time`.
     pub(crate) fn leave_after(&self, time: Duration) {
         let mut state = self.state();
         if state.users_known_at.is_none_or(|at| at.elapsed() >= time) {
@@ -310,13 +313,15 @@ impl Gate {
     }
 
     /// The slots of the path that this worker holds.
-    pub(crate) fn holdings(&self) -> MutexGuard<'_, Holdings> {
-        self.holdings.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn slot_table(&self) -> MutexGuard<'_, SlotTable> {
+        self.slot_table
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether nothing would be lost by forgetting this path.
+    /// Whether the path has no slots and was not used for [`IDLE_TIMEOUT`].
     pub(crate) fn is_idle(&self) -> bool {
-        self.holdings().len() == 0 && self.state().asked_at.elapsed() > REMEMBERED
+        self.slot_table().len() == 0 && self.state().asked_at.elapsed() > IDLE_TIMEOUT
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -325,26 +330,32 @@ impl Gate {
 }
 
 impl State {
-    fn keep_apart(&mut self, share: &Limits, now: Instant, time: Duration) -> Result<(), Wait> {
+    fn use_share_for(&mut self, share: &Limits, now: Instant, time: Duration) -> Result<(), Wait> {
         self.denial = None;
-        self.apart = Some(now + time.min(APART));
-        self.take_while_apart(share, now, time)
+        self.local_until = Some(now + time.min(LOCAL_DECISION_TTL));
+        self.take_from_share_for(share, now, time)
     }
 
-    /// Takes a token from the share. Whoever has none asks again once the rate is shared, which gives more than a share does.
-    fn take_while_apart(
+    /// Takes a token from the local share. Limits the wait to `time`, because the full rate may be
+    /// available then.
+    fn take_from_share_for(
         &mut self,
         share: &Limits,
         now: Instant,
         time: Duration,
     ) -> Result<(), Wait> {
-        let taken = self.take_of_share(share, now, Duration::ZERO);
+        let taken = self.take_from_share(share, now, Duration::ZERO);
         taken.map_err(|wait| Wait::for_token(wait.retry_after.min(time)))
     }
 
-    fn take_of_share(&mut self, share: &Limits, now: Instant, delay: Duration) -> Result<(), Wait> {
+    fn take_from_share(
+        &mut self,
+        share: &Limits,
+        now: Instant,
+        delay: Duration,
+    ) -> Result<(), Wait> {
         // Tokens of a share are used one by one, so no lease is taken out of the burst.
-        let Some(terms) = Terms::of(share, Duration::ZERO) else {
+        let Some(terms) = LeaseTerms::of(share, Duration::ZERO) else {
             return Ok(());
         };
         let share = self.share.get_or_insert_with(|| Share {
@@ -364,19 +375,19 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn tokens_are_what_lacks_while_connections_wait_for_them() {
+    async fn the_bottleneck_is_the_rate_if_both_limits_refuse() {
         let path = Path {
             provider: model::Provider::new("small"),
             source: "mta-1".parse().unwrap(),
         };
         let gate = Gate::new("test", &path, &Limits::new(None, 1));
-        assert_eq!(gate.lacks(), None);
-        gate.refused(Reason::ConnectionsInUse);
-        assert_eq!(gate.lacks(), Some(Reason::ConnectionsInUse));
-        gate.refused(Reason::RateLimited);
-        assert_eq!(gate.lacks(), Some(Reason::RateLimited));
-        tokio::time::advance(LATELY).await;
-        assert_eq!(gate.lacks(), None);
+        assert_eq!(gate.bottleneck(), None);
+        gate.record_refusal(Reason::ConnectionsInUse);
+        assert_eq!(gate.bottleneck(), Some(Reason::ConnectionsInUse));
+        gate.record_refusal(Reason::RateLimited);
+        assert_eq!(gate.bottleneck(), Some(Reason::RateLimited));
+        tokio::time::advance(BOTTLENECK_TTL).await;
+        assert_eq!(gate.bottleneck(), None);
     }
 
     /// A share of a low rate has its next token after minutes, and the shared rate has it sooner.
@@ -388,9 +399,9 @@ mod tests {
         };
         let limits = Limits::new(Some("1/h".parse().unwrap()), 1);
         let (gate, time) = (Gate::new("test", &path, &limits), Duration::from_secs(5));
-        let waits = gate.keep_apart(&limits, time).unwrap_err();
+        let waits = gate.use_share_for(&limits, time).unwrap_err();
         assert_eq!(waits.retry_after, time);
-        let asked = gate.answer(&limits, &limits, Mode::Shared, Class::Bulk);
-        assert_eq!(asked.unwrap().unwrap_err().retry_after, APART);
+        let asked = gate.take_cached(&limits, &limits, Mode::Shared, Class::Bulk);
+        assert_eq!(asked.unwrap().unwrap_err().retry_after, LOCAL_DECISION_TTL);
     }
 }

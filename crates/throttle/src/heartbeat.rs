@@ -1,6 +1,7 @@
 //! The background task that talks to Redis: renews and releases slots, and reconnects.
 //!
-//! One task does both, so a released slot is never renewed. It ends when nobody can hold a slot any more.
+//! One task does both, so a released slot is never renewed. It ends when all handles and slots are
+//! dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,57 +11,57 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::gate::Gate;
-use crate::holdings::SlotId;
-use crate::link::{Away, Connection};
+use crate::link::{Connection, Unavailable};
 use crate::release::Release;
-use crate::scripts::{BeatReply, Presence};
+use crate::scripts::{BeatKind, BeatReply};
+use crate::slot_table::SlotId;
 use crate::throttle::Inner;
 use crate::{Mode, Settings};
 
 /// Slots renewed in one call: about a millisecond of Redis's time.
-const RENEWED_AT_ONCE: usize = 100;
+const RENEWALS_PER_CALL: usize = 100;
 /// Slots released in one write.
-const RELEASED_AT_ONCE: usize = 256;
+const RELEASES_PER_CALL: usize = 256;
 /// The first wait before dialling again, which doubles up to the longest.
-const SHORTEST_WAIT: Duration = Duration::from_millis(100);
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Beats until every handle and slot is dropped.
 pub(crate) async fn run(inner: Arc<Inner>, released: UnboundedReceiver<Release>) {
     let mode = inner.link.watch_mode();
-    let mut heart = Heart {
+    let mut heartbeat = Heartbeat {
         inner,
         released,
         mode,
     };
     loop {
-        let went_on = match heart.inner.link.connection() {
-            Some(connection) => heart.beat_on(&connection).await,
-            None => heart.recover().await,
+        let result = match heartbeat.inner.link.connection() {
+            Some(connection) => heartbeat.beat_on(&connection).await,
+            None => heartbeat.recover().await,
         };
-        if let Err(Closed) = went_on {
-            return heart.say_goodbye().await;
+        if let Err(Closed) = result {
+            return heartbeat.deregister().await;
         }
     }
 }
 
-/// Nobody is left.
+/// All handles and slots were dropped.
 struct Closed;
 
-struct Heart {
+struct Heartbeat {
     inner: Arc<Inner>,
     released: UnboundedReceiver<Release>,
     mode: watch::Receiver<Mode>,
 }
 
-/// A slot this worker holds, as Redis knows it.
-struct Held {
+/// A slot to renew, with its name in Redis.
+struct RenewedSlot {
     gate: Arc<Gate>,
     id: SlotId,
     member: String,
 }
 
-impl Heart {
+impl Heartbeat {
     /// Renews and releases over `connection` until it is lost.
     async fn beat_on(&mut self, connection: &Connection) -> Result<(), Closed> {
         let mut next = self.next_beat();
@@ -69,10 +70,10 @@ impl Heart {
             tokio::select! {
                 () = sleep_until(next) => {
                     next = self.next_beat();
-                    // A failure shows in the mode.
-                    let _ = self.beat(connection, Presence::Steady).await;
+                    // A failure changes the mode, which ends this loop.
+                    let _ = self.beat(connection, BeatKind::Regular).await;
                 }
-                count = self.released.recv_many(&mut batch, RELEASED_AT_ONCE) => {
+                count = self.released.recv_many(&mut batch, RELEASES_PER_CALL) => {
                     if count == 0 {
                         return Err(Closed);
                     }
@@ -84,16 +85,16 @@ impl Heart {
         Ok(())
     }
 
-    /// Dials until Redis answers a heartbeat, and puts that connection in use.
+    /// Reconnects until Redis answers a heartbeat, and then uses that connection.
     async fn recover(&mut self) -> Result<(), Closed> {
-        let mut wait = SHORTEST_WAIT;
+        let mut wait = MIN_BACKOFF;
         loop {
             if let Ok(connection) = self.inner.link.dial().await {
-                let presence = self.presence();
-                self.pause(self.return_delay(presence)).await?;
-                if self.beat(&connection, presence).await.is_ok() {
-                    if presence == Presence::Returning {
-                        self.inner.come_back();
+                let beat_kind = self.beat_kind();
+                self.pause(self.return_delay(beat_kind)).await?;
+                if self.beat(&connection, beat_kind).await.is_ok() {
+                    if beat_kind == BeatKind::AfterOutage {
+                        self.inner.record_reconnect();
                     }
                     self.inner.link.restore(connection);
                     self.mode.mark_unchanged();
@@ -102,34 +103,35 @@ impl Heart {
             }
             self.pause(wait.mul_f64(rand::random_range(0.5..1.0)))
                 .await?;
-            wait = (wait * 2).min(LONGEST_WAIT);
+            wait = (wait * 2).min(MAX_BACKOFF);
         }
     }
 
-    /// How this worker comes to Redis. After an outage in which none of its shares has opened, nor will before Redis has answered,
-    /// it is as if there had been none: a worker with an unsteady way to Redis must not keep the others apart for good.
-    fn presence(&self) -> Presence {
+    /// Chooses the kind of the first heartbeat. An outage does not count if it ends before any
+    /// local share opens. Otherwise one worker with an unstable connection would keep all workers
+    /// on their local shares forever.
+    fn beat_kind(&self) -> BeatKind {
         let Settings {
             deadline,
             return_jitter: shares_open,
             ..
         } = self.inner.settings;
-        match self.inner.link.away_for() {
-            Some(time) if time + deadline >= shares_open => Presence::Returning,
-            Some(_) | None => Presence::Steady,
+        match self.inner.link.outage_duration() {
+            Some(time) if time + deadline >= shares_open => BeatKind::AfterOutage,
+            Some(_) | None => BeatKind::Regular,
         }
     }
 
-    /// After an outage a random while, so that not all workers return at once.
-    fn return_delay(&self, presence: Presence) -> Duration {
-        let longest = match presence {
-            Presence::Returning => self.inner.settings.return_jitter,
-            Presence::Steady => Duration::ZERO,
+    /// A random delay after an outage, so that workers do not all return at once.
+    fn return_delay(&self, beat_kind: BeatKind) -> Duration {
+        let longest = match beat_kind {
+            BeatKind::AfterOutage => self.inner.settings.return_jitter,
+            BeatKind::Regular => Duration::ZERO,
         };
         longest.mul_f64(rand::random_range(0.0..1.0))
     }
 
-    /// Waits. Slots dropped meanwhile are not ours any more, and expire by themselves.
+    /// Sleeps for `time`. Slots dropped in the meantime are left to expire in Redis.
     async fn pause(&mut self, time: Duration) -> Result<(), Closed> {
         let over = sleep(time);
         tokio::pin!(over);
@@ -143,23 +145,23 @@ impl Heart {
         }
     }
 
-    /// Tells Redis that this worker lives and which slots it holds.
-    async fn beat(&self, connection: &Connection, presence: Presence) -> Result<(), Away> {
-        let held = self.held();
-        let mut is_settled = false;
-        if held.is_empty() {
-            is_settled = self.renew(connection, presence, &[]).await?;
+    /// Renews this worker's registration and its slots.
+    async fn beat(&self, connection: &Connection, beat_kind: BeatKind) -> Result<(), Unavailable> {
+        let own_slots = self.own_slots();
+        let mut is_stable = false;
+        if own_slots.is_empty() {
+            is_stable = self.renew(connection, beat_kind, &[]).await?;
         }
-        for part in held.chunks(RENEWED_AT_ONCE) {
-            is_settled = self.renew(connection, presence, part).await?;
+        for part in own_slots.chunks(RENEWALS_PER_CALL) {
+            is_stable = self.renew(connection, beat_kind, part).await?;
         }
-        if is_settled {
+        if is_stable {
             self.leave_unused();
         }
         Ok(())
     }
 
-    /// Paths that this worker uses no more are left before Redis forgets that it used them.
+    /// Makes this worker a newcomer on unused paths, before its entries in Redis expire.
     fn leave_unused(&self) {
         let unused = self.inner.settings.slot_ttl / 2;
         for gate in self.inner.live_gates() {
@@ -167,58 +169,62 @@ impl Heart {
         }
     }
 
-    /// Renews some slots, and answers whether the cell is settled and rates are shared.
+    /// Renews some slots. Returns whether the cell is stable: no recovery, and no local shares.
     async fn renew(
         &self,
         connection: &Connection,
-        presence: Presence,
-        held: &[Held],
-    ) -> Result<bool, Away> {
+        beat_kind: BeatKind,
+        own_slots: &[RenewedSlot],
+    ) -> Result<bool, Unavailable> {
         let inner = &self.inner;
         let epoch = inner.epoch();
-        let slots = held
+        let slots = own_slots
             .iter()
             .map(|slot| (slot.gate.slots_key.as_str(), slot.member.as_str()));
         let script = inner.scripts.beat(
-            inner.asker(&epoch),
+            inner.caller(&epoch),
             &inner.workers_key,
             &inner.worker,
-            presence,
+            beat_kind,
             slots,
         );
         let asked_at = Instant::now();
         let (workers, epoch, state, wanted): BeatReply =
-            inner.link.ask(connection, &script).await?;
-        inner.learn_cell(workers, state);
+            inner.link.run_script(connection, &script).await?;
+        inner.update_cell(workers, state);
         inner.remember_epoch(&epoch);
-        let mut told = None;
-        for (slot, is_wanted) in held.iter().zip(wanted) {
-            slot.gate.holdings().renewed(slot.id, asked_at);
-            // Those of a path stand together, and one of them is wanted.
+        let mut previous_gate = None;
+        for (slot, is_wanted) in own_slots.iter().zip(wanted) {
+            slot.gate.slot_table().renewed(slot.id, asked_at);
+            // The slots of a path are adjacent. Set the preemption request once per path.
             let gate = Arc::as_ptr(&slot.gate);
-            if told.replace(gate) != Some(gate) {
-                slot.gate.want_one(is_wanted);
+            if previous_gate.replace(gate) != Some(gate) {
+                slot.gate.set_preemption(is_wanted);
             }
         }
         Ok(state == 0)
     }
 
-    fn held(&self) -> Vec<Held> {
-        let mut held = Vec::new();
+    fn own_slots(&self) -> Vec<RenewedSlot> {
+        let mut own_slots = Vec::new();
         for gate in self.inner.live_gates() {
-            let slots = gate.holdings().ids();
+            let slots = gate.slot_table().ids();
             for id in slots {
-                held.push(Held {
+                own_slots.push(RenewedSlot {
                     gate: Arc::clone(&gate),
                     id,
                     member: self.inner.member(id),
                 });
             }
         }
-        held
+        own_slots
     }
 
-    async fn release(&self, connection: &Connection, batch: &mut Vec<Release>) -> Result<(), Away> {
+    async fn release(
+        &self,
+        connection: &Connection,
+        batch: &mut Vec<Release>,
+    ) -> Result<(), Unavailable> {
         let mut commands = redis::pipe();
         for release in &*batch {
             commands
@@ -227,12 +233,12 @@ impl Heart {
                 .arg(self.inner.member(release.id))
                 .ignore();
         }
-        let told = self.inner.link.tell(connection, &commands).await;
+        let released = self.inner.link.run_commands(connection, &commands).await;
         batch.clear();
-        told
+        released
     }
 
-    async fn say_goodbye(&self) {
+    async fn deregister(&self) {
         let Some(connection) = self.inner.link.connection() else {
             return;
         };
@@ -242,8 +248,8 @@ impl Heart {
             .arg(&self.inner.workers_key)
             .arg(&self.inner.worker)
             .ignore();
-        // Unheard, this worker expires.
-        let _ = self.inner.link.tell(&connection, &commands).await;
+        // If this fails, the registration expires.
+        let _ = self.inner.link.run_commands(&connection, &commands).await;
     }
 
     fn next_beat(&self) -> Instant {

@@ -12,21 +12,21 @@ use tokio::time::Instant;
 
 use crate::Limits;
 
-/// The terms on which tokens of one path are taken.
+/// The parameters of a path's bucket and token leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Terms {
-    /// The average distance between two tokens.
+pub(crate) struct LeaseTerms {
+    /// The average time between two tokens.
     pub(crate) interval: Duration,
     /// How many tokens the bucket in Redis holds.
     pub(crate) capacity: u32,
     /// How many tokens may be taken at once.
     pub(crate) chunk: u32,
-    /// How long they are good.
+    /// How long leased tokens are valid.
     pub(crate) validity: Duration,
 }
 
-impl Terms {
-    /// None where the rate is not limited.
+impl LeaseTerms {
+    /// Returns `None` if the rate is not limited.
     pub(crate) fn of(limits: &Limits, lease: Duration) -> Option<Self> {
         let interval = limits.rate()?.interval().max(Duration::from_nanos(1));
         let in_lease = u32::try_from(lease.as_nanos() / interval.as_nanos()).unwrap_or(u32::MAX);
@@ -41,17 +41,17 @@ impl Terms {
     }
 }
 
-/// The tokens of one path that this worker holds, and what it has learned about how many it needs.
+/// This worker's leased tokens for one path, and its recent demand.
 #[derive(Debug, Default)]
-pub(crate) struct Lease {
+pub(crate) struct TokenLease {
     tokens: u32,
     granted: u32,
     wanted: u32,
     expires: Option<Instant>,
 }
 
-impl Lease {
-    /// Uses one token, if there is one that is still good.
+impl TokenLease {
+    /// Spends one token. Returns false if no valid token is left.
     pub(crate) fn spend(&mut self, now: Instant) -> bool {
         if self.expires.is_none_or(|expires| expires <= now) || self.tokens == 0 {
             return false;
@@ -60,17 +60,18 @@ impl Lease {
         true
     }
 
-    /// Puts a token back that was spent and not used, unless it was one of another lease.
+    /// Puts an unused token back, unless it belongs to an earlier lease.
     pub(crate) fn put_back(&mut self, expires: Instant) {
         self.tokens += u32::from(self.expires == Some(expires));
     }
 
-    /// Until when the tokens are good.
+    /// When the tokens expire.
     pub(crate) fn expires(&self) -> Option<Instant> {
         self.expires
     }
 
-    /// How many tokens to ask for: twice as many where the last ones were used up, or else as many as were used.
+    /// How many tokens to request: twice the last request if no token is left, otherwise the number
+    /// that was used.
     pub(crate) fn demand(&mut self, chunk: u32) -> u32 {
         let next = match self.tokens {
             0 => self.wanted.saturating_mul(2),
@@ -80,7 +81,7 @@ impl Lease {
         self.wanted
     }
 
-    /// Takes in `granted` tokens, of which the first is already used.
+    /// Stores `granted` tokens. The caller uses the first one.
     pub(crate) fn fill(&mut self, granted: u32, expires: Instant) {
         self.tokens = granted.saturating_sub(1);
         self.granted = granted;
@@ -101,12 +102,12 @@ mod tests {
             rate in 1_u32..100_000, burst in 1_u32..100_000, lease in 1_u64..1_000,
         ) {
             let limits = Limits::new(Some(Rate::per_second(rate)), 1).with_burst(burst);
-            let terms = Terms::of(&limits, Duration::from_millis(lease)).unwrap();
+            let terms = LeaseTerms::of(&limits, Duration::from_millis(lease)).unwrap();
             prop_assert!(terms.capacity >= 1);
             prop_assert!(terms.capacity >= terms.chunk, "a full bucket fills a lease");
             if terms.chunk > 1 {
-                let in_hand = terms.validity.as_secs_f64() * f64::from(rate);
-                prop_assert!(f64::from(terms.capacity) + in_hand <= f64::from(burst) + 1e-3);
+                let leased = terms.validity.as_secs_f64() * f64::from(rate);
+                prop_assert!(f64::from(terms.capacity) + leased <= f64::from(burst) + 1e-3);
             }
         }
     }
@@ -114,14 +115,14 @@ mod tests {
     #[test]
     fn a_path_without_a_rate_has_no_terms() {
         assert_eq!(
-            Terms::of(&Limits::new(None, 1), Duration::from_millis(200)),
+            LeaseTerms::of(&Limits::new(None, 1), Duration::from_millis(200)),
             None
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn tokens_are_not_hoarded_past_their_time() {
-        let mut lease = Lease::default();
+    async fn leased_tokens_expire() {
+        let mut lease = TokenLease::default();
         lease.fill(3, Instant::now() + Duration::from_millis(200));
         assert!(lease.spend(Instant::now()));
         tokio::time::advance(Duration::from_millis(200)).await;
@@ -129,9 +130,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_token_that_was_not_used_is_as_good_as_before_and_no_longer() {
+    async fn a_returned_token_keeps_its_expiry() {
         let (mut lease, soon) = (
-            Lease::default(),
+            TokenLease::default(),
             Instant::now() + Duration::from_millis(200),
         );
         lease.fill(2, soon);
@@ -142,13 +143,13 @@ mod tests {
         lease.put_back(soon);
         assert!(
             !lease.spend(Instant::now()),
-            "it was one of the lease before"
+            "the token belongs to the previous lease"
         );
     }
 
     #[tokio::test(start_paused = true)]
     async fn leases_follow_the_demand() {
-        let mut lease = Lease::default();
+        let mut lease = TokenLease::default();
         let later = Instant::now() + Duration::from_secs(1);
         assert_eq!([1, 2, 4, 8], [(); 4].map(|()| lease.demand(20)));
         lease.fill(8, later);
@@ -158,7 +159,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_small_grant_does_not_lower_the_next_demand() {
-        let mut lease = Lease::default();
+        let mut lease = TokenLease::default();
         let later = Instant::now() + Duration::from_secs(1);
         while lease.demand(20) < 20 {}
         lease.fill(1, later);

@@ -15,7 +15,7 @@
 //!   `token_queue.rs`) and among workers (`scripts/admit.lua`).
 //! - If other workers have all slots of a path, a worker without a slot gets one within a heartbeat and the time of
 //!   one message. A site without a slot gets the next one that its worker gives up. It gets it at once if its mail is
-//!   transactional and the other site's mail is not ([`SlotGuard::is_wanted`]; `holdings.rs`).
+//!   transactional and the other site's mail is not ([`SlotGuard::is_wanted`]; `slot_table.rs`).
 //! - If Redis is down, slow or wiped, mail is still sent, and the limits still hold. Each worker uses its share of
 //!   the limits ([`Mode::Local`]; `gate.rs`, `path_use.rs`). `scripts/epoch.lua` distinguishes a wiped Redis from an
 //!   idle one. Mail that was sent in the meantime is not counted later, so the return of Redis can cost a path one
@@ -23,19 +23,19 @@
 //!
 //! Redis must not evict keys (`maxmemory-policy noeviction`): a missing bucket counts as full.
 
-mod asking;
 mod bucket;
 mod gate;
 mod heartbeat;
-mod holdings;
 mod lease;
 mod limits;
 mod link;
 mod path_use;
 mod release;
+mod requests;
 mod scripts;
 mod settings;
 mod slot;
+mod slot_table;
 mod slot_ticket;
 mod throttle;
 mod token_queue;

@@ -13,19 +13,20 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// At most `rate` messages, with a burst of one second's worth, over at most `connections` connections.
+    /// At most `rate` messages over at most `connections` connections. The burst is one second of
+    /// the rate.
     ///
-    /// No rate is no limit on it; 0 connections close the path.
+    /// A `rate` of `None` is unlimited. 0 connections close the path.
     pub fn new(rate: Option<Rate>, connections: u32) -> Self {
         Self {
             rate,
             burst: 1,
             connections,
         }
-        .with_burst(rate.map_or(1, second_worth))
+        .with_burst(rate.map_or(1, messages_per_second))
     }
 
-    /// The same with another burst: how many messages may go at once after a pause; at least 1.
+    /// Sets the burst: how many messages may go at once after a pause. The minimum is 1.
     pub fn with_burst(self, burst: u32) -> Self {
         Self {
             burst: burst.max(1),
@@ -48,11 +49,12 @@ impl Limits {
         self.connections
     }
 
-    /// What one of `workers` that uses the path in this way may do when it cannot ask the others. Never nothing, where there is
-    /// something to share.
+    /// The local share of one of `workers`, for use without Redis. It has at least one connection,
+    /// unless the path is closed.
     ///
-    /// Those that use the path have most of the rate: others seldom have mail for it, because lanes are leased. A connection
-    /// that is open somewhere else hurts at once, and so those are shared among all.
+    /// The path's users get most of the rate. Other workers seldom have mail for it, because each
+    /// lane has one owner. Connections are divided evenly among all workers, because one connection
+    /// too many breaks the limit at once.
     pub(crate) fn share(&self, workers: u32, path_use: PathUse) -> Self {
         let workers = workers.max(1);
         let (parts, whole) = path_use.part(workers);
@@ -70,7 +72,7 @@ impl Limits {
     clippy::cast_sign_loss,
     reason = "a rate is positive and counts in u32; the cast saturates"
 )]
-fn second_worth(rate: Rate) -> u32 {
+fn messages_per_second(rate: Rate) -> u32 {
     rate.per_second_f64() as u32
 }
 

@@ -19,10 +19,10 @@ use crate::Settings;
 
 /// Requests that may wait to be written; the default of 50 makes bursts queue behind each other.
 const PIPELINE_BUFFER: usize = 1024;
-/// What the log says of a Redis that is slow or stands still.
-const LATE: &str = "redis did not answer in time";
+/// The logged cause if Redis is slow or frozen.
+const TIMED_OUT: &str = "redis did not answer in time";
 
-/// Where limits hold.
+/// How the limits are enforced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// For all workers together, through Redis.
@@ -31,11 +31,11 @@ pub enum Mode {
     Local,
 }
 
-/// Redis failed or was late, and is now given up.
+/// A call to Redis failed or timed out, or there is no connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Away;
+pub(crate) struct Unavailable;
 
-/// A connection, and which one it is: a late failure must not close its successor.
+/// A connection with its generation, so that a late failure does not close a newer connection.
 #[derive(Clone)]
 pub(crate) struct Connection {
     redis: MultiplexedConnection,
@@ -55,8 +55,8 @@ pub(crate) struct Link {
 struct State {
     connection: Option<Connection>,
     dialled: u64,
-    /// Since when the log says that Redis is away.
-    mourned: Option<Instant>,
+    /// When the current outage was logged.
+    outage_since: Option<Instant>,
 }
 
 impl Link {
@@ -89,48 +89,48 @@ impl Link {
     }
 
     /// Runs a script, within the deadline.
-    pub(crate) async fn ask<T: FromRedisValue>(
+    pub(crate) async fn run_script<T: FromRedisValue>(
         &self,
         connection: &Connection,
         script: &ScriptInvocation<'_>,
-    ) -> Result<T, Away> {
+    ) -> Result<T, Unavailable> {
         let mut redis = connection.redis.clone();
         let answer = timeout(self.deadline, script.invoke_async(&mut redis)).await;
-        self.judge(connection, answer)
+        self.check_reply(connection, answer)
     }
 
     /// Runs commands that need no answer, within the deadline.
-    pub(crate) async fn tell(
+    pub(crate) async fn run_commands(
         &self,
         connection: &Connection,
         commands: &Pipeline,
-    ) -> Result<(), Away> {
+    ) -> Result<(), Unavailable> {
         let mut redis = connection.redis.clone();
         let answer = timeout(self.deadline, commands.exec_async(&mut redis)).await;
-        self.judge(connection, answer)
+        self.check_reply(connection, answer)
     }
 
-    fn judge<T>(
+    fn check_reply<T>(
         &self,
         connection: &Connection,
         answer: Result<Result<T, RedisError>, tokio::time::error::Elapsed>,
-    ) -> Result<T, Away> {
+    ) -> Result<T, Unavailable> {
         match answer {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(self.give_up(connection, &error)),
-            Err(_elapsed) => Err(self.give_up(connection, &LATE)),
+            Ok(Err(error)) => Err(self.disconnect(connection, &error)),
+            Err(_elapsed) => Err(self.disconnect(connection, &TIMED_OUT)),
         }
     }
 
-    /// A new connection, not yet in use.
-    pub(crate) async fn dial(&self) -> Result<Connection, Away> {
+    /// Opens a new connection, but does not use it yet.
+    pub(crate) async fn dial(&self) -> Result<Connection, Unavailable> {
         let dialled = self
             .client
             .get_multiplexed_async_connection_with_config(&self.config);
         let redis = match timeout(self.connect_timeout, dialled).await {
             Ok(Ok(redis)) => redis,
-            Ok(Err(error)) => return Err(self.mourn(&mut self.state(), &error)),
-            Err(_elapsed) => return Err(self.mourn(&mut self.state(), &LATE)),
+            Ok(Err(error)) => return Err(self.start_outage(&mut self.state(), &error)),
+            Err(_elapsed) => return Err(self.start_outage(&mut self.state(), &TIMED_OUT)),
         };
         let mut state = self.state();
         state.dialled += 1;
@@ -140,16 +140,16 @@ impl Link {
         })
     }
 
-    /// For how long Redis has been away, by what the log says; `None` where its return is none.
-    pub(crate) fn away_for(&self) -> Option<Duration> {
-        self.state().mourned.map(|since| since.elapsed())
+    /// How long the current outage has lasted. `None` if there is no outage.
+    pub(crate) fn outage_duration(&self) -> Option<Duration> {
+        self.state().outage_since.map(|since| since.elapsed())
     }
 
-    /// Puts `connection` in use.
+    /// Starts to use `connection`, and changes to [`Mode::Shared`].
     pub(crate) fn restore(&self, connection: Connection) {
         let mut state = self.state();
         state.connection = Some(connection);
-        match state.mourned.take() {
+        match state.outage_since.take() {
             Some(_) => tracing::info!("redis answers again, workers share limits"),
             None => tracing::info!("workers share limits through redis"),
         }
@@ -157,25 +157,29 @@ impl Link {
     }
 
     /// Stops using `connection`, unless that happened already.
-    pub(crate) fn give_up(&self, connection: &Connection, cause: &dyn std::fmt::Display) -> Away {
+    pub(crate) fn disconnect(
+        &self,
+        connection: &Connection,
+        cause: &dyn std::fmt::Display,
+    ) -> Unavailable {
         let mut state = self.state();
         match &state.connection {
-            Some(current) if current.generation != connection.generation => Away,
+            Some(current) if current.generation != connection.generation => Unavailable,
             Some(_) => {
                 state.connection = None;
                 self.mode.send_replace(Mode::Local);
-                self.mourn(&mut state, cause)
+                self.start_outage(&mut state, cause)
             }
-            None => self.mourn(&mut state, cause),
+            None => self.start_outage(&mut state, cause),
         }
     }
 
-    fn mourn(&self, state: &mut State, cause: &dyn std::fmt::Display) -> Away {
-        if state.mourned.is_none() {
-            state.mourned = Some(Instant::now());
+    fn start_outage(&self, state: &mut State, cause: &dyn std::fmt::Display) -> Unavailable {
+        if state.outage_since.is_none() {
+            state.outage_since = Some(Instant::now());
             tracing::warn!(error = %cause, "redis does not answer, each worker keeps to its share of the limits");
         }
-        Away
+        Unavailable
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -1,19 +1,19 @@
 //! How many other workers use a path, and this worker's share of the rate while Redis does not answer.
 
-/// Of so many parts of a rate those that use the path have all but one, which is for those that do not yet.
+/// A rate is divided into this many parts. Newcomers share one part, and users share the rest.
 const PARTS: u32 = 5;
 
 /// How a worker uses a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PathUse {
-    /// It does not use the path, or not all that do know of it.
+    /// The worker does not use the path, or the other users have not all confirmed it yet.
     Newcomer,
-    /// It is one of so many that use the path, at most, and all of these know of it.
+    /// The worker is a confirmed user, and the path has at most this many.
     Among(u32),
 }
 
 impl PathUse {
-    /// What `users` says, the last answer of `admit.lua`.
+    /// Interprets the user count from `admit.lua`.
     pub(crate) fn of(users: i32) -> Self {
         match u32::try_from(users) {
             Ok(sharers) if sharers > 0 => Self::Among(sharers),
@@ -21,9 +21,11 @@ impl PathUse {
         }
     }
 
-    /// Its part of a rate, where `workers` are alive: so many parts of a whole. Together they are no more than the whole, as long as
-    /// those that say [`PathUse::Among`] are no more than each of them says, and all know of all that are alive. One that has just
-    /// started, and of which the others hear with their next heartbeat, has a newcomer's part beside that.
+    /// This worker's fraction of a rate, as numerator and denominator, with `workers` live workers.
+    ///
+    /// The fractions add up to at most 1, unless a worker underestimates the confirmed users or the
+    /// live workers. A worker that has just started adds a newcomer's fraction, until the others
+    /// count it at their next heartbeat.
     pub(crate) fn part(self, workers: u32) -> (u32, u32) {
         match self {
             Self::Among(sharers) if sharers >= workers => (1, workers.max(1)),

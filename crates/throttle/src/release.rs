@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 use crate::gate::Gate;
-use crate::holdings::SlotId;
+use crate::slot_table::SlotId;
 
-/// A slot to be given back in Redis. Dropped once Redis has been told, or cannot be.
+/// A pending release of a slot. It is dropped once Redis has the release, or is unavailable.
 #[derive(Debug)]
 pub(crate) struct Release {
     pub(crate) gate: Arc<Gate>,
@@ -31,7 +31,7 @@ impl Drop for Release {
     }
 }
 
-/// How many slots of a path this worker has given back, and how many of those are done with: Redis was told, or could not be.
+/// Counts the releases of a path that have begun, and those that have succeeded or failed.
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
     begun: AtomicU64,
@@ -39,11 +39,11 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
-    /// Waits until none that was given back so far is still on its way: whoever asks for a slot sooner finds its own old one in
-    /// the way.
-    pub(crate) async fn settled(&self) {
+    /// Waits until all earlier releases have ended. Until then, Redis still counts those slots
+    /// against the limit.
+    pub(crate) async fn flushed(&self) {
         let begun = self.begun.load(Ordering::Relaxed);
-        // The sender lives as long as this does.
+        // Cannot fail: `self` owns the sender.
         let _ = self
             .ended
             .subscribe()

@@ -5,67 +5,68 @@ use std::time::Duration;
 use model::{Class, ClassTurns};
 use redis::{Script, ScriptInvocation};
 
-use crate::lease::Terms;
+use crate::lease::LeaseTerms;
 
-/// Both scripts; redis-rs sends them by hash and loads them again where Redis forgot them.
+/// Both scripts. redis-rs calls them by hash, and loads them if Redis does not have them.
 #[derive(Debug)]
 pub(crate) struct Scripts {
     admit: Script,
     beat: Script,
 }
 
-/// What every script is told about who asks.
+/// The arguments that both scripts take.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asker<'a> {
+pub(crate) struct Caller<'a> {
     pub(crate) epoch_key: &'a str,
     pub(crate) remembered_epoch: &'a str,
     pub(crate) proposed_epoch: &'a str,
     pub(crate) slot_ttl: Duration,
 }
 
-/// A question to `admit.lua`.
+/// A request to `admit.lua`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Question<'a> {
+pub(crate) struct AdmitRequest<'a> {
     pub(crate) rate_key: &'a str,
     pub(crate) slots_key: &'a str,
-    pub(crate) slot: Option<Slot<'a>>,
-    pub(crate) tokens: Option<Tokens>,
-    /// How many workers use the path, as this one heard last; none where that was just now.
+    pub(crate) slot: Option<SlotRequest<'a>>,
+    pub(crate) tokens: Option<TokenRequest>,
+    /// The last user count that this worker received. `None` if it needs no refresh.
     pub(crate) known_users: Option<i32>,
 }
 
-/// A connection slot that is asked for.
+/// A request for a slot.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Slot<'a> {
+pub(crate) struct SlotRequest<'a> {
     pub(crate) member: &'a str,
     pub(crate) connections: u32,
-    /// Whether it takes the place of one that this worker gave back of late.
+    /// Whether the slot replaces one that this worker released recently.
     pub(crate) replaces: bool,
-    /// Whether this worker has none of the path.
+    /// Whether this worker has no slot of the path.
     pub(crate) is_first: bool,
 }
 
-/// Tokens that are asked for.
+/// A request for tokens.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Tokens {
-    pub(crate) terms: Terms,
+pub(crate) struct TokenRequest {
+    pub(crate) terms: LeaseTerms,
     pub(crate) wanted: u32,
-    /// Of the mail that they are for.
+    /// The class of the mail that needs them.
     pub(crate) class: Class,
 }
 
 /// Whether a heartbeat is the first after an outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Presence {
-    Returning,
-    Steady,
+pub(crate) enum BeatKind {
+    AfterOutage,
+    Regular,
 }
 
-/// The verdict, the tokens granted, the wait in microseconds, the epoch, and how many workers use the path: negative where this one
-/// does not count itself in yet, 0 where it is not told.
+/// The verdict, the tokens granted, the wait in microseconds, the epoch, and the user count. See
+/// `admit.lua`.
 pub(crate) type AdmitReply = (u8, u32, u64, String, i32);
 
-/// The number of live workers, the epoch, its state as in `beat.lua`, and for each slot whether one of its path is to be given up.
+/// The number of live workers, the epoch, the cell's state, and for each slot whether its path must
+/// yield one. See `beat.lua`.
 pub(crate) type BeatReply = (u32, String, u8, Vec<bool>);
 
 /// What `admit.lua` decided.
@@ -80,21 +81,21 @@ pub(crate) enum Decision {
     ConnectionsInUse {
         wait: Duration,
     },
-    /// For `time`, tokens are taken from this worker's own share; the slot, where one was asked for, is granted.
-    OfShare {
+    /// The worker takes tokens from its local share for `time`. A requested slot is granted.
+    UseShare {
         time: Duration,
     },
 }
 
 impl Decision {
-    /// None where the reply is not one of `admit.lua`.
+    /// Returns `None` for an unknown verdict.
     pub(crate) fn read((verdict, tokens, wait, ..): &AdmitReply) -> Option<Self> {
         let wait = Duration::from_micros(*wait);
         match verdict {
             0 => Some(Self::Granted { tokens: *tokens }),
             1 => Some(Self::RateLimited { wait }),
             2 => Some(Self::ConnectionsInUse { wait }),
-            3 => Some(Self::OfShare { time: wait }),
+            3 => Some(Self::UseShare { time: wait }),
             _ => None,
         }
     }
@@ -114,19 +115,23 @@ impl Scripts {
         }
     }
 
-    pub(crate) fn admit(&self, asker: Asker<'_>, question: &Question<'_>) -> ScriptInvocation<'_> {
-        let mut call = self.admit.key(asker.epoch_key);
-        call.key(question.rate_key).key(question.slots_key);
-        asker.introduce(&mut call);
-        let slot = question.slot.unwrap_or(Slot {
+    pub(crate) fn admit(
+        &self,
+        caller: Caller<'_>,
+        request: &AdmitRequest<'_>,
+    ) -> ScriptInvocation<'_> {
+        let mut call = self.admit.key(caller.epoch_key);
+        call.key(request.rate_key).key(request.slots_key);
+        caller.add_arguments(&mut call);
+        let slot = request.slot.unwrap_or(SlotRequest {
             member: "",
             connections: 0,
             replaces: false,
             is_first: false,
         });
         call.arg(slot.member).arg(slot.connections);
-        match question.tokens {
-            Some(Tokens { terms, wanted, .. }) => call
+        match request.tokens {
+            Some(TokenRequest { terms, wanted, .. }) => call
                 .arg(u64::try_from(terms.interval.as_nanos()).unwrap_or(u64::MAX))
                 .arg(terms.capacity)
                 .arg(wanted)
@@ -135,30 +140,29 @@ impl Scripts {
         };
         call.arg(u8::from(slot.replaces))
             .arg(u8::from(slot.is_first));
-        let class = question.tokens.map(|tokens| tokens.class);
-        let known_users = question.known_users.map(|users| users.to_string());
+        let class = request.tokens.map(|tokens| tokens.class);
+        let known_users = request.known_users.map(|users| users.to_string());
         call.arg(class.map_or("", Class::as_str))
             .arg(ClassTurns::TRANSACTIONAL)
             .arg(known_users.unwrap_or_default());
         call
     }
 
-    /// A heartbeat of `worker`, which holds `slots`: each its key and its member. `presence` says whether it comes back
-    /// from an outage.
+    /// Builds a heartbeat of `worker`. Each of `slots` is a Redis key and a member.
     pub(crate) fn beat<'s>(
         &self,
-        asker: Asker<'_>,
+        caller: Caller<'_>,
         workers_key: &str,
         worker: &str,
-        presence: Presence,
+        beat_kind: BeatKind,
         slots: impl Iterator<Item = (&'s str, &'s str)>,
     ) -> ScriptInvocation<'_> {
-        let mut call = self.beat.key(asker.epoch_key);
+        let mut call = self.beat.key(caller.epoch_key);
         call.key(workers_key);
-        asker.introduce(&mut call);
-        call.arg(worker).arg(match presence {
-            Presence::Returning => 1,
-            Presence::Steady => 0,
+        caller.add_arguments(&mut call);
+        call.arg(worker).arg(match beat_kind {
+            BeatKind::AfterOutage => 1,
+            BeatKind::Regular => 0,
         });
         for (key, member) in slots {
             call.key(key).arg(member);
@@ -167,8 +171,8 @@ impl Scripts {
     }
 }
 
-impl Asker<'_> {
-    fn introduce(&self, call: &mut ScriptInvocation<'_>) {
+impl Caller<'_> {
+    fn add_arguments(&self, call: &mut ScriptInvocation<'_>) {
         let slot_ttl = u64::try_from(self.slot_ttl.as_micros()).unwrap_or(u64::MAX);
         call.arg(self.remembered_epoch)
             .arg(self.proposed_epoch)

@@ -13,15 +13,17 @@ pub struct Settings {
     pub worker: String,
     /// How long a slot outlives the last heartbeat of its worker. A heartbeat comes every third of it.
     pub slot_ttl: Duration,
-    /// How much of its rate a path may take from Redis at once.
+    /// How long leased tokens are valid, at most. A worker leases tokens for up to this time at
+    /// once.
     pub lease: Duration,
     /// The longest a call waits for Redis before it falls back to the local share.
     pub deadline: Duration,
     /// The longest an attempt to connect may take.
     pub connect_timeout: Duration,
-    /// Up to how long after Redis is back a worker still keeps to its share, so that not all return at once.
+    /// The maximum random delay before a worker uses Redis again after an outage, so that workers
+    /// do not all return at once. Also the delay before a local share opens.
     pub return_jitter: Duration,
-    /// Among how many workers limits are shared before Redis has ever said how many there are.
+    /// The number of workers to assume until Redis reports it.
     pub assumed_workers: u32,
 }
 

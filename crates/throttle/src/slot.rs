@@ -8,33 +8,34 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::gate::Gate;
-use crate::holdings::SlotId;
 use crate::release::Release;
+use crate::slot_table::SlotId;
 use crate::throttle::Throttle;
 use crate::waiter::Waiter;
 use crate::{Limits, Mode, Wait};
 
-/// How often it is looked whether a slot is wanted by now, without a sign: what waiters would send next changes, and so does
-/// how long a slot has been held.
-const RECONSIDERED: Duration = Duration::from_secs(1);
+/// How often an idle session checks, without a wakeup, whether its slot is wanted. The answer
+/// changes with the waiters' next messages and with the slot's age.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A slot that was or may have been granted. Dropped, it is given on or back, unless it was withdrawn.
+/// A slot that was or may have been granted. On drop it is handed over or released, unless it was
+/// withdrawn.
 #[derive(Debug)]
-pub(crate) struct HeldSlot {
+pub(crate) struct OwnedSlot {
     throttle: Throttle,
     pub(crate) gate: Arc<Gate>,
     pub(crate) id: SlotId,
     withdrawn: bool,
 }
 
-impl HeldSlot {
-    /// A new slot, to be asked for.
+impl OwnedSlot {
+    /// A new slot that is not requested yet.
     pub(crate) fn new(throttle: &Throttle, gate: Arc<Gate>) -> Self {
         let id = throttle.inner.next_slot();
         Self::of(throttle, gate, id)
     }
 
-    /// The slot `id`, which nobody else holds.
+    /// Takes ownership of slot `id`. It must have no other owner.
     pub(crate) fn of(throttle: &Throttle, gate: Arc<Gate>, id: SlotId) -> Self {
         Self {
             throttle: throttle.clone(),
@@ -49,23 +50,23 @@ impl HeldSlot {
         self.withdrawn = true;
     }
 
-    /// Whether Redis renewed the slot of late, with margin: a heartbeat comes every third of the time to live, and a quarter
-    /// is left for closing.
+    /// Whether Redis renewed the slot within three quarters of its TTL. A heartbeat comes every
+    /// third of the TTL, and the last quarter is for closing the connection.
     fn is_renewed(&self) -> bool {
         let slot_ttl = self.throttle.inner.settings.slot_ttl;
-        let holdings = self.gate.holdings();
-        holdings.is_renewed(self.id, slot_ttl.mul_f64(0.75))
+        let slot_table = self.gate.slot_table();
+        slot_table.is_renewed(self.id, slot_ttl.mul_f64(0.75))
     }
 }
 
-impl Drop for HeldSlot {
+impl Drop for OwnedSlot {
     fn drop(&mut self) {
-        if self.withdrawn || self.is_renewed() && self.gate.holdings().bequeath(self.id) {
+        if self.withdrawn || self.is_renewed() && self.gate.slot_table().hand_over(self.id) {
             return;
         }
         let release = Release::new(&self.gate, self.id);
-        self.gate.holdings().release(self.id);
-        // Without a heartbeat nobody renews the slot either, and it expires.
+        self.gate.slot_table().release(self.id);
+        // If the heartbeat has ended, the slot expires in Redis.
         let _ = self.throttle.releases.send(release);
     }
 }
@@ -73,44 +74,44 @@ impl Drop for HeldSlot {
 /// The right to have one connection open on a path, and to send over it.
 #[derive(Debug)]
 pub struct SlotGuard {
-    slot: HeldSlot,
+    slot: OwnedSlot,
     path: model::Path,
     waiter: Arc<dyn Waiter>,
     granted_at: Instant,
-    /// Whether it has a token that came with it.
-    first: AtomicBool,
-    /// Whether a message was sent by it, or is about to be.
+    /// Whether the slot came with a token that is still unused.
+    has_first_token: AtomicBool,
+    /// Whether the session has taken a token for a message.
     has_served: AtomicBool,
 }
 
 impl SlotGuard {
     /// A slot that was granted to `waiter` with the token of its first message.
-    pub(crate) fn granted(slot: HeldSlot, path: model::Path, waiter: Arc<dyn Waiter>) -> Self {
+    pub(crate) fn granted(slot: OwnedSlot, path: model::Path, waiter: Arc<dyn Waiter>) -> Self {
         Self {
-            first: AtomicBool::new(true),
-            ..Self::inherited(slot, path, waiter)
+            has_first_token: AtomicBool::new(true),
+            ..Self::assigned(slot, path, waiter)
         }
     }
 
     /// A slot that another waiter of this worker has given up for `waiter`.
-    pub(crate) fn inherited(slot: HeldSlot, path: model::Path, waiter: Arc<dyn Waiter>) -> Self {
+    pub(crate) fn assigned(slot: OwnedSlot, path: model::Path, waiter: Arc<dyn Waiter>) -> Self {
         Self {
             slot,
             path,
             waiter,
             granted_at: Instant::now(),
-            first: AtomicBool::new(false),
+            has_first_token: AtomicBool::new(false),
             has_served: AtomicBool::new(false),
         }
     }
 
     /// Whether this worker still has the slot, with a safety margin. If not, another worker may get it: finish the
     /// current message and close the connection.
-    pub fn is_fresh(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let inner = &self.slot.throttle.inner;
-        let HeldSlot { gate, id, .. } = &self.slot;
+        let OwnedSlot { gate, id, .. } = &self.slot;
         let is_within_share = || gate.is_within_share(*id, &inner.share(gate, &gate.limits()));
-        if inner.shares_slots() {
+        if inner.limits_slots_locally() {
             return is_within_share();
         }
         if self.slot.is_renewed() {
@@ -126,21 +127,22 @@ impl SlotGuard {
     /// current message and close the connection. Another waiter gets the slot only after a message was sent with it,
     /// so that no connection is useless.
     pub fn is_wanted(&self) -> bool {
-        let mut holdings = self.slot.gate.holdings();
-        holdings.is_wanted_elsewhere(self.slot.id)
-            || self.has_served.load(Ordering::Relaxed) && holdings.is_wanted_here(self.slot.id)
+        let mut slot_table = self.slot.gate.slot_table();
+        slot_table.should_yield_to_worker(self.slot.id)
+            || self.has_served.load(Ordering::Relaxed)
+                && slot_table.should_yield_to_waiter(self.slot.id)
     }
 
     /// Waits until the slot is wanted, for an idle session.
     pub async fn wanted(&self) {
         loop {
-            let stirred = self.slot.gate.stirred.notified();
+            let slot_wanted = self.slot.gate.slot_wanted.notified();
             if self.is_wanted() {
                 return;
             }
             tokio::select! {
-                () = stirred => {}
-                () = sleep(RECONSIDERED) => {}
+                () = slot_wanted => {}
+                () = sleep(RECHECK_INTERVAL) => {}
             }
         }
     }
@@ -164,9 +166,9 @@ impl SlotGuard {
         self.has_served.store(true, Ordering::Relaxed);
     }
 
-    /// The token that came with the slot, once, and not after a time to live.
+    /// Takes the token that came with the slot. It expires after one slot TTL.
     fn first_token(&self) -> bool {
         let slot_ttl = self.slot.throttle.inner.settings.slot_ttl;
-        self.first.swap(false, Ordering::Relaxed) && self.granted_at.elapsed() < slot_ttl
+        self.has_first_token.swap(false, Ordering::Relaxed) && self.granted_at.elapsed() < slot_ttl
     }
 }

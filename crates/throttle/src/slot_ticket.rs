@@ -5,54 +5,55 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::gate::Gate;
-use crate::holdings::SlotWaiterId;
-use crate::slot::HeldSlot;
+use crate::slot::OwnedSlot;
+use crate::slot_table::SlotWaiterId;
 use crate::throttle::Throttle;
 use crate::waiter::Waiter;
 
-/// With it a waiter without a slot waits for one. Dropped, it waits no more, and what it was given and has not taken goes to others.
+/// A waiter's registration for the next free slot. On drop, an assigned slot that the waiter has
+/// not taken is handed over or released.
 #[derive(Debug)]
 pub(crate) struct SlotTicket {
     throttle: Throttle,
     gate: Arc<Gate>,
     id: SlotWaiterId,
-    called: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 impl SlotTicket {
-    /// None where `waiter` has a slot of the path, or waits already: one is enough.
+    /// Returns `None` if `waiter` has a slot of the path, or already waits for one.
     pub(crate) fn join(
         throttle: &Throttle,
         gate: &Arc<Gate>,
         waiter: &Arc<dyn Waiter>,
     ) -> Option<Self> {
-        let (id, called) = gate.holdings().add_waiter(waiter)?;
-        gate.stirred.notify_waiters();
+        let (id, wakeup) = gate.slot_table().add_waiter(waiter)?;
+        gate.slot_wanted.notify_waiters();
         Some(Self {
             throttle: throttle.clone(),
             gate: Arc::clone(gate),
             id,
-            called,
+            wakeup,
         })
     }
 
     /// Waits for a slot.
-    pub(crate) async fn inherited(&self) -> HeldSlot {
+    pub(crate) async fn assigned(&self) -> OwnedSlot {
         loop {
-            let inherited = self.gate.holdings().inherited(self.id);
-            if let Some(id) = inherited {
-                return HeldSlot::of(&self.throttle, Arc::clone(&self.gate), id);
+            let assigned = self.gate.slot_table().take_assigned(self.id);
+            if let Some(id) = assigned {
+                return OwnedSlot::of(&self.throttle, Arc::clone(&self.gate), id);
             }
-            self.called.notified().await;
+            self.wakeup.notified().await;
         }
     }
 }
 
 impl Drop for SlotTicket {
     fn drop(&mut self) {
-        let left = self.gate.holdings().remove_waiter(self.id);
+        let left = self.gate.slot_table().remove_waiter(self.id);
         if let Some(id) = left {
-            drop(HeldSlot::of(&self.throttle, Arc::clone(&self.gate), id));
+            drop(OwnedSlot::of(&self.throttle, Arc::clone(&self.gate), id));
         }
     }
 }

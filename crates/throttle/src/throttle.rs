@@ -1,5 +1,5 @@
 //! The interface of a worker: asks for a slot with its first token, or for a token. `waiting.rs` waits for them, and
-//! `asking.rs` sends the requests to Redis.
+//! `requests.rs` sends the requests to Redis.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -13,15 +13,15 @@ use tokio::time::{Instant, timeout};
 
 use crate::gate::Gate;
 use crate::heartbeat;
-use crate::lease::Terms;
-use crate::link::{Away, Link};
+use crate::lease::LeaseTerms;
+use crate::link::{Link, Unavailable};
 use crate::path_use::PathUse;
 use crate::release::Release;
-use crate::scripts::{Asker, Decision, Scripts, Tokens};
-use crate::slot::HeldSlot;
+use crate::scripts::{Caller, Decision, Scripts, TokenRequest};
+use crate::slot::OwnedSlot;
 use crate::{Limits, Mode, Reason, Settings, SlotGuard, Wait, Waiter};
 
-/// The configured address is not one of a Redis.
+/// The configured address is not a valid Redis URL.
 #[derive(Debug, thiserror::Error)]
 #[error("not the address of a Redis")]
 pub struct AddressError(#[source] redis::RedisError);
@@ -33,7 +33,7 @@ pub struct Throttle {
     pub(crate) releases: mpsc::UnboundedSender<Release>,
 }
 
-/// What the handles and the heartbeat share.
+/// The state that the handles and the heartbeat share.
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) settings: Settings,
@@ -45,20 +45,20 @@ pub(crate) struct Inner {
     pub(crate) workers_key: String,
     epoch: Mutex<Arc<str>>,
     workers: AtomicU32,
-    /// Since when every heartbeat has found the cell settling after a wipe.
-    settling: Mutex<Option<Instant>>,
-    /// When this worker came back last from an outage.
-    returned: Mutex<Option<Instant>>,
+    /// Since when every heartbeat has found the cell in recovery after a wipe.
+    recovering_since: Mutex<Option<Instant>>,
+    /// When this worker's last outage ended.
+    reconnected_at: Mutex<Option<Instant>>,
     slots: AtomicU64,
     gates: Mutex<HashMap<Path, Arc<Gate>>>,
 }
 
-/// Why a slot is not had.
+/// A refused request for a slot.
 enum Refusal {
-    /// Redis said no.
-    Certain(Wait),
-    /// Redis may have granted before it failed, or has, and so the slot must be released.
-    Unheard(Wait),
+    /// Redis has not granted the slot.
+    NotGranted(Wait),
+    /// Redis has granted the slot, or may have before it failed. The slot must be released.
+    MaybeGranted(Wait),
 }
 
 impl Throttle {
@@ -80,8 +80,8 @@ impl Throttle {
             workers_key: format!("{{{}}}:workers", settings.cell),
             epoch: Mutex::new("".into()),
             workers: AtomicU32::new(settings.assumed_workers.max(1)),
-            settling: Mutex::default(),
-            returned: Mutex::default(),
+            recovering_since: Mutex::default(),
+            reconnected_at: Mutex::default(),
             slots: AtomicU64::new(0),
             gates: Mutex::default(),
             settings,
@@ -102,101 +102,108 @@ impl Throttle {
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
         let gate = self.inner.gate(path, limits);
-        if gate.holdings().is_left_by(waiter) {
+        if gate.slot_table().others_go_before(waiter) {
             return Err(Wait::for_connection(Duration::MAX));
         }
-        let mut slot = HeldSlot::new(self, gate);
-        // What this worker holds is used first, or it would expire.
-        let in_hand = match limits.rate() {
+        let mut slot = OwnedSlot::new(self, gate);
+        // Use a leased token first, or it would expire.
+        let token_expiry = match limits.rate() {
             Some(_) => slot.gate.spend(),
             None => None,
         };
-        let opened = self.open_with(&slot, limits, waiter, in_hand).await;
+        let opened = self.open_with(&slot, limits, waiter, token_expiry).await;
         if opened.is_err()
-            && let Some(expires) = in_hand
+            && let Some(expires) = token_expiry
         {
             slot.gate.put_back(expires);
         }
         match opened {
             Ok(()) => Ok(SlotGuard::granted(slot, path.clone(), Arc::clone(waiter))),
-            Err(Refusal::Certain(wait)) => {
+            Err(Refusal::NotGranted(wait)) => {
                 slot.withdraw();
                 Err(wait)
             }
-            Err(Refusal::Unheard(wait)) => Err(wait),
+            Err(Refusal::MaybeGranted(wait)) => Err(wait),
         }
     }
 
-    /// The same for `slot`, and perhaps with the token in hand, which is good until then.
+    /// Requests `slot`. `token_expiry` is set if the caller already has a leased token.
     async fn open_with(
         &self,
-        slot: &HeldSlot,
+        slot: &OwnedSlot,
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
-        in_hand: Option<Instant>,
+        token_expiry: Option<Instant>,
     ) -> Result<(), Refusal> {
         let (gate, asked_at) = (&slot.gate, Instant::now());
         let share = self.inner.share(gate, limits);
-        if self.inner.is_just_back() && gate.holdings().len() >= share.connections() as usize {
-            return Err(Refusal::Certain(Wait::for_connection(Duration::MAX)));
+        if self.inner.reconnected_recently()
+            && gate.slot_table().len() >= share.connections() as usize
+        {
+            return Err(Refusal::NotGranted(Wait::for_connection(Duration::MAX)));
         }
-        let of_share = |delay| gate.open_of_share(slot.id, waiter, &share, delay);
-        let terms = match in_hand {
+        let open_locally = |delay| gate.open_from_share(slot.id, waiter, &share, delay);
+        let terms = match token_expiry {
             Some(_) => None,
-            None => Terms::of(limits, self.inner.settings.lease),
+            None => LeaseTerms::of(limits, self.inner.settings.lease),
         };
-        let tokens = terms.map(|terms| Tokens {
+        let tokens = terms.map(|terms| TokenRequest {
             terms,
             wanted: 1,
             class: waiter.class(),
         });
         if self.mode() == Mode::Shared {
-            // Late, it asks all the same: at worst its own old slot is in the way.
-            let _ = timeout(self.inner.settings.deadline, gate.releases.settled()).await;
+            // Continue after a timeout. At worst, Redis still counts a released slot.
+            let _ = timeout(self.inner.settings.deadline, gate.releases.flushed()).await;
         }
         let decision = match self.inner.link.connection() {
             Some(connection) => {
-                let most = limits.connections();
-                let asked = self.inner.ask_for_slot(&connection, slot, most, tokens);
+                let max_connections = limits.connections();
+                let asked = self
+                    .inner
+                    .request_slot(&connection, slot, max_connections, tokens);
                 asked.await
             }
-            None => Err(Away),
+            None => Err(Unavailable),
         };
         match decision {
-            Ok(Decision::Granted { .. }) if tokens.is_some() => gate.leave_share(),
+            Ok(Decision::Granted { .. }) if tokens.is_some() => gate.reset_share(),
             Ok(Decision::Granted { .. }) => {}
             Ok(Decision::RateLimited { wait }) => {
-                gate.leave_share();
-                return Err(Refusal::Certain(Wait::for_token(wait)));
+                gate.reset_share();
+                return Err(Refusal::NotGranted(Wait::for_token(wait)));
             }
             // The slot is granted; without a token for it, it is given back.
-            Ok(Decision::OfShare { time }) => {
-                gate.keep_apart(&share, time).map_err(Refusal::Unheard)?;
+            Ok(Decision::UseShare { time }) => {
+                gate.use_share_for(&share, time)
+                    .map_err(Refusal::MaybeGranted)?;
             }
             Ok(Decision::ConnectionsInUse { wait }) => {
-                return match self.inner.shares_slots() && of_share(Duration::ZERO).is_ok() {
+                return match self.inner.limits_slots_locally()
+                    && open_locally(Duration::ZERO).is_ok()
+                {
                     true => Ok(()),
-                    false => Err(Refusal::Certain(Wait::for_connection(wait))),
+                    false => Err(Refusal::NotGranted(Wait::for_connection(wait))),
                 };
             }
-            Err(Away) => {
+            Err(Unavailable) => {
                 let delay = self.inner.settings.return_jitter;
-                return of_share(delay).map_err(Refusal::Unheard);
+                return open_locally(delay).map_err(Refusal::MaybeGranted);
             }
         }
-        gate.holdings().hold(slot.id, waiter, asked_at);
+        gate.slot_table().insert(slot.id, waiter, asked_at);
         Ok(())
     }
 
-    /// Asks for one token of `path` for `waiter`: the permission to send one message now. It is refused where others wait for
-    /// one that come first.
+    /// Asks for one token of `path` for `waiter`: the right to send one message now. Also refuses
+    /// if it is the turn of waiters of the other class.
     pub async fn take(
         &self,
         path: &Path,
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<(), Wait> {
-        let Some(terms) = Terms::of(limits, self.inner.settings.lease) else {
+        let Some(terms) = LeaseTerms::of(limits, self.inner.settings.lease) else {
             return Ok(());
         };
         let gate = self.inner.gate(path, limits);
@@ -212,13 +219,13 @@ impl Throttle {
         Ok(())
     }
 
-    /// What mail of `path` waits for in this worker, if it does.
-    pub fn lacks(&self, path: &Path) -> Option<Reason> {
+    /// The limit that delays the mail of `path` in this worker, if any.
+    pub fn bottleneck(&self, path: &Path) -> Option<Reason> {
         let gate = self.inner.gates().get(path).map(Arc::clone);
-        gate?.lacks()
+        gate?.bottleneck()
     }
 
-    /// Where limits hold at the moment.
+    /// How the limits are enforced at the moment.
     pub fn mode(&self) -> Mode {
         self.inner.link.mode()
     }
@@ -235,8 +242,8 @@ impl Throttle {
 }
 
 impl Inner {
-    pub(crate) fn asker<'a>(&'a self, epoch: &'a str) -> Asker<'a> {
-        Asker {
+    pub(crate) fn caller<'a>(&'a self, epoch: &'a str) -> Caller<'a> {
+        Caller {
             epoch_key: &self.epoch_key,
             remembered_epoch: epoch,
             proposed_epoch: &self.worker,
@@ -268,48 +275,61 @@ impl Inner {
         self.workers.load(Ordering::Relaxed)
     }
 
-    /// Takes in what a heartbeat learned: how many workers are alive, and the cell's state as `beat.lua` says it.
+    /// Stores the number of live workers and the cell's state from `beat.lua`.
     ///
-    /// A Redis that was wiped or away does not know all workers yet: until the cell has settled, none is missed.
-    pub(crate) fn learn_cell(&self, live: u32, state: u8) {
+    /// After a wipe or an outage, Redis does not know all workers yet. So the number can only grow
+    /// until the cell is stable.
+    pub(crate) fn update_cell(&self, live: u32, state: u8) {
         match state {
             0 => self.workers.store(live.max(1), Ordering::Relaxed),
             _ => drop(self.workers.fetch_max(live, Ordering::Relaxed)),
         }
-        let mut settling = self.settling.lock().unwrap_or_else(PoisonError::into_inner);
-        *settling = match state {
-            2 => Some(settling.unwrap_or_else(Instant::now)),
+        let mut recovering_since = self
+            .recovering_since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *recovering_since = match state {
+            2 => Some(recovering_since.unwrap_or_else(Instant::now)),
             _ => None,
         };
     }
 
-    /// Whether Redis is wiped again and again, so that it never knows all slots: then each worker keeps to its share
-    /// of them, as if Redis were away.
-    pub(crate) fn shares_slots(&self) -> bool {
-        let settling = self.settling.lock().unwrap_or_else(PoisonError::into_inner);
-        settling.is_some_and(|since| since.elapsed() > self.settings.slot_ttl.mul_f64(1.5))
+    /// Whether Redis is wiped so often that the recovery never ends. Each worker then keeps to its
+    /// local share of the slots, as if Redis were down.
+    pub(crate) fn limits_slots_locally(&self) -> bool {
+        let recovering_since = self
+            .recovering_since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        recovering_since.is_some_and(|since| since.elapsed() > self.settings.slot_ttl.mul_f64(1.5))
     }
 
-    /// Takes note of the end of an outage.
-    pub(crate) fn come_back(&self) {
-        let mut returned = self.returned.lock().unwrap_or_else(PoisonError::into_inner);
-        *returned = Some(Instant::now());
+    /// Records the end of an outage.
+    pub(crate) fn record_reconnect(&self) {
+        let mut reconnected_at = self
+            .reconnected_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *reconnected_at = Some(Instant::now());
     }
 
-    /// Whether others may be about to come back from the same outage: Redis may have forgotten what they hold, and would give it to
-    /// whoever is back first.
-    fn is_just_back(&self) -> bool {
-        let returned = self.returned.lock().unwrap_or_else(PoisonError::into_inner);
-        returned.is_some_and(|at| at.elapsed() < self.settings.slot_ttl)
+    /// Whether other workers may still return from the same outage. Their slots may have expired in
+    /// Redis, and the first worker to reconnect must not take them.
+    fn reconnected_recently(&self) -> bool {
+        let reconnected_at = self
+            .reconnected_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        reconnected_at.is_some_and(|at| at.elapsed() < self.settings.slot_ttl)
     }
 
-    /// What this worker may do alone on a path.
+    /// This worker's local share of a path's limits.
     pub(crate) fn share(&self, gate: &Gate, limits: &Limits) -> Limits {
         if Sabotage::OpenThrottle.is_on() {
             return Limits::new(None, limits.connections());
         }
         let workers = self.workers();
-        // Where Redis never answered, all of the assumed workers may use it.
+        // If Redis has never answered, assume that all workers use the path.
         let path_use = match self.epoch().is_empty() {
             true => PathUse::Among(workers),
             false => gate.path_use(),
@@ -317,14 +337,14 @@ impl Inner {
         limits.share(workers, path_use)
     }
 
-    /// What is known of `path`, whose limits are now `limits`.
+    /// Returns the gate of `path`, and sets its limits.
     pub(crate) fn gate(&self, path: &Path, limits: &Limits) -> Arc<Gate> {
-        let gate = self.known_gate(path, limits);
-        gate.learn(limits);
+        let gate = self.get_or_create_gate(path, limits);
+        gate.set_limits(limits);
         gate
     }
 
-    fn known_gate(&self, path: &Path, limits: &Limits) -> Arc<Gate> {
+    fn get_or_create_gate(&self, path: &Path, limits: &Limits) -> Arc<Gate> {
         let mut gates = self.gates();
         if let Some(gate) = gates.get(path) {
             return Arc::clone(gate);
@@ -334,7 +354,7 @@ impl Inner {
         gate
     }
 
-    /// All gates there are; those nobody uses any more are forgotten.
+    /// Removes idle gates, and returns the others.
     pub(crate) fn live_gates(&self) -> Vec<Arc<Gate>> {
         let mut gates = self.gates();
         gates.retain(|_, gate| Arc::strong_count(gate) > 1 || !gate.is_idle());

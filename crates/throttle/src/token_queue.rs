@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::waiter::Waiter;
 
-/// A ticket's number: also its age.
+/// A ticket's number. Older tickets have lower numbers.
 type TicketId = u64;
 
 #[derive(Debug, Default)]
@@ -23,44 +23,44 @@ pub(crate) struct TokenQueue(Mutex<Order>);
 
 #[derive(Debug, Default)]
 struct Order {
-    waiting: BTreeMap<TicketId, Waiting>,
-    /// Who has the turn.
+    waiting: BTreeMap<TicketId, Entry>,
+    /// The ticket that has the turn.
     turn: Option<TicketId>,
     next: TicketId,
     turns: ClassTurns,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Entry {
     waiter: Arc<dyn Waiter>,
-    called: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 impl TokenQueue {
     /// A ticket that comes after all others of its class.
     pub(crate) fn join(&self, waiter: &Arc<dyn Waiter>) -> Ticket<'_> {
         let class = waiter.class();
-        let called = Arc::new(Notify::new());
+        let wakeup = Arc::new(Notify::new());
         let mut order = self.order();
         order.next += 1;
         let id = order.next;
-        let waiting = Waiting {
+        let waiting = Entry {
             waiter: Arc::clone(waiter),
-            called: Arc::clone(&called),
+            wakeup: Arc::clone(&wakeup),
         };
         order.waiting.insert(id, waiting);
-        // Whoever rests with the turn for bulk looks again who comes first.
+        // If a bulk waiter sleeps with the turn, wake it to check the order again.
         if class == Class::Transactional
-            && let Some(resting) = order.turn.and_then(|turn| order.waiting.get(&turn))
-            && resting.waiter.class() == Class::Bulk
+            && let Some(sleeping) = order.turn.and_then(|turn| order.waiting.get(&turn))
+            && sleeping.waiter.class() == Class::Bulk
         {
-            resting.called.notify_one();
+            sleeping.wakeup.notify_one();
         }
         drop(order);
         Ticket {
             queue: self,
             id,
-            called,
+            wakeup,
         }
     }
 
@@ -68,17 +68,17 @@ impl TokenQueue {
         self.order().waiting.is_empty()
     }
 
-    /// Whether one of `class` that is not in the queue may take a token before all who are.
+    /// Whether a caller with mail of `class` may take a token without joining the queue.
     pub(crate) fn lets_pass(&self, class: Class) -> bool {
         let order = self.order();
         order.waiting.is_empty() || order.next_class(Some(class)) == Some(class)
     }
 
-    /// Counts a token that one of `class` took. While nobody waits there is no order to keep.
+    /// Counts a token for `class`. Tokens count only while there are waiters.
     pub(crate) fn served(&self, class: Class) {
         let mut order = self.order();
         if !order.waiting.is_empty() {
-            order.turns.had(class);
+            order.turns.record(class);
         }
     }
 
@@ -88,7 +88,7 @@ impl TokenQueue {
 }
 
 impl Order {
-    /// The class whose turn is next, with one more of class `besides`.
+    /// The class that goes next. `besides` is the class of a caller that is not in the queue.
     fn next_class(&self, besides: Option<Class>) -> Option<Class> {
         let waits = |class| {
             let mut waiters = self.waiting.values().map(|waiting| &waiting.waiter);
@@ -97,11 +97,11 @@ impl Order {
         self.turns.next(waits)
     }
 
-    /// Gives the turn to whoever comes first by now, and calls it, unless it has it already.
+    /// Gives the turn to the first waiter in the order, and wakes it if the turn has changed.
     fn pass_on(&mut self) {
         let class = self.next_class(None);
         let mut waiting = self.waiting.iter();
-        // A waiter may have changed its mind since it was asked for its class.
+        // A waiter's class may have changed since the call of `next_class`.
         let first = waiting
             .find(|(_, waiting)| Some(waiting.waiter.class()) == class)
             .or_else(|| self.waiting.first_key_value());
@@ -110,34 +110,34 @@ impl Order {
             return;
         };
         if self.turn != Some(*id) {
-            waiting.called.notify_one();
+            waiting.wakeup.notify_one();
             self.turn = Some(*id);
         }
     }
 }
 
-/// With it a waiter is in the queue. Dropped, it is given up, and with it the turn.
+/// A waiter's position in the queue. On drop, the waiter leaves and passes the turn on.
 #[derive(Debug)]
 pub(crate) struct Ticket<'queue> {
     queue: &'queue TokenQueue,
     id: TicketId,
-    called: Arc<Notify>,
+    wakeup: Arc<Notify>,
 }
 
 impl Ticket<'_> {
-    /// Waits until it has the turn, which it may have had: then others may go first by now.
+    /// Waits for the turn. A ticket that has the turn loses it here if another is now first.
     pub(crate) async fn turn(&self) {
         while !self.has_turn() {
-            self.called.notified().await;
+            self.wakeup.notified().await;
         }
     }
 
-    /// Waits until there is a reason to look again who comes first.
-    pub(crate) async fn called(&self) {
-        self.called.notified().await;
+    /// Waits until the order may have changed.
+    pub(crate) async fn wakeup(&self) {
+        self.wakeup.notified().await;
     }
 
-    /// Counts the token that it took.
+    /// Counts the token that this waiter took.
     pub(crate) fn served(&self, class: Class) {
         self.queue.served(class);
     }
@@ -166,13 +166,13 @@ impl Drop for Ticket<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::waiter::tests::Says;
+    use crate::waiter::tests::FakeWaiter;
 
     fn waiter(class: Class) -> Arc<dyn Waiter> {
-        Says::new(class)
+        FakeWaiter::new(class)
     }
 
-    /// The names of those who wait in the order in which they are served.
+    /// The names of the waiters, in the order in which they are served.
     fn served(
         queue: &TokenQueue,
         mut tickets: Vec<(&'static str, Class, Ticket<'_>)>,
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn one_token_in_nine_is_bulks_while_both_wait() {
+    fn bulk_gets_one_token_in_nine_while_both_classes_wait() {
         let queue = TokenQueue::default();
         let join = |name, class| (name, class, queue.join(&waiter(class)));
         let mut tickets = vec![join("bulk", Class::Bulk), join("bulk", Class::Bulk)];
@@ -223,38 +223,38 @@ mod tests {
     #[test]
     fn urgent_mail_takes_over_a_turn() {
         let queue = TokenQueue::default();
-        let resting = queue.join(&waiter(Class::Bulk));
-        assert!(resting.has_turn());
+        let sleeping = queue.join(&waiter(Class::Bulk));
+        assert!(sleeping.has_turn());
         let urgent = queue.join(&waiter(Class::Transactional));
-        assert!(!urgent.has_turn(), "who has it must pass it on");
-        assert!(!resting.has_turn() && urgent.has_turn());
+        assert!(!urgent.has_turn(), "the bulk waiter still has the turn");
+        assert!(!sleeping.has_turn() && urgent.has_turn());
         drop(urgent);
-        assert!(resting.has_turn());
+        assert!(sleeping.has_turn());
     }
 
     #[test]
     fn a_waiter_whose_mail_turns_urgent_while_it_waits_goes_first() {
         let queue = TokenQueue::default();
-        let says = Says::new(Class::Bulk);
+        let fake = FakeWaiter::new(Class::Bulk);
         let (first, second) = (
             queue.join(&waiter(Class::Bulk)),
-            queue.join(&(Arc::clone(&says) as Arc<dyn Waiter>)),
+            queue.join(&(Arc::clone(&fake) as Arc<dyn Waiter>)),
         );
         assert!(first.has_turn());
-        says.change(Class::Transactional);
+        fake.change(Class::Transactional);
         assert!(!first.has_turn() && second.has_turn());
     }
 
     #[tokio::test]
-    async fn a_resting_bulk_waiter_notices_urgent_mail() {
+    async fn urgent_mail_wakes_a_sleeping_bulk_waiter() {
         let queue = TokenQueue::default();
-        let resting = queue.join(&waiter(Class::Bulk));
-        resting.turn().await;
-        // What called it to its turn.
-        resting.called().await;
+        let sleeping = queue.join(&waiter(Class::Bulk));
+        sleeping.turn().await;
+        // Consume the wakeup that came with the turn.
+        sleeping.wakeup().await;
         let urgent = queue.join(&waiter(Class::Transactional));
-        resting.called().await;
-        let (waiting, passing) = (urgent.turn(), async { resting.has_turn() });
+        sleeping.wakeup().await;
+        let (waiting, passing) = (urgent.turn(), async { sleeping.has_turn() });
         assert!(!tokio::join!(passing, waiting).0);
     }
 

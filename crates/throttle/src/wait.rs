@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The longest wait for a connection before asking again: any worker may give one back at any time.
 const CONNECTION_WAIT: Duration = Duration::from_millis(500);
 
-/// Why not now.
+/// The reason for a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reason {
     /// The path's rate is used up.
@@ -14,10 +14,10 @@ pub enum Reason {
     ConnectionsInUse,
 }
 
-/// Not now: the one reason, and how long to wait before asking again.
+/// A refusal: its reason, and how long to wait before asking again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {
-    /// Why.
+    /// The limit that was reached.
     pub reason: Reason,
     /// When it is worth asking again: exact for rates, a guess for connections.
     pub retry_after: Duration,

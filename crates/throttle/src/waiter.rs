@@ -8,12 +8,12 @@ use model::Class;
 /// The class of its next message can change while it waits, so the throttle asks for it at the moment of a grant. It
 /// asks while it holds locks, so the implementation must not wait for this crate.
 pub trait Waiter: Send + Sync {
-    /// The class of what it would send next; none where it has nothing to send.
+    /// The class of the next message. `None` if there is nothing to send.
     fn next_class(&self) -> Option<Class>;
 }
 
 impl dyn Waiter {
-    /// The class it waits with: who has nothing to send is in no hurry.
+    /// The waiter's class in wait queues. An idle waiter counts as bulk.
     pub(crate) fn class(&self) -> Class {
         self.next_class().unwrap_or(Class::Bulk)
     }
@@ -31,11 +31,11 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A waiter that says what it is told to say.
+    /// A waiter whose class the test sets.
     #[derive(Debug)]
-    pub(crate) struct Says(Mutex<Option<Class>>);
+    pub(crate) struct FakeWaiter(Mutex<Option<Class>>);
 
-    impl Says {
+    impl FakeWaiter {
         pub(crate) fn new(class: impl Into<Option<Class>>) -> Arc<Self> {
             Arc::new(Self(Mutex::new(class.into())))
         }
@@ -45,7 +45,7 @@ pub(crate) mod tests {
         }
     }
 
-    impl Waiter for Says {
+    impl Waiter for FakeWaiter {
         fn next_class(&self) -> Option<Class> {
             *self.0.lock().unwrap()
         }

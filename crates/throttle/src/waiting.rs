@@ -35,7 +35,7 @@ impl Throttle {
             let Err(wait) = taken else {
                 return ticket.served(class);
             };
-            rest(&gate, &ticket, &mut mode, wait.retry_after).await;
+            sleep_until_retry(&gate, &ticket, &mut mode, wait.retry_after).await;
         }
     }
 
@@ -60,14 +60,15 @@ impl Throttle {
         };
         tokio::select! {
             biased;
-            slot = ticket.inherited() => {
-                Ok(SlotGuard::inherited(slot, path.clone(), Arc::clone(waiter)))
+            slot = ticket.assigned() => {
+                Ok(SlotGuard::assigned(slot, path.clone(), Arc::clone(waiter)))
             }
             decided = self.open_later(&gate, path, waiter, wait) => decided,
         }
     }
 
-    /// Asks for a slot, after `wait` and again and again, until it is not connections that are missing.
+    /// Asks for a slot after `wait`. Repeats while all connections are in use and `waiter` has
+    /// mail.
     async fn open_later(
         &self,
         gate: &Gate,
@@ -87,7 +88,8 @@ impl Throttle {
         }
     }
 
-    /// Asks for a slot, and where only the token is missing waits for it in the queue, as long as there is something to send.
+    /// Asks for a slot. If only the token is missing, waits in the token queue while `waiter` has
+    /// mail.
     async fn open_in_turn(
         &self,
         gate: &Gate,
@@ -99,7 +101,7 @@ impl Throttle {
             match self.open(path, &gate.limits(), waiter).await {
                 Err(wait) if wait.reason == Reason::RateLimited => {}
                 decided => {
-                    count(gate, &decided, waiter);
+                    record_decision(gate, &decided, waiter);
                     return decided;
                 }
             }
@@ -113,10 +115,10 @@ impl Throttle {
             }
             match self.open(path, &gate.limits(), waiter).await {
                 Err(wait) if wait.reason == Reason::RateLimited => {
-                    rest(gate, &ticket, &mut mode, wait.retry_after).await;
+                    sleep_until_retry(gate, &ticket, &mut mode, wait.retry_after).await;
                 }
                 decided => {
-                    count(gate, &decided, waiter);
+                    record_decision(gate, &decided, waiter);
                     return decided;
                 }
             }
@@ -124,22 +126,27 @@ impl Throttle {
     }
 }
 
-/// Counts the token that came with a slot, or takes note of why there is none.
-fn count(gate: &Gate, decided: &Result<SlotGuard, Wait>, waiter: &Arc<dyn Waiter>) {
+/// Counts the token that came with a slot, or records the refusal.
+fn record_decision(gate: &Gate, decided: &Result<SlotGuard, Wait>, waiter: &Arc<dyn Waiter>) {
     match decided {
         Ok(_) => gate.token_queue.served(waiter.class()),
-        Err(wait) => gate.refused(wait.reason),
+        Err(wait) => gate.record_refusal(wait.reason),
     }
 }
 
-/// With the turn, until there may be a token, or there is a reason to ask sooner: a share is slower than the whole, limits
-/// change, and somebody more urgent may have come.
-async fn rest(gate: &Gate, ticket: &Ticket<'_>, mode: &mut watch::Receiver<Mode>, time: Duration) {
-    gate.refused(Reason::RateLimited);
+/// Sleeps for `time` and keeps the turn. Wakes early if the mode or the limits change, or if a more
+/// urgent waiter arrives.
+async fn sleep_until_retry(
+    gate: &Gate,
+    ticket: &Ticket<'_>,
+    mode: &mut watch::Receiver<Mode>,
+    time: Duration,
+) {
+    gate.record_refusal(Reason::RateLimited);
     tokio::select! {
         () = sleep(time) => {}
-        () = gate.relearned.notified() => {}
+        () = gate.limits_changed.notified() => {}
         _ = mode.changed() => {}
-        () = ticket.called() => {}
+        () = ticket.wakeup() => {}
     }
 }

@@ -11,7 +11,7 @@ use smtp::client::{self, Content, Envelope, Party, SessionError, Transaction, Ve
 
 use crate::connect::Connection;
 use crate::judge::{Judgement, Outcome};
-use crate::open::in_full;
+use crate::open::error_chain;
 use crate::outgoing::{Outgoing, panicked, unsigned};
 use crate::refused;
 use crate::sender::Sender;
@@ -20,36 +20,37 @@ use crate::site::Site;
 /// How long a transaction may go on at shutdown, as long as its final dot is not sent.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
 
-/// What is to be done with the job.
+/// What to do with the job after an attempt.
 pub(crate) enum Ended {
-    /// The attempt came to an outcome.
+    /// The attempt has an outcome.
     Settle(Box<Judgement>),
     /// Nothing was sent: the next connection of the site takes it.
     PutBack,
-    /// The mail exchanger spoke of itself and not of the job: another one takes it.
+    /// The failure was about the mail exchanger, not the job. Try another exchanger.
     Move,
     /// Nothing was sent and nothing will be: another worker takes it.
     GiveBack,
-    /// Nothing was sent: any worker takes it after this time, and this was no attempt.
+    /// Nothing was sent: any worker takes it after this delay. Does not count as an attempt.
     GiveBackAfter(Duration),
-    /// It may be in other hands by now, and is left to them.
+    /// Another worker may have the job. Drop it without settling it.
     Leave,
 }
 
-/// Sends the letter, whatever happens meanwhile: a panic ends the attempt and not the worker.
+/// Sends the message. A panic quarantines the job and does not stop the worker.
 ///
-/// The envelope of `next` goes out right behind it where the server allows that; the session then is ahead.
+/// If the server allows it, the envelope `next` is pipelined behind the message. The session is
+/// then "ahead".
 pub(crate) async fn attempt(
     sender: &Sender,
     site: &Site,
     connection: &mut Connection,
-    letter: &Outgoing,
+    outgoing: &Outgoing,
     next: Option<&Envelope>,
     is_first: IsFirst,
 ) -> Ended {
-    let sending = AssertUnwindSafe(send(sender, site, connection, letter, next, is_first));
+    let sending = AssertUnwindSafe(send(sender, site, connection, outgoing, next, is_first));
     let ended = sending.catch_unwind().await;
-    ended.unwrap_or_else(|_| panicked(sender, &letter.held))
+    ended.unwrap_or_else(|_| panicked(sender, &outgoing.active))
 }
 
 /// Whether the connection is new.
@@ -65,34 +66,34 @@ async fn send(
     sender: &Sender,
     site: &Site,
     connection: &mut Connection,
-    letter: &Outgoing,
+    outgoing: &Outgoing,
     next: Option<&Envelope>,
     is_first: IsFirst,
 ) -> Ended {
-    let held = &letter.held;
-    if let Some(judgement) = sender.screen.screen(&held.job) {
+    let active = &outgoing.active;
+    if let Some(judgement) = sender.screen.screen(&active.job) {
         connection.session.withdraw().await;
         return Ended::Settle(judgement);
     }
-    let signatures = match letter.signature.fields().await {
+    let signatures = match outgoing.signature.fields().await {
         Ok(signatures) => signatures,
         Err(problem) => {
             connection.session.withdraw().await;
-            return unsigned(sender, site, held, &problem);
+            return unsigned(sender, site, active, &problem);
         }
     };
-    letter.refresh(sender).await;
-    if held.is_lost() {
+    outgoing.refresh_send_lock(sender).await;
+    if active.is_lost() {
         connection.session.withdraw().await;
         return Ended::Leave;
     }
-    if !letter.is_ours() {
-        // What went ahead of it is taken back; it has to be reserved first.
+    if !outgoing.is_exclusive() {
+        // The job needs a send lock first. Withdraw its pipelined envelope.
         connection.session.withdraw().await;
         return Ended::PutBack;
     }
     let was_ahead = connection.session.is_ahead();
-    let result = transact(sender, connection, letter, &signatures, next).await;
+    let result = transact(sender, connection, outgoing, &signatures, next).await;
     connection.has_answered_ahead |= was_ahead && result.is_ok();
     if loses_commands(connection, &result) {
         let host = &connection.hop.mx_host;
@@ -103,14 +104,14 @@ async fn send(
         );
         return Ended::PutBack;
     }
-    if has_spoken_between(connection, &result) {
+    if has_stray_reply(connection, &result) {
         sender
             .connector
             .hosts
             .lost_commands(&connection.hop.mx_host);
     }
-    // A fresh connection that fails so is an attempt, or the job would go from one to the next for ever.
-    if is_first == IsFirst::No && has_been_ended(&result) {
+    // On a new connection this counts as an attempt. Otherwise the job could loop for ever.
+    if is_first == IsFirst::No && ended_between_messages(&result) {
         return Ended::PutBack;
     }
     let outcome = match result {
@@ -122,11 +123,11 @@ async fn send(
             reply: refusal.reply,
         },
         Err(SessionError::Fenced) if sender.shutdown().is_requested() => return Ended::GiveBack,
-        // It has to be reserved first, or again.
-        Err(SessionError::Fenced) if held.lease.is_proven() => return Ended::PutBack,
+        // The send lock is missing or has expired.
+        Err(SessionError::Fenced) if active.lease.is_valid() => return Ended::PutBack,
         Err(SessionError::Fenced) => return Ended::Leave,
         Err(error) => {
-            let moved = refused::another_exchanger(sender, site, connection, letter);
+            let moved = refused::try_other_exchanger(sender, site, connection, outgoing);
             match moved.filter(|_| !error.is_ambiguous()) {
                 Some(moved) => return moved,
                 None => session_outcome(&error),
@@ -137,15 +138,15 @@ async fn send(
     let provider = &site.path.provider;
     let judgement = sender
         .judge
-        .judge(&held.job, provider, outcome, hop, sender.clock.now());
-    match refused::elsewhere(sender, site, connection, letter, &judgement) {
+        .judge(&active.job, provider, outcome, hop, sender.clock.now());
+    match refused::reroute(sender, site, connection, outgoing, &judgement) {
         Some(elsewhere) => elsewhere,
         None => Ended::Settle(Box::new(judgement)),
     }
 }
 
-/// Whether the server does not do with commands that come together, although it offers that. The message was not delivered,
-/// and commands that come one by one may do. A silence where it has answered before is the network's.
+/// Whether the server offers PIPELINING but mishandles it. The message was not delivered, and
+/// single commands may work. If pipelining has worked on this connection, we blame the network.
 fn loses_commands(connection: &Connection, result: &Result<client::Outcome, SessionError>) -> bool {
     let is_about_commands = match result {
         Err(SessionError::Lost { .. }) => true,
@@ -157,9 +158,9 @@ fn loses_commands(connection: &Connection, result: &Result<client::Outcome, Sess
     is_about_commands && is_pipelined && !connection.has_answered_ahead
 }
 
-/// Whether the server said something between its replies to a message and to the envelope behind it. It may have the message: the next time
-/// nothing stands behind one, and what it says there is passed over.
-fn has_spoken_between(
+/// Whether the server sent something unexpected between its replies to a message and to the next,
+/// pipelined envelope. It may have accepted the message. Without pipelining, such text is ignored.
+fn has_stray_reply(
     connection: &Connection,
     result: &Result<client::Outcome, SessionError>,
 ) -> bool {
@@ -173,8 +174,8 @@ fn has_spoken_between(
     is_about_message && connection.session.extensions().pipelining
 }
 
-/// Whether the server ended a session that was in use, between two messages: it says nothing about the second.
-fn has_been_ended(result: &Result<client::Outcome, SessionError>) -> bool {
+/// Whether the server ended the session between two messages. This says nothing about the second.
+fn ended_between_messages(result: &Result<client::Outcome, SessionError>) -> bool {
     match result {
         Ok(client::Outcome::Delivered(_)) => false,
         Ok(client::Outcome::Refused(refusal)) => {
@@ -198,23 +199,23 @@ fn has_been_ended(result: &Result<client::Outcome, SessionError>) -> bool {
 async fn transact(
     sender: &Sender,
     connection: &mut Connection,
-    letter: &Outgoing,
+    outgoing: &Outgoing,
     signatures: &[u8],
     next: Option<&Envelope>,
 ) -> Result<client::Outcome, SessionError> {
-    let held = &letter.held;
-    let chunks = letter.chunks(signatures);
-    // It was canonical when the letter was written.
+    let active = &outgoing.active;
+    let chunks = outgoing.chunks(signatures);
+    // The content was checked to be canonical when the message was prepared.
     let content = Content::new(&chunks).map_err(|_| SessionError::Unusable)?;
     let past_dot = AtomicBool::new(false);
     let fence = || {
-        let is_ours = held.lease.is_proven() && letter.is_ours();
-        let passes = is_ours || Sabotage::NoLeaseCheck.is_on();
+        let is_exclusive = active.lease.is_valid() && outgoing.is_exclusive();
+        let passes = is_exclusive || Sabotage::NoLeaseCheck.is_on();
         past_dot.store(passes, Ordering::Relaxed);
         passes
     };
     let transaction = Transaction {
-        envelope: &letter.envelope,
+        envelope: &outgoing.envelope,
         content: &content,
     };
     let sending = connection.session.send(&transaction, next, &fence);
@@ -229,7 +230,7 @@ async fn transact(
         biased;
         outcome = sending => outcome,
         () = drained => Err(SessionError::Fenced),
-        never = letter.keep_ours(sender) => match never {},
+        never = outgoing.keep_send_lock(sender) => match never {},
     }
 }
 
@@ -248,10 +249,10 @@ fn session_outcome(error: &SessionError) -> Outcome {
         }
         SessionError::Fenced => BounceClass::Undetermined,
     };
-    Outcome::soft(class, in_full(error))
+    Outcome::soft(class, error_chain(error))
 }
 
-/// What `verb` is to the classifier.
+/// The classifier's stage for `verb`.
 pub(crate) fn stage(verb: Verb) -> Stage {
     match verb {
         Verb::Greeting => Stage::Greeting,

@@ -1,6 +1,7 @@
-//! Follows the queue for a worker: its events, job leases, cancellations, directory and orders, and the other workers.
+//! A worker's background tasks. They record events, renew job leases and the membership, and follow
+//! cancellations, the directory and orders.
 //!
-//! Every settlement needs this, so it outlives them all. Nothing works once one of its tasks fails.
+//! Settling a job needs them, so they outlive all jobs. If one task fails, the worker stops.
 
 use std::sync::Arc;
 
@@ -9,9 +10,9 @@ use model::{DirectoryRecord, Order};
 use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue, Untaken};
 use runtime::{Shutdown, Tasks};
 
-use crate::settle::LAST_EVENTS;
+use crate::settle::QUEUE_FLUSH_TIMEOUT;
 
-/// The tasks that follow the queue, and what they keep for the whole worker.
+/// The background tasks, with the job leases and the membership that they maintain.
 pub(crate) struct Background {
     pub(crate) leases: JobLeases,
     pub(crate) members: Arc<Members>,
@@ -20,20 +21,20 @@ pub(crate) struct Background {
     end: Shutdown,
 }
 
-/// What the worker follows, to answer it from memory.
-pub(crate) struct Known {
+/// The worker's in-memory view of the queue, and its event recorder.
+pub(crate) struct QueueState {
     pub(crate) cancellations: Cancellations,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) orders: Directory<Order>,
-    /// What it has not taken of its part of the queue.
+    /// Counts the jobs in this worker's shared lanes that are not yet pulled.
     pub(crate) untaken: Untaken,
-    /// Records what becomes of its jobs. The recorder's task ends once everything that records has.
+    /// Records the events of jobs. Its task ends when the last clone is dropped.
     pub(crate) events: EventRecorder,
 }
 
 impl Background {
-    /// Begins to follow `queue` for a worker that works until `shutdown`.
-    pub(crate) fn start(queue: &Queue, shutdown: &Shutdown) -> (Self, Known) {
+    /// Starts the tasks. At `shutdown` the worker stops renewing its membership.
+    pub(crate) fn start(queue: &Queue, shutdown: &Shutdown) -> (Self, QueueState) {
         let (tasks, end) = (Tasks::new(shutdown.clone()), Shutdown::default());
         let (events, record_events) = queue.event_recorder(api::encode_batch);
         let (leases, keep_leases) = queue.job_leases();
@@ -50,11 +51,11 @@ impl Background {
         );
         tasks.spawn_vital("follow directory", until(end.clone(), follow_directory));
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
-        let (alive, stays) = (Arc::clone(&members), shutdown.clone());
+        let (membership, leave) = (Arc::clone(&members), shutdown.clone());
         tasks.spawn_vital("keep membership", async move {
-            until(stays, alive.keep()).await
+            until(leave, membership.keep()).await
         });
-        let known = Known {
+        let queue_state = QueueState {
             cancellations,
             directory,
             orders,
@@ -67,21 +68,22 @@ impl Background {
             tasks,
             end,
         };
-        (this, known)
+        (this, queue_state)
     }
 
-    /// Waits until the queue has heard of every settlement, but not for ever. To be called when there are no more.
+    /// Flushes acknowledgements and stops the tasks, with a timeout. Call it after the last job is
+    /// settled.
     pub(crate) async fn finish(&self) {
         self.leases.flush().await;
         self.end.request();
-        if let Err(busy) = self.tasks.finish(LAST_EVENTS).await {
+        if let Err(busy) = self.tasks.finish(QUEUE_FLUSH_TIMEOUT).await {
             tracing::warn!(%busy, "events may not all be recorded");
         }
     }
 }
 
-impl Known {
-    /// Waits until everything is known that the queue holds, or `shutdown` comes.
+impl QueueState {
+    /// Waits until cancellations, the directory and orders are loaded, or until `shutdown`.
     pub(crate) async fn loaded(&self, shutdown: &Shutdown) {
         let loading = join3(
             self.cancellations.loaded(),
@@ -95,7 +97,7 @@ impl Known {
     }
 }
 
-/// Does `work` until it ends or `end` comes.
+/// Runs `work` until it finishes or `end` is requested.
 async fn until(end: Shutdown, work: impl Future<Output = ()>) -> anyhow::Result<()> {
     tokio::select! {
         () = work => {}

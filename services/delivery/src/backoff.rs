@@ -5,15 +5,15 @@ use std::time::Duration;
 use model::Timestamp;
 use rand::RngExt as _;
 
-/// Pauses that grow with the attempts, each moved by up to 20 % at random: jobs that failed together must not come
-/// back together, because a burst of due schedules stalls its stream for seconds.
+/// Retry delays, each with up to 20 % jitter. Jobs that failed together must not come due together:
+/// a burst of due schedules stalls its stream for seconds.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     delays: Vec<Duration>,
 }
 
 impl Backoff {
-    /// The pauses before the second, third, ... attempt; at least one.
+    /// Takes the delays before the second, third, ... attempt. Needs at least one.
     pub(crate) fn new(delays: Vec<Duration>) -> Result<Self, &'static str> {
         if delays.is_empty() || delays.iter().any(Duration::is_zero) {
             return Err(
@@ -23,8 +23,8 @@ impl Backoff {
         Ok(Self { delays })
     }
 
-    /// When to try again after attempt number `attempt`, counted from 1, failed at `now`; `None` where time is over at `end`. What would come
-    /// a little too late is tried a last time before.
+    /// When to retry after attempt number `attempt` (from 1) failed at `now`. `None` if the job
+    /// expires first, at `end`. A retry that would be slightly too late is moved to before `end`.
     pub(crate) fn next(&self, attempt: u32, now: Timestamp, end: Timestamp) -> Option<Timestamp> {
         let index = (attempt.max(1) as usize - 1).min(self.delays.len() - 1);
         let delay = self.delays[index].mul_f64(rand::rng().random_range(0.8..=1.2));
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_spread_and_stay_at_the_last() {
+    fn delays_grow_with_jitter_and_the_last_repeats() {
         let backoff = Backoff::new([60, 600].map(Duration::from_secs).into()).unwrap();
         let start = Timestamp::from_second(1_700_000_000).unwrap();
         for (attempt, range) in [(1, 48..=72), (2, 480..=720), (9, 480..=720)] {
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_last_attempt_comes_before_the_end() {
+    fn the_last_attempt_comes_before_expiry() {
         let backoff = Backoff::new(vec![Duration::from_secs(300)]).unwrap();
         let start = Timestamp::from_second(1_700_000_000).unwrap();
         for (left, range) in [(1000, 240..=360), (230, 184..=219), (100, 0..=0)] {

@@ -10,109 +10,114 @@ use queue::{Blobs, QueueError};
 use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// The unit in which room is counted.
+/// One permit of the semaphore, in bytes.
 const KIB: usize = 1024;
-/// How long a session waits for room, or for whoever reads the same body: servers wait longer for a command.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How long a session waits for memory, or for another session that reads the same body. Shorter
+/// than a server's command timeout.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Reads bodies that are kept outside their jobs.
 #[derive(Debug)]
 pub(crate) struct Bodies {
-    room: Arc<Semaphore>,
+    memory: Arc<Semaphore>,
     kib: usize,
-    in_memory: Mutex<HashMap<String, Arc<Slot>>>,
+    in_memory: Mutex<HashMap<String, Arc<Entry>>>,
 }
 
-/// The body of one name, for as long as somebody sends it. Who wants it first reads it, and the others wait.
-type Slot = AsyncMutex<Weak<Kept>>;
+/// A body, cached while any session uses it. The first session reads it, and the others wait.
+type Entry = AsyncMutex<Weak<LoadedBody>>;
 
-/// A body and the room that it takes.
+/// A body and its memory permit.
 #[derive(Debug)]
-struct Kept {
-    octets: Bytes,
-    _room: OwnedSemaphorePermit,
+struct LoadedBody {
+    bytes: Bytes,
+    _memory: OwnedSemaphorePermit,
 }
 
-/// One user's share in a body.
-struct Share(Arc<Kept>);
+/// A reference to a body that can back a `Bytes`.
+struct BodyRef(Arc<LoadedBody>);
 
-impl AsRef<[u8]> for Share {
+impl AsRef<[u8]> for BodyRef {
     fn as_ref(&self) -> &[u8] {
-        &self.0.octets
+        &self.0.bytes
     }
 }
 
-/// Why there is no body.
+/// Why a body is not available.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoBody {
-    /// Others take all the room.
-    #[error("no room in memory")]
-    NoRoom,
-    /// It could not be read.
+pub(crate) enum BodyError {
+    /// Timed out waiting for memory, or for another session's read.
+    #[error("the memory limit for large bodies is reached")]
+    NoMemory,
+    /// The read from the queue failed.
     #[error(transparent)]
-    Unread(#[from] QueueError),
-    /// It is not what was stored.
-    #[error("it cannot be unpacked")]
-    Spoiled,
+    Read(#[from] QueueError),
+    /// The stored bytes are damaged.
+    #[error("the body cannot be unpacked")]
+    Corrupt,
 }
 
 impl Bodies {
-    /// Room for `octets` of bodies together, and for one however large.
-    pub(crate) fn new(octets: u64) -> Self {
-        let kib = usize::try_from(octets).unwrap_or(usize::MAX) / KIB;
+    /// Limits all bodies together to `bytes`. A larger body is loaded alone.
+    pub(crate) fn new(bytes: u64) -> Self {
+        let kib = usize::try_from(bytes).unwrap_or(usize::MAX) / KIB;
         let kib = kib.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Self {
-            room: Arc::new(Semaphore::new(kib)),
+            memory: Arc::new(Semaphore::new(kib)),
             kib,
             in_memory: Mutex::default(),
         }
     }
 
-    /// The body called `name`, of `size` octets. Unless it is in memory, `read` brings it.
+    /// The body `name`, of `size` bytes. Awaits `read` only if the body is not in memory.
     pub(crate) async fn get(
         &self,
         name: &str,
         size: u64,
-        read: impl Future<Output = Result<Bytes, NoBody>>,
-    ) -> Result<Bytes, NoBody> {
-        let slot = self.slot(name);
-        let Ok(mut body) = timeout(PATIENCE, slot.lock()).await else {
-            return Err(NoBody::NoRoom);
+        read: impl Future<Output = Result<Bytes, BodyError>>,
+    ) -> Result<Bytes, BodyError> {
+        let entry = self.entry(name);
+        let Ok(mut body) = timeout(WAIT_TIMEOUT, entry.lock()).await else {
+            return Err(BodyError::NoMemory);
         };
-        if let Some(kept) = body.upgrade() {
-            return Ok(Bytes::from_owner(Share(kept)));
+        if let Some(loaded) = body.upgrade() {
+            return Ok(Bytes::from_owner(BodyRef(loaded)));
         }
         let kib = usize::try_from(size).unwrap_or(usize::MAX).div_ceil(KIB);
         let kib = u32::try_from(kib.clamp(1, self.kib)).unwrap_or(u32::MAX);
-        let room = timeout(PATIENCE, Arc::clone(&self.room).acquire_many_owned(kib)).await;
-        let Ok(Ok(room)) = room else {
-            return Err(NoBody::NoRoom);
+        let memory = timeout(
+            WAIT_TIMEOUT,
+            Arc::clone(&self.memory).acquire_many_owned(kib),
+        )
+        .await;
+        let Ok(Ok(memory)) = memory else {
+            return Err(BodyError::NoMemory);
         };
-        let kept = Arc::new(Kept {
-            octets: read.await?,
-            _room: room,
+        let loaded = Arc::new(LoadedBody {
+            bytes: read.await?,
+            _memory: memory,
         });
-        *body = Arc::downgrade(&kept);
-        Ok(Bytes::from_owner(Share(kept)))
+        *body = Arc::downgrade(&loaded);
+        Ok(Bytes::from_owner(BodyRef(loaded)))
     }
 
-    /// Where the body called `name` is or will be. Forgets those that nobody sends any more.
-    fn slot(&self, name: &str) -> Arc<Slot> {
-        let mut slots = self
+    /// Finds or creates the entry for `name`. Removes unused entries.
+    fn entry(&self, name: &str) -> Arc<Entry> {
+        let mut entries = self
             .in_memory
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let is_used = |slot: &Arc<Slot>| {
-            let is_wanted = Arc::strong_count(slot) > 1;
-            is_wanted || slot.try_lock().is_ok_and(|body| body.strong_count() > 0)
+        let is_used = |entry: &Arc<Entry>| {
+            let is_requested = Arc::strong_count(entry) > 1;
+            is_requested || entry.try_lock().is_ok_and(|body| body.strong_count() > 0)
         };
-        slots.retain(|_, slot| is_used(slot));
-        Arc::clone(slots.entry(name.to_owned()).or_default())
+        entries.retain(|_, entry| is_used(entry));
+        Arc::clone(entries.entry(name.to_owned()).or_default())
     }
 }
 
 /// Reads a body out of the queue.
-pub(crate) async fn stored(blobs: &Blobs, name: &str) -> Result<Bytes, NoBody> {
+pub(crate) async fn stored(blobs: &Blobs, name: &str) -> Result<Bytes, BodyError> {
     Ok(blobs.get(name).await?)
 }
 
@@ -131,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_many_send_is_read_once() {
+    async fn a_shared_body_is_read_once() {
         let (bodies, reads) = (Bodies::new(MIB), AtomicUsize::new(0));
         let read = || async {
             reads.fetch_add(1, Ordering::Relaxed);
@@ -151,24 +156,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn bodies_together_take_no_more_than_their_room() {
+    async fn bodies_stay_within_the_memory_limit() {
         let bodies = Bodies::new(2 * MIB);
         let read = || async { Ok(body()) };
         let first = bodies.get("a", MIB, read()).await.unwrap();
         let _second = bodies.get("b", MIB, read()).await.unwrap();
         let third = bodies.get("c", MIB, read()).await;
-        assert!(matches!(third, Err(NoBody::NoRoom)));
+        assert!(matches!(third, Err(BodyError::NoMemory)));
         drop(first);
         let third = bodies.get("c", MIB, read()).await.unwrap();
         drop((third, _second));
-        // One that is larger than all the room goes alone.
+        // A body above the limit is loaded alone.
         assert!(bodies.get("d", 100 * MIB, read()).await.is_ok());
     }
 
     #[tokio::test]
-    async fn a_body_that_was_not_read_is_asked_for_again() {
+    async fn a_failed_read_is_not_cached() {
         let bodies = Bodies::new(MIB);
-        let failed = bodies.get("a", MIB, async { Err(NoBody::Spoiled) }).await;
+        let failed = bodies
+            .get("a", MIB, async { Err(BodyError::Corrupt) })
+            .await;
         assert!(failed.is_err());
         assert!(bodies.get("a", MIB, async { Ok(body()) }).await.is_ok());
     }

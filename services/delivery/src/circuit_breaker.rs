@@ -8,37 +8,39 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-const SHORTEST: Duration = Duration::from_secs(1);
-/// 1 s doubled twice is 4 s: less than a job waits before it is postponed, so that a site that is back has what waits for it
-/// at once. One connection in four seconds costs neither side anything.
-const MOST_DOUBLINGS: u32 = 2;
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// The longest pause is 4 s. A job waits longer before it is postponed, so a site that recovers
+/// gets its waiting jobs at once. One connection in four seconds is cheap for both sides.
+const MAX_DOUBLINGS: u32 = 2;
 
 /// Whether new connections to a site are blocked, and until when.
 #[derive(Debug, Default)]
 pub(crate) struct CircuitBreaker {
-    /// Tries that failed since mail was last sent.
+    /// Failures since the last success.
     failures: u32,
     until: Option<Instant>,
-    /// Whether a try after a failure is under way.
-    is_tried: bool,
+    /// Whether a probe is in progress: a connection that tests the site after a failure.
+    is_probing: bool,
 }
 
 impl CircuitBreaker {
-    /// A try has failed. Where several were under way from before the first failure, they count as one.
+    /// Records a failure. Connections that began before the breaker opened and fail while it is
+    /// open do not count again.
     pub(crate) fn failed(&mut self, now: Instant) {
-        let was_tried = std::mem::take(&mut self.is_tried);
-        if self.is_open(now) && !was_tried {
+        let was_probing = std::mem::take(&mut self.is_probing);
+        if self.is_open(now) && !was_probing {
             return;
         }
         self.until = Some(now + pause(self.failures));
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// A try begins: after a failure there is one at a time, until it shows whether mail can be sent, or takes as long as the last pause.
+    /// Records that a connection starts. After a failure it is a probe: it blocks other connections
+    /// until it has a result, or for the length of the last pause.
     pub(crate) fn tried(&mut self, now: Instant) {
         if let Some(last) = self.failures.checked_sub(1) {
             self.until = Some(now + pause(last));
-            self.is_tried = true;
+            self.is_probing = true;
         }
     }
 
@@ -52,17 +54,17 @@ impl CircuitBreaker {
         self.until.is_some_and(|until| now < until)
     }
 
-    /// Whether a failure would still count on from the last. Jobs that come back only after the site may be tried again must
-    /// not find it forgotten, or it is never left alone for long.
+    /// Whether the failure count must be kept. It outlives the pause. Otherwise jobs that return
+    /// after the pause would find it reset, and the pause would never grow.
     pub(crate) fn is_remembered(&self, now: Instant) -> bool {
         let next = pause(self.failures);
         self.until.is_some_and(|until| now < until + next)
     }
 }
 
-/// How long nobody tries after a failure that comes after so many.
+/// The pause after a failure, given the number of earlier `failures`.
 fn pause(failures: u32) -> Duration {
-    SHORTEST * 2u32.pow(failures.min(MOST_DOUBLINGS))
+    MIN_PAUSE * 2u32.pow(failures.min(MAX_DOUBLINGS))
 }
 
 #[cfg(test)]
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_site_is_tried_after_a_second_and_then_less_and_less_often() {
+    async fn the_pause_doubles_from_one_to_four_seconds() {
         let (mut circuit_breaker, mut now) = (CircuitBreaker::default(), Instant::now());
         assert!(!circuit_breaker.is_open(now));
         let mut pauses = Vec::new();
@@ -86,37 +88,40 @@ mod tests {
         circuit_breaker.succeeded();
         assert!(!circuit_breaker.is_remembered(now));
         circuit_breaker.failed(now);
-        assert!(!circuit_breaker.is_open(now + SHORTEST));
+        assert!(!circuit_breaker.is_open(now + MIN_PAUSE));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_failure_one_tries_at_a_time() {
+    async fn only_one_probe_runs_after_a_failure() {
         let (mut circuit_breaker, now) = (CircuitBreaker::default(), Instant::now());
         circuit_breaker.tried(now);
         assert!(!circuit_breaker.is_open(now), "nothing has failed");
         for _ in 0..20 {
             circuit_breaker.failed(now);
         }
-        let then = now + SHORTEST;
+        let then = now + MIN_PAUSE;
         assert!(
             !circuit_breaker.is_open(then),
-            "they were under way together"
+            "concurrent failures count as one"
         );
         circuit_breaker.tried(then);
-        assert!(circuit_breaker.is_open(then) && !circuit_breaker.is_open(then + SHORTEST));
+        assert!(circuit_breaker.is_open(then) && !circuit_breaker.is_open(then + MIN_PAUSE));
         circuit_breaker.failed(then);
-        assert!(circuit_breaker.is_open(then + SHORTEST), "it counts on");
+        assert!(
+            circuit_breaker.is_open(then + MIN_PAUSE),
+            "the pause doubles"
+        );
         circuit_breaker.succeeded();
         assert!(!circuit_breaker.is_open(then));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failures_after_the_pause_count_on() {
+    async fn failures_are_remembered_after_the_pause() {
         let (mut circuit_breaker, now) = (CircuitBreaker::default(), Instant::now());
         circuit_breaker.failed(now);
-        let then = now + SHORTEST;
+        let then = now + MIN_PAUSE;
         assert!(!circuit_breaker.is_open(then) && circuit_breaker.is_remembered(then));
-        assert!(circuit_breaker.is_remembered(then + SHORTEST));
-        assert!(!circuit_breaker.is_remembered(then + 2 * SHORTEST));
+        assert!(circuit_breaker.is_remembered(then + MIN_PAUSE));
+        assert!(!circuit_breaker.is_remembered(then + 2 * MIN_PAUSE));
     }
 }

@@ -149,15 +149,15 @@ pub struct Config {
     pub mx_port: u16,
     /// Special-purpose ranges that may be dialled.
     pub dialable: Vec<IpNet>,
-    /// Jobs in hand at most.
+    /// The most jobs in progress.
     pub window: usize,
-    /// Octets in hand at most.
+    /// The most memory for jobs in progress.
     pub window_bytes: ByteSize,
     /// When to try again.
     pub backoff: Backoff,
     /// How long to wait for a server.
     pub timeouts: Timeouts,
-    /// How long work in hand may take at shutdown.
+    /// How long jobs in progress may take at shutdown.
     pub drain_deadline: Duration,
     /// Every provider's limits.
     pub limits: LimitTable,
@@ -165,7 +165,7 @@ pub struct Config {
     pub providers: Vec<(Provider, Vec<String>)>,
     /// Files with certificates of further authorities.
     pub trusted_roots: Vec<PathBuf>,
-    /// How sessions are held.
+    /// TLS and framing, by provider and domain.
     pub transport: TransportTable,
 }
 
@@ -191,7 +191,7 @@ impl TryFrom<RawConfig> for Config {
             "window_bytes",
             window_bytes,
             ByteSize(8 << 20)..=ByteSize(1 << 40),
-            "must be from 8MiB, what is pulled at once, to 1TiB",
+            "must be from 8MiB (the size of one pull) to 1TiB",
         );
         let backoff = backoff(&mut faults, &raw.retry_delays);
         let timeouts = timeouts::timeouts(&mut faults, &raw);
@@ -266,14 +266,14 @@ fn backoff(faults: &mut Faults, delays: &[String]) -> Option<Backoff> {
     let read = |(index, text): (usize, &String)| {
         let key = format!("retry_delays[{index}]");
         let delay = faults.check(&key, parse_duration(text));
-        let right = "must be from 1s to 7d; servers treat faster retries as an attack";
-        faults.within(&key, delay, seconds(1)..=seconds(7 * 86_400), right)
+        let remedy = "must be from 1s to 7d; servers treat faster retries as an attack";
+        faults.within(&key, delay, seconds(1)..=seconds(7 * 86_400), remedy)
     };
     let delays: Vec<Duration> = delays.iter().enumerate().filter_map(read).collect();
     faults.check("retry_delays", Backoff::new(delays))
 }
 
-/// Each provider is listed once, under a name as events show it.
+/// Checks that each provider is listed once, under the name that events show.
 fn check_names(faults: &mut Faults, providers: &[RawProvider]) {
     let mut names = HashSet::new();
     for (index, RawProvider { name, .. }) in providers.iter().enumerate() {
@@ -287,7 +287,7 @@ fn check_names(faults: &mut Faults, providers: &[RawProvider]) {
     }
 }
 
-/// A provider that no mail would ever be for is a slip: "gmail" for "google".
+/// Refuses a provider that no mail can match, such as "gmail" written for "google".
 fn check_exchangers(faults: &mut Faults, providers: &[RawProvider]) {
     let Some(built_in) = faults.check("providers", Providers::with(Vec::new())) else {
         return;
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_cannot_work_are_refused_with_what_would() {
+    fn unusable_values_are_refused() {
         let raw = RawConfig {
             ehlo_name: "localhost".into(),
             source_address: "0.0.0.0".into(),
@@ -393,8 +393,8 @@ mod tests {
             "idle_timeout",
             "drain_deadline",
         ] {
-            let told = format!("delivery.{key}: ");
-            assert!(text.contains(&told), "{key} is missing in: {text}");
+            let expected = format!("delivery.{key}: ");
+            assert!(text.contains(&expected), "{key} is missing in: {text}");
         }
     }
 
@@ -413,8 +413,8 @@ mod tests {
         };
         assert_eq!(refusal(&["google", "yahoo"]), None);
         let twice = refusal(&["google", "yahoo", "google"]).unwrap();
-        let told = "delivery.providers[2].name: google is listed twice";
-        assert!(twice.contains(told), "{twice}");
+        let expected = "delivery.providers[2].name: google is listed twice";
+        assert!(twice.contains(expected), "{twice}");
         let shown = refusal(&["mx.Example.net"]).unwrap();
         assert!(
             shown.contains("delivery.providers[0].name: must be lower-case"),
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_that_no_mail_is_for_is_refused() {
+    fn a_provider_that_matches_no_mail_is_refused() {
         let named = |name: &str, mx: &[&str]| {
             let provider = RawProvider {
                 name: name.into(),

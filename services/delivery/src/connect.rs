@@ -12,11 +12,12 @@ use tokio::net::TcpStream;
 use crate::attempt::stage;
 use crate::config::{Security, Timeouts, Transport};
 use crate::dial::{Dialler, Race};
-use crate::files::{File, Files};
+use crate::files::{FilePermit, Files};
 use crate::hosts::Hosts;
-use crate::open::{Opened, in_full};
+use crate::open::{OpenSession, error_chain};
 
-/// Addresses tried in one attempt, and sessions begun with them. The next attempt goes on with the others.
+/// The most addresses and sessions that one attempt tries. The next attempt tries other hosts
+/// first.
 const ADDRESS_LIMIT: usize = 12;
 const SESSION_LIMIT: usize = 2;
 
@@ -28,47 +29,48 @@ pub(crate) struct Connector {
     pub(crate) source: Source,
     pub(crate) source_address: Option<IpAddr>,
     pub(crate) timeouts: Timeouts,
-    /// What every session is opened with, but for what depends on whom it is with.
+    /// The base options of every session. The transport and the host adjust them.
     pub(crate) options: Options,
     pub(crate) hosts: Hosts,
     pub(crate) files: Files,
 }
 
-/// How much further an attempt may go.
-struct Allowance {
+/// How many more addresses and sessions an attempt may try.
+struct Budget {
     addresses: usize,
     sessions: usize,
 }
 
-impl Allowance {
+impl Budget {
     fn is_spent(&self) -> bool {
         self.addresses == 0 || self.sessions == 0
     }
 }
 
-/// An open session and where it leads.
+/// An open session and its peer.
 pub(crate) struct Connection {
     pub(crate) session: Session,
     pub(crate) hop: Hop,
-    /// Whether it is with an exchanger that stands in for another, or speaks less than it was asked to: what it does not offer may be
-    /// offered the next time.
+    /// Whether this is a fallback: a backup exchanger, or a session that used HELO. A later
+    /// connection may offer extensions that this one lacks.
     pub(crate) is_second_choice: bool,
-    /// Messages taken over it.
-    pub(crate) taken: u32,
-    /// Whether an envelope that was sent ahead was ever answered.
+    /// How many messages were delivered over it.
+    pub(crate) delivered: u32,
+    /// Whether the server has answered an envelope that was pipelined behind a message.
     pub(crate) has_answered_ahead: bool,
-    /// Whether it is to end with the message at hand: the server takes no more over it, or another is better.
+    /// Whether to close it after the current message: the server accepts no more over it, or
+    /// another exchanger is better.
     pub(crate) is_retired: bool,
-    /// What it takes of the files that may be open.
-    file: File,
+    /// Counts the connection against the limit of open files.
+    file: FilePermit,
 }
 
 impl Connection {
-    /// Whether the session is as sure as `security` wants it. What is required was seen to when it was opened.
-    fn keeps(&self, security: Security) -> bool {
+    /// Whether the session satisfies `security`. `Required` was enforced when it was opened.
+    fn satisfies(&self, security: Security) -> bool {
         match security {
             Security::Opportunistic | Security::Required => true,
-            Security::Promised => {
+            Security::RequireTlsExtension => {
                 let is_verified = |tls: &TlsDetails| tls.verification.is_ok();
                 self.session.tls().is_some_and(is_verified) && self.session.extensions().require_tls
             }
@@ -76,13 +78,13 @@ impl Connection {
     }
 }
 
-/// Why no connection came about. Always soft: it says nothing about any recipient.
+/// Why connecting failed. Always a soft failure: it says nothing about any recipient.
 #[derive(Debug, Clone)]
 pub(crate) struct NotConnected {
     pub(crate) class: BounceClass,
     pub(crate) detail: String,
     pub(crate) reply: Option<Reply>,
-    /// What a server refused, if one did; its reply then says more than `class`.
+    /// The stage at which a server refused, if it did. Its reply is then more exact than `class`.
     pub(crate) refused_at: Option<Stage>,
     pub(crate) hop: Option<Hop>,
 }
@@ -118,10 +120,10 @@ impl NotConnected {
         };
         let required = match (error, security) {
             (SessionError::Tls(_), Security::Required) => "TLS is required: ",
-            (SessionError::Tls(_), Security::Promised) => "the message requires TLS: ",
+            (SessionError::Tls(_), Security::RequireTlsExtension) => "the message requires TLS: ",
             _ => "",
         };
-        let why = in_full(error);
+        let why = error_chain(error);
         let detail = format!("{} [{}]: {required}{why}", hop.mx_host, hop.address);
         Self {
             class,
@@ -137,10 +139,11 @@ impl NotConnected {
 }
 
 impl Connector {
-    /// A session with the first host of `route` that gives one as `transport` wants it.
+    /// Connects to the first host of `route` that satisfies `transport`.
     ///
-    /// Where a promise is wanted that no host gives, a session that was had without it is better than none: it says of
-    /// each message why it cannot take it. Not while a host could not be asked: that one may give it.
+    /// If no host satisfies REQUIRETLS, returns a session without it, which refuses each message
+    /// with the reason. But if any host failed, returns that failure: the host may support
+    /// REQUIRETLS.
     pub(crate) async fn connect(
         &self,
         route: &Route,
@@ -148,13 +151,13 @@ impl Connector {
     ) -> Result<Connection, NotConnected> {
         let file = self.files.open().await;
         let mut last = None;
-        let mut without_promise: Option<Connection> = None;
-        let mut allowance = Allowance {
+        let mut fallback: Option<Connection> = None;
+        let mut budget = Budget {
             addresses: ADDRESS_LIMIT,
             sessions: match transport.security {
                 Security::Opportunistic | Security::Required => SESSION_LIMIT,
-                // RFC 8689 section 4.2.1: every host is asked.
-                Security::Promised => ADDRESS_LIMIT,
+                // RFC 8689 section 4.2.1: try every host.
+                Security::RequireTlsExtension => ADDRESS_LIMIT,
             },
         };
         let exchangers = route.attempt_order(&mut rand::rng());
@@ -170,10 +173,10 @@ impl Connector {
             };
             let hop = |address| self.hop(route.provider(), &exchanger.host, address);
             match self
-                .connect_to(addresses, transport, hop, &mut allowance)
+                .connect_to(addresses, transport, hop, &mut budget)
                 .await
             {
-                Ok(mut connection) if connection.keeps(transport.security) => {
+                Ok(mut connection) if connection.satisfies(transport.security) => {
                     let preferred = route.exchangers().first().map(|first| first.preference);
                     connection.is_second_choice |=
                         last.is_some() || preferred < Some(exchanger.preference);
@@ -181,7 +184,7 @@ impl Connector {
                     return Ok(connection);
                 }
                 Ok(connection) => {
-                    if let Some(earlier) = without_promise.replace(connection) {
+                    if let Some(earlier) = fallback.replace(connection) {
                         earlier.session.quit().await;
                     }
                 }
@@ -190,18 +193,18 @@ impl Connector {
                     last = failure.or(last);
                 }
             }
-            if allowance.is_spent() {
+            if budget.is_spent() {
                 break;
             }
         }
-        match (without_promise, last) {
+        match (fallback, last) {
             (Some(mut connection), None) => {
                 connection.file = file;
                 Ok(connection)
             }
-            (unwanted, last) => {
-                if let Some(unwanted) = unwanted {
-                    unwanted.session.quit().await;
+            (unused, last) => {
+                if let Some(unused) = unused {
+                    unused.session.quit().await;
                 }
                 let detail = || "no mail exchanger has an address".to_owned();
                 Err(last.unwrap_or_else(|| NotConnected::new(BounceClass::Dns, detail())))
@@ -209,31 +212,31 @@ impl Connector {
         }
     }
 
-    /// A session with the first of one host's addresses that gives one; otherwise why the last gave none.
+    /// Connects to the first address of one host that works. Otherwise returns the last failure.
     async fn connect_to(
         &self,
         addresses: Vec<IpAddr>,
         transport: Transport,
         hop: impl Fn(IpAddr) -> Hop,
-        allowance: &mut Allowance,
+        budget: &mut Budget,
     ) -> Result<Connection, Option<NotConnected>> {
         let mut last = None;
         let mut dialled = Vec::with_capacity(addresses.len());
         for address in addresses {
-            match self.objection(address, &hop) {
+            match self.undialable(address, &hop) {
                 None => dialled.push(address),
-                objection => last = objection,
+                undialable => last = undialable,
             }
         }
         let mut race = Race::new(self.dialler(), dialled);
-        while allowance.sessions > 0
-            && let Some((address, connected)) = race.next(&mut allowance.addresses).await
+        while budget.sessions > 0
+            && let Some((address, connected)) = race.next(&mut budget.addresses).await
         {
             let hop = hop(address);
             match connected {
                 Ok(stream) => {
-                    allowance.sessions -= 1;
-                    match self.begin(stream, address, transport, hop).await {
+                    budget.sessions -= 1;
+                    match self.open_session(stream, address, transport, hop).await {
                         Ok(connection) => return Ok(connection),
                         Err(failure) => last = Some(failure),
                     }
@@ -247,8 +250,8 @@ impl Connector {
         Err(last)
     }
 
-    /// Why `address` may not or cannot be dialled, if that is so.
-    fn objection(&self, address: IpAddr, hop: impl Fn(IpAddr) -> Hop) -> Option<NotConnected> {
+    /// The failure for `address` if it is forbidden or in the wrong address family.
+    fn undialable(&self, address: IpAddr, hop: impl Fn(IpAddr) -> Hop) -> Option<NotConnected> {
         let why = match self.dialable.check(address) {
             Err(error) => format!("must not be dialled: {error}"),
             Ok(()) if self.dialler().reaches(address) => return None,
@@ -260,7 +263,7 @@ impl Connector {
     }
 
     /// Opens the session on a connection that was just made.
-    async fn begin(
+    async fn open_session(
         &self,
         stream: TcpStream,
         address: IpAddr,
@@ -272,10 +275,7 @@ impl Connector {
             return Err(NotConnected::at(hop, BounceClass::Connect, detail));
         }
         match self.open(stream, address, transport, &hop).await {
-            Ok(Opened {
-                session,
-                is_plainer,
-            }) => {
+            Ok(OpenSession { session, used_helo }) => {
                 if let Some(tls) = session.tls() {
                     hop.tls = format!("{} {}", tls.version, tls.cipher);
                     hop.tls_verification = tls
@@ -288,19 +288,19 @@ impl Connector {
                 Ok(Connection {
                     session,
                     hop,
-                    is_second_choice: is_plainer,
-                    taken: 0,
+                    is_second_choice: used_helo,
+                    delivered: 0,
                     has_answered_ahead: false,
                     is_retired: false,
-                    file: File::default(),
+                    file: FilePermit::default(),
                 })
             }
             Err(error) => Err(NotConnected::from_session(&error, transport.security, hop)),
         }
     }
 
-    /// Whether the address that was reached may be: the system may lead elsewhere than where was dialled, as from 0.0.0.0
-    /// to loopback.
+    /// Checks the actual peer address. It can differ from the dialled one: 0.0.0.0 leads to
+    /// loopback.
     fn check_peer(&self, stream: &TcpStream) -> Result<(), NotDialable> {
         let reached = stream.peer_addr().ok();
         reached.map_or(Ok(()), |peer| self.dialable.check(peer.ip()))

@@ -3,27 +3,28 @@
 use model::Timestamp;
 use queue::{Pulled, Stage};
 
-/// How far a job may be in other hands. Each answer includes those before it.
+/// How likely it is that another worker has the job. Each level includes the risks before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Custody {
-    /// Nobody else has it, or ever had it.
+    /// No other worker has it, or ever had it.
     Sole,
     /// The queue may hold a duplicate of it: it came through an overflow lane or a schedule.
     MayHaveDuplicate,
-    /// It was stored before this worker connected: somebody may have had it then.
+    /// It was stored before this worker connected. Another worker may have had it then.
     IsFromBefore,
-    /// Another worker may have been given it: a nats-server has forgotten since to whom it gave what, or a repeated call stored it again.
+    /// Another worker may have pulled it, too, because a nats-server lost its consumer state.
     MayBeElsewhere,
-    /// Another run of it began: the queue has delivered it before.
+    /// The queue has delivered it before, or a repeated call stored it again.
     WasElsewhere,
 }
 
 impl Custody {
-    /// Of a job that was just taken, over a connection that was made at `connected_by`, with all that clocks may differ.
+    /// The custody of a job that was just pulled. `connected_by` is when this worker connected to
+    /// the queue, plus the allowed clock skew.
     pub(crate) fn of(pulled: &Pulled, connected_by: Timestamp) -> Self {
         if pulled.redelivered {
             Self::WasElsewhere
-        } else if pulled.may_have_been_given {
+        } else if pulled.may_be_shared {
             Self::MayBeElsewhere
         } else if pulled.stored_at < connected_by {
             Self::IsFromBefore

@@ -21,16 +21,16 @@ const HEAD_START: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Dialler {
     pub(crate) port: u16,
-    /// Where connections leave from. An address of the other family cannot be reached from it.
+    /// The local address. It cannot reach addresses of the other family.
     pub(crate) source: Option<IpAddr>,
     pub(crate) timeout: Duration,
 }
 
-/// One address that was dialled, and what came of it.
+/// A dialled address and the result.
 pub(crate) type Dialled = (IpAddr, io::Result<TcpStream>);
 
 impl Dialler {
-    /// Whether connections can leave for `address` at all.
+    /// Whether the source address, if there is one, has the family of `address`.
     pub(crate) fn reaches(&self, address: IpAddr) -> bool {
         let family = self.source.map(|source| source.is_ipv4());
         family.is_none_or(|is_ipv4| is_ipv4 == address.is_ipv4())
@@ -56,12 +56,12 @@ impl Dialler {
     }
 }
 
-/// The addresses of one host, on their way to be dialled. Dropped, it lets go of what it still dials.
+/// Dials the addresses of one host. Dropping it cancels pending connections.
 pub(crate) struct Race {
     dialler: Dialler,
     waiting: VecDeque<IpAddr>,
-    /// The families that are being dialled.
-    under_way: Vec<IpAddr>,
+    /// The addresses being dialled: at most one per family.
+    in_progress: Vec<IpAddr>,
     dialling: FuturesUnordered<Pin<Box<dyn Future<Output = Dialled> + Send>>>,
     next_start: Instant,
 }
@@ -72,25 +72,25 @@ impl Race {
         Self {
             dialler,
             waiting: addresses.into_iter().collect(),
-            under_way: Vec::new(),
+            in_progress: Vec::new(),
             dialling: FuturesUnordered::new(),
             next_start: Instant::now(),
         }
     }
 
-    /// The next address that answered or failed; `None` once all have. `allowance` is how many more may be dialled.
-    pub(crate) async fn next(&mut self, allowance: &mut usize) -> Option<Dialled> {
+    /// The next address that answered or failed; `None` once all have. `budget` is how many more may be dialled.
+    pub(crate) async fn next(&mut self, budget: &mut usize) -> Option<Dialled> {
         loop {
-            let next = self.next_to_dial().filter(|_| *allowance > 0);
+            let next = self.next_to_dial().filter(|_| *budget > 0);
             tokio::select! {
                 biased;
                 Some(dialled) = self.dialling.next(), if !self.dialling.is_empty() => {
-                    self.under_way.retain(|address| *address != dialled.0);
+                    self.in_progress.retain(|address| *address != dialled.0);
                     self.next_start = Instant::now();
                     return Some(dialled);
                 }
                 () = sleep_until(self.next_start), if next.is_some() => {
-                    *allowance -= 1;
+                    *budget -= 1;
                     self.dial(next);
                 }
                 else => return None,
@@ -98,9 +98,9 @@ impl Race {
         }
     }
 
-    /// Where among those that wait the first of an idle family stands.
+    /// The index of the first waiting address whose family is not being dialled.
     fn next_to_dial(&self) -> Option<usize> {
-        let busy = |is_ipv4| self.under_way.iter().any(|one| one.is_ipv4() == is_ipv4);
+        let busy = |is_ipv4| self.in_progress.iter().any(|one| one.is_ipv4() == is_ipv4);
         let mut waiting = self.waiting.iter();
         waiting.position(|address| !busy(address.is_ipv4()))
     }
@@ -110,7 +110,7 @@ impl Race {
             return;
         };
         let dialler = self.dialler;
-        self.under_way.push(address);
+        self.in_progress.push(address);
         self.dialling.push(Box::pin(
             async move { (address, dialler.dial(address).await) },
         ));
@@ -144,7 +144,7 @@ mod tests {
         panic!("no port is free in both families");
     }
 
-    /// Lets `listener` drop whoever comes: its queue has room for one, and that one is there.
+    /// Fills the accept queue of `listener`, so that new connections get no answer.
     async fn blackhole(listener: &Socket) -> Vec<TcpStream> {
         listener.listen(0).unwrap();
         let address = listener.local_addr().unwrap().as_socket().unwrap();
@@ -173,34 +173,34 @@ mod tests {
             let other = if silent == V4 { V6 } else { V4 };
             let begun = Instant::now();
             let mut race = Race::new(dialler(port), [silent, other]);
-            let mut allowance = 5;
-            let (address, connected) = race.next(&mut allowance).await.unwrap();
-            assert_eq!((address, connected.is_ok(), allowance), (other, true, 3));
+            let mut budget = 5;
+            let (address, connected) = race.next(&mut budget).await.unwrap();
+            assert_eq!((address, connected.is_ok(), budget), (other, true, 3));
             let took = begun.elapsed();
             assert!(
                 took >= HEAD_START && took < dialler(port).timeout,
                 "{took:?}"
             );
-            // The silent one is still to be heard of, in case the session comes to nothing.
-            let (address, failed) = race.next(&mut allowance).await.unwrap();
+            // The silent address stays in the race, in case the session on the other one fails.
+            let (address, failed) = race.next(&mut budget).await.unwrap();
             let kind = failed.unwrap_err().kind();
             assert_eq!((address, kind), (silent, io::ErrorKind::TimedOut));
-            assert!(race.next(&mut allowance).await.is_none());
+            assert!(race.next(&mut budget).await.is_none());
         }
     }
 
     #[tokio::test]
-    async fn the_first_address_wins_where_it_answers() {
+    async fn the_first_address_wins_if_it_answers() {
         let (port, v4, v6) = listeners();
         v4.listen(8).unwrap();
         v6.listen(8).unwrap();
         for addresses in [[V4, V6], [V6, V4]] {
-            let mut allowance = 5;
+            let mut budget = 5;
             let mut race = Race::new(dialler(port), addresses);
-            let (address, connected) = race.next(&mut allowance).await.unwrap();
+            let (address, connected) = race.next(&mut budget).await.unwrap();
             let connected = connected.unwrap();
             assert!(connected.nodelay().unwrap());
-            assert_eq!((address, allowance), (addresses[0], 4));
+            assert_eq!((address, budget), (addresses[0], 4));
         }
     }
 
@@ -210,9 +210,9 @@ mod tests {
         v6.listen(8).unwrap();
         let begun = Instant::now();
         let mut race = Race::new(dialler(port), [V4, V6]);
-        let mut allowance = 2;
-        let (first, refused) = race.next(&mut allowance).await.unwrap();
-        let (second, connected) = race.next(&mut allowance).await.unwrap();
+        let mut budget = 2;
+        let (first, refused) = race.next(&mut budget).await.unwrap();
+        let (second, connected) = race.next(&mut budget).await.unwrap();
         assert_eq!((first, refused.is_err()), (V4, true));
         assert_eq!((second, connected.is_ok()), (V6, true));
         assert!(begun.elapsed() < HEAD_START, "{:?}", begun.elapsed());
@@ -228,9 +228,9 @@ mod tests {
         };
         let begun = Instant::now();
         let mut race = Race::new(short, [V4, V4, V4]);
-        let mut allowance = 2;
-        while race.next(&mut allowance).await.is_some() {}
-        assert_eq!((allowance, race.waiting.len()), (0, 1));
+        let mut budget = 2;
+        while race.next(&mut budget).await.is_some() {}
+        assert_eq!((budget, race.waiting.len()), (0, 1));
         assert!(
             begun.elapsed() >= short.timeout * 2,
             "{:?}",

@@ -1,9 +1,9 @@
-//! Makes sure that only one copy of a job is in progress in this worker.
+//! Keeps a job and its duplicate from being in progress in this worker at the same time.
 //!
-//! After an outage, the queue can have two copies of a job: the redelivered job, and its schedule that has come due.
-//! When one copy has ended, the other finds its completion record. But both may be in progress before that. One
-//! worker pulls all streams of a lane, so it usually has both copies, and this table is enough. It does not help
-//! while a lane moves from one worker to another.
+//! After an outage, the queue can have a job twice: redelivered, and as a schedule that has come
+//! due. When one has ended, the other finds its completion record. This table covers the time
+//! before that. One worker pulls all streams of a lane, so it usually gets both. The table does not
+//! help while a lane moves from one worker to another.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -13,40 +13,42 @@ use std::sync::{Arc, Mutex, PoisonError};
 use model::{Domain, Job, JobId, Tenant, Timestamp};
 use queue::LeaseHandle;
 
-/// The jobs that a worker has in hand; cheap to clone.
+/// The jobs in progress in this worker. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Duplicates(Arc<Mutex<HashMap<JobId, Arc<HeldCopy>>>>);
+pub(crate) struct Duplicates(Arc<Mutex<HashMap<JobId, Arc<JobState>>>>);
 
-/// How things are with a copy that is in hand.
+/// The state of a job in progress.
 #[derive(Debug)]
-struct HeldCopy {
+struct JobState {
     lease: LeaseHandle,
-    /// Whose mail it is, and where it goes.
+    /// The tenant and the destination.
     mail: (Tenant, Domain),
     accepted_at: Timestamp,
-    /// Whether it was about to be sent. Past its final dot it may arrive, whatever becomes of the lease.
+    /// Whether the job was prepared for sending. After the final dot it may be delivered even if
+    /// its lease is lost.
     is_sending: AtomicBool,
 }
 
-impl HeldCopy {
-    /// Whether this copy may come to an end. One that was lost while it waited cannot, and must not stand in the way.
+impl JobState {
+    /// Whether the job can still reach an outcome. A job that lost its lease while it waited
+    /// cannot, and must not block its duplicate.
     fn is_live(&self) -> bool {
-        self.is_sending.load(Ordering::Relaxed) || self.lease.is_proven()
+        self.is_sending.load(Ordering::Relaxed) || self.lease.is_valid()
     }
 }
 
-/// The one copy of a job that may be worked on, until this is dropped.
+/// Registers a job as in progress, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct InProgress {
     job: JobId,
-    copy: Arc<HeldCopy>,
+    state: Arc<JobState>,
     duplicates: Duplicates,
 }
 
 impl Duplicates {
-    /// Counts a copy of `job` in, unless another one is in hand.
+    /// Registers `job`. Returns `None` if a live job with the same ID is in progress.
     pub(crate) fn enter(&self, job: &Job, lease: LeaseHandle) -> Option<InProgress> {
-        let copy = Arc::new(HeldCopy {
+        let state = Arc::new(JobState {
             lease,
             mail: (job.tenant.clone(), job.destination().clone()),
             accepted_at: job.accepted_at,
@@ -54,54 +56,54 @@ impl Duplicates {
         });
         match self.lock().entry(job.id) {
             Entry::Occupied(other) if other.get().is_live() => return None,
-            Entry::Occupied(mut other) => drop(other.insert(Arc::clone(&copy))),
-            Entry::Vacant(free) => drop(free.insert(Arc::clone(&copy))),
+            Entry::Occupied(mut other) => drop(other.insert(Arc::clone(&state))),
+            Entry::Vacant(free) => drop(free.insert(Arc::clone(&state))),
         }
         Some(InProgress {
             job: job.id,
-            copy,
+            state,
             duplicates: self.clone(),
         })
     }
 
-    /// Whether `job` is in hand and about to be sent; `None` where it is not in hand.
+    /// Whether `job` was prepared for sending. `None` if it is not in progress.
     pub(crate) fn is_sending(&self, job: JobId) -> Option<bool> {
-        let copies = self.lock();
-        let copy = copies.get(&job)?;
-        Some(copy.is_sending.load(Ordering::Relaxed))
+        let jobs = self.lock();
+        let state = jobs.get(&job)?;
+        Some(state.is_sending.load(Ordering::Relaxed))
     }
 
-    /// Shows of every job in hand whose mail it is, where it goes, and when it was accepted.
-    pub(crate) fn inspect(&self, mut look: impl FnMut(&(Tenant, Domain), Timestamp)) {
-        for copy in self.lock().values() {
-            look(&copy.mail, copy.accepted_at);
+    /// Calls `visit` with the tenant, destination and acceptance time of every job in progress.
+    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Timestamp)) {
+        for state in self.lock().values() {
+            visit(&state.mail, state.accepted_at);
         }
     }
 
-    /// How many jobs are in hand.
+    /// How many jobs are in progress.
     pub(crate) fn count(&self) -> usize {
         self.lock().len()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<JobId, Arc<HeldCopy>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<JobId, Arc<JobState>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl InProgress {
-    /// It is about to be sent: whatever comes of that, this copy tells.
+    /// Marks the job as about to be sent. From now on it blocks duplicates even without a lease.
     pub(crate) fn mark_sending(&self) {
-        self.copy.is_sending.store(true, Ordering::Relaxed);
+        self.state.is_sending.store(true, Ordering::Relaxed);
     }
 }
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        let mut copies = self.duplicates.lock();
-        if let Entry::Occupied(copy) = copies.entry(self.job)
-            && Arc::ptr_eq(copy.get(), &self.copy)
+        let mut jobs = self.duplicates.lock();
+        if let Entry::Occupied(state) = jobs.entry(self.job)
+            && Arc::ptr_eq(state.get(), &self.state)
         {
-            copy.remove();
+            state.remove();
         }
     }
 }

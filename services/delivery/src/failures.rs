@@ -1,19 +1,19 @@
-//! Notes which failures senders are to be told of by mail. Ingest writes the mails.
+//! Stores the failures that need a bounce mail. Ingest writes the mails.
 
 use bytes::Bytes;
 use model::{Body, Failure, Job};
 use queue::{Blobs, Failures, Queue, QueueError};
 use smtp::client::HostName;
 
-/// Notes failures; one for the whole worker.
-pub(crate) struct FailureNotes {
+/// Stores failures. Each worker has one.
+pub(crate) struct FailureRecorder {
     failures: Failures,
     blobs: Blobs,
     host: String,
 }
 
-impl FailureNotes {
-    /// Those of a worker that calls itself `host`.
+impl FailureRecorder {
+    /// `host` is the worker's EHLO name.
     pub(crate) fn new(queue: &Queue, blobs: &Blobs, host: &HostName) -> Self {
         Self {
             failures: queue.failures(),
@@ -22,13 +22,13 @@ impl FailureNotes {
         }
     }
 
-    /// Stores what the sender of `job`, which ended with `event`, is to be told, if that was a failure.
-    pub(crate) async fn note(&self, job: &Job, event: &[u8]) -> Result<(), QueueError> {
+    /// Stores a failure for `job` if its final `event` calls for a bounce mail.
+    pub(crate) async fn record(&self, job: &Job, event: &[u8]) -> Result<(), QueueError> {
         let event = match api::decode_event(event) {
             Ok(event) if event.kind.is_failure() => event,
             Ok(_) => return Ok(()),
             Err(error) => {
-                tracing::error!(job = %job.id, %error, "event is not readable, its sender is not told of a failure");
+                tracing::error!(job = %job.id, %error, "event is not readable, the sender gets no bounce mail if the job failed");
                 return Ok(());
             }
         };
@@ -40,17 +40,18 @@ impl FailureNotes {
         self.failures.store(job.message_id, &id, failure).await
     }
 
-    /// The beginning of the message. Where it cannot be read its sender is told all the same, without its header.
+    /// The beginning of the message. Empty if it cannot be read: the bounce mail then lacks the
+    /// original header.
     async fn beginning(&self, job: &Job) -> Bytes {
         let stored = match &job.body {
-            Body::Inline(octets) => Ok(octets.clone()),
-            Body::Blob(name) => self.blobs.get_beginning(name, Failure::HEADER_LIMIT).await,
+            Body::Inline(bytes) => Ok(bytes.clone()),
+            Body::Blob(name) => self.blobs.get_prefix(name, Failure::HEADER_LIMIT).await,
         };
-        let octets = stored.unwrap_or_else(|error| {
+        let bytes = stored.unwrap_or_else(|error| {
             tracing::debug!(job = %job.id, %error, "header of a failed message not read");
             Bytes::new()
         });
         let size = usize::try_from(job.body_size).unwrap_or_default();
-        job.packing.unpack(&octets, size).unwrap_or_default()
+        job.packing.unpack(&bytes, size).unwrap_or_default()
     }
 }

@@ -13,33 +13,33 @@ use model::{Class, ClassTurns, Tenant};
 use queue::Stage;
 use tokio::time::Instant;
 
-use crate::in_hand::InHand;
+use crate::active_job::ActiveJob;
 use crate::window::Stay;
 
 use self::tenant_queue::TenantQueue;
 
-/// Octets a tenant may send in one turn.
+/// Bytes that a tenant may send in one turn.
 const QUANTUM: u64 = 64 << 10;
-/// What a message costs beside its content.
+/// The fixed cost of a message, in bytes, added to its size.
 const OVERHEAD: u64 = 4 << 10;
 
-/// What the order depends on.
+/// The properties of a job that decide its position.
 pub(crate) trait Waiting {
     /// The class it belongs to.
     fn class(&self) -> Class;
-    /// Whose it is.
+    /// The tenant it belongs to.
     fn tenant(&self) -> &Tenant;
-    /// Octets to send.
+    /// Bytes to send.
     fn size(&self) -> u64;
-    /// Octets it takes while it waits.
-    fn room(&self) -> u64;
+    /// Bytes of memory that it uses while it waits.
+    fn memory(&self) -> u64;
     /// Whether it may be postponed to make room for others.
     fn is_postponable(&self) -> bool;
-    /// Whether it waited outside of the window before.
-    fn has_come_back(&self) -> bool;
+    /// Whether it came from a schedule. Other jobs are called fresh.
+    fn was_scheduled(&self) -> bool;
 }
 
-impl Waiting for InHand {
+impl Waiting for ActiveJob {
     fn class(&self) -> Class {
         self.job.class
     }
@@ -52,31 +52,31 @@ impl Waiting for InHand {
         self.job.body_size
     }
 
-    fn room(&self) -> u64 {
-        self.occupancy.octets()
+    fn memory(&self) -> u64 {
+        self.occupancy.bytes()
     }
 
     fn is_postponable(&self) -> bool {
         self.occupancy.stay() == Stay::Bounded
     }
 
-    fn has_come_back(&self) -> bool {
+    fn was_scheduled(&self) -> bool {
         self.stage == Stage::Deferred
     }
 }
 
 /// Jobs in fair order.
 pub(crate) struct FairQueue<J> {
-    transactional: Turns<J>,
-    bulk: Turns<J>,
+    transactional: ClassQueue<J>,
+    bulk: ClassQueue<J>,
     turns: ClassTurns,
 }
 
 impl<J> Default for FairQueue<J> {
     fn default() -> Self {
         Self {
-            transactional: Turns::default(),
-            bulk: Turns::default(),
+            transactional: ClassQueue::default(),
+            bulk: ClassQueue::default(),
             turns: ClassTurns::default(),
         }
     }
@@ -92,21 +92,21 @@ impl<J: Waiting> FairQueue<J> {
         self.transactional.postponable + self.bulk.postponable
     }
 
-    /// Octets that what waits takes.
-    pub(crate) fn room(&self) -> u64 {
-        self.transactional.room + self.bulk.room
+    /// Bytes of memory that the waiting jobs use.
+    pub(crate) fn memory(&self) -> u64 {
+        self.transactional.memory + self.bulk.memory
     }
 
     pub(crate) fn push(&mut self, job: J, now: Instant) {
         self.of(job.class()).push(job, now);
     }
 
-    /// Puts a job to the front: it had its turn and came to nothing.
+    /// Returns a job that was not sent to the front of its tenant's queue.
     pub(crate) fn push_front(&mut self, job: J, now: Instant) {
         self.of(job.class()).push_front(job, now);
     }
 
-    /// The class of the job that is the next to have its turn.
+    /// The class of the next job.
     pub(crate) fn next_class(&self) -> Option<Class> {
         self.turns.next(|class| match class {
             Class::Transactional => self.transactional.len > 0,
@@ -116,12 +116,13 @@ impl<J: Waiting> FairQueue<J> {
 
     pub(crate) fn pop(&mut self) -> Option<J> {
         let class = self.next_class()?;
-        self.turns.had(class);
+        self.turns.record(class);
         self.of(class).pop()
     }
 
-    /// Everything above `keep` jobs of those that may be postponed, of the tenant with the most of them: bulk before transactional, what is
-    /// fresh before what has come back, and of the fresh what came first (ADR 11).
+    /// Removes postponable jobs until only `keep` of them remain (ADR 11). Bulk goes before
+    /// transactional. Within a class, the tenant with the most postponable jobs loses one: its
+    /// oldest fresh job, or else its newest job from a schedule.
     pub(crate) fn shed(&mut self, keep: usize) -> Vec<J> {
         let mut shed = Vec::new();
         while self.postponable() > keep {
@@ -133,21 +134,21 @@ impl<J: Waiting> FairQueue<J> {
         shed
     }
 
-    /// Takes all that are `wanted`.
-    pub(crate) fn take(&mut self, wanted: impl Fn(&J) -> bool) -> Vec<J> {
-        let mut taken = self.transactional.take(&wanted);
-        taken.extend(self.bulk.take(&wanted));
+    /// Removes and returns all matching jobs.
+    pub(crate) fn take(&mut self, matches: impl Fn(&J) -> bool) -> Vec<J> {
+        let mut taken = self.transactional.take(&matches);
+        taken.extend(self.bulk.take(&matches));
         taken
     }
 
-    /// All that wait, in no order.
+    /// All waiting jobs, in no particular order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &J> {
         let classes = [&self.transactional, &self.bulk].into_iter();
-        let tenants = classes.flat_map(|turns| turns.jobs.values());
+        let tenants = classes.flat_map(|class| class.jobs.values());
         tenants.flat_map(TenantQueue::iter)
     }
 
-    /// When the job that has waited longest came.
+    /// The arrival time of the job that has waited longest.
     pub(crate) fn oldest(&self) -> Option<Instant> {
         [self.transactional.oldest(), self.bulk.oldest()]
             .into_iter()
@@ -155,7 +156,7 @@ impl<J: Waiting> FairQueue<J> {
             .min()
     }
 
-    fn of(&mut self, class: Class) -> &mut Turns<J> {
+    fn of(&mut self, class: Class) -> &mut ClassQueue<J> {
         match class {
             Class::Transactional => &mut self.transactional,
             Class::Bulk => &mut self.bulk,
@@ -163,42 +164,43 @@ impl<J: Waiting> FairQueue<J> {
     }
 }
 
-/// One class: a line of tenants, each with a line of jobs.
-struct Turns<J> {
-    line: VecDeque<Tenant>,
+/// The jobs of one class: tenants in round-robin order, each with its own queue.
+struct ClassQueue<J> {
+    tenants: VecDeque<Tenant>,
     jobs: HashMap<Tenant, TenantQueue<J>>,
     len: usize,
     postponable: usize,
-    room: u64,
+    memory: u64,
 }
 
-impl<J> Default for Turns<J> {
+impl<J> Default for ClassQueue<J> {
     fn default() -> Self {
         Self {
-            line: VecDeque::new(),
+            tenants: VecDeque::new(),
             jobs: HashMap::new(),
             len: 0,
             postponable: 0,
-            room: 0,
+            memory: 0,
         }
     }
 }
 
-impl<J: Waiting> Turns<J> {
+impl<J: Waiting> ClassQueue<J> {
     fn push(&mut self, job: J, now: Instant) {
         self.count_in(&job);
-        let line = self.line_of(&job);
-        line.those_like(&job).push_back((job, now));
+        let queue = self.tenant_queue(&job);
+        queue.deque_for(&job).push_back((job, now));
     }
 
     fn push_front(&mut self, job: J, now: Instant) {
         self.count_in(&job);
-        let line = self.line_of(&job);
-        // In front of those of the other kind as well.
-        let first = line
+        let queue = self.tenant_queue(&job);
+        // Backdate the job, so that it precedes both fresh and scheduled jobs.
+        let first = queue
             .first()
             .and_then(|(_, since)| since.checked_sub(Duration::from_nanos(1)));
-        line.those_like(&job)
+        queue
+            .deque_for(&job)
             .push_front((job, first.unwrap_or(now)));
     }
 
@@ -206,20 +208,20 @@ impl<J: Waiting> Turns<J> {
         let postponable = usize::from(job.is_postponable());
         self.len += 1;
         self.postponable += postponable;
-        self.room += job.room();
-        self.line_of(job).postponable += postponable;
+        self.memory += job.memory();
+        self.tenant_queue(job).postponable += postponable;
     }
 
     fn count_out(&mut self, job: &J) {
         self.len -= 1;
         self.postponable -= usize::from(job.is_postponable());
-        self.room -= job.room();
+        self.memory -= job.memory();
     }
 
-    fn line_of(&mut self, job: &J) -> &mut TenantQueue<J> {
+    fn tenant_queue(&mut self, job: &J) -> &mut TenantQueue<J> {
         let tenant = job.tenant();
         if !self.jobs.contains_key(tenant) {
-            self.line.push_back(tenant.clone());
+            self.tenants.push_back(tenant.clone());
         }
         self.jobs
             .entry(tenant.clone())
@@ -228,19 +230,19 @@ impl<J: Waiting> Turns<J> {
 
     fn pop(&mut self) -> Option<J> {
         loop {
-            let tenant = self.line.front()?.clone();
-            let line = self.jobs.get_mut(&tenant)?;
-            let cost = line.first().map_or(0, |(job, _)| job.size() + OVERHEAD);
-            if line.deficit < cost {
-                line.deficit += QUANTUM;
-                self.line.rotate_left(1);
+            let tenant = self.tenants.front()?.clone();
+            let queue = self.jobs.get_mut(&tenant)?;
+            let cost = queue.first().map_or(0, |(job, _)| job.size() + OVERHEAD);
+            if queue.deficit < cost {
+                queue.deficit += QUANTUM;
+                self.tenants.rotate_left(1);
                 continue;
             }
-            line.deficit -= cost;
-            let job = line.pop()?;
-            if line.len() == 0 {
+            queue.deficit -= cost;
+            let job = queue.pop()?;
+            if queue.len() == 0 {
                 self.jobs.remove(&tenant);
-                self.line.pop_front();
+                self.tenants.pop_front();
             }
             self.count_out(&job);
             return Some(job);
@@ -249,23 +251,23 @@ impl<J: Waiting> Turns<J> {
 
     /// Takes a job that may be postponed from the tenant with the most of them.
     fn shed(&mut self) -> Option<J> {
-        let lines = self.jobs.iter_mut();
-        let (tenant, line) = lines.max_by_key(|(_, line)| line.postponable)?;
-        let job = line.shed()?;
-        if line.len() == 0 {
+        let queues = self.jobs.iter_mut();
+        let (tenant, queue) = queues.max_by_key(|(_, queue)| queue.postponable)?;
+        let job = queue.shed()?;
+        if queue.len() == 0 {
             let tenant = tenant.clone();
             self.jobs.remove(&tenant);
-            self.line.retain(|waiting| *waiting != tenant);
+            self.tenants.retain(|waiting| *waiting != tenant);
         }
         self.count_out(&job);
         Some(job)
     }
 
-    fn take(&mut self, wanted: impl Fn(&J) -> bool) -> Vec<J> {
-        let lines = self.jobs.values_mut();
-        let taken: Vec<J> = lines.flat_map(|line| line.take(&wanted)).collect();
-        self.jobs.retain(|_, line| line.len() > 0);
-        self.line.retain(|tenant| self.jobs.contains_key(tenant));
+    fn take(&mut self, matches: impl Fn(&J) -> bool) -> Vec<J> {
+        let queues = self.jobs.values_mut();
+        let taken: Vec<J> = queues.flat_map(|queue| queue.take(&matches)).collect();
+        self.jobs.retain(|_, queue| queue.len() > 0);
+        self.tenants.retain(|tenant| self.jobs.contains_key(tenant));
         taken.iter().for_each(|job| self.count_out(job));
         taken
     }
@@ -273,7 +275,7 @@ impl<J: Waiting> Turns<J> {
     fn oldest(&self) -> Option<Instant> {
         self.jobs
             .values()
-            .filter_map(|line| line.first().map(|(_, since)| *since))
+            .filter_map(|queue| queue.first().map(|(_, since)| *since))
             .min()
     }
 }

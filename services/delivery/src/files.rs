@@ -8,52 +8,53 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// What the queue, Redis and the rest of the process need.
-const OTHERS: usize = 128;
-/// Connections that are made in any case.
-const LEAST: usize = 16;
-/// How long a connection waits before that is worth a line.
-const LONG: Duration = Duration::from_secs(5);
+/// Files reserved for the queue, Redis and the rest of the process.
+const RESERVED_FILES: usize = 128;
+/// This many connections are allowed however low the limit is.
+const MIN_CONNECTIONS: usize = 16;
+/// How long a connection waits before a warning is logged.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// The connections that may be open; cheap to clone.
+/// Limits open connections. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Files {
     free: Arc<Semaphore>,
-    most: usize,
+    max_connections: usize,
 }
 
-/// The room for one connection, free again when this is dropped.
+/// The permit for one connection. Dropping it releases it.
 #[derive(Debug, Default)]
-pub(crate) struct File {
+pub(crate) struct FilePermit {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Files {
-    /// Half of the `limit` of open files for connections; a quarter is for questions to DNS.
+    /// Connections get half of the `limit` of open files, after the reserve. DNS gets a quarter.
     pub(crate) fn within(limit: usize) -> Self {
-        let most = (limit.saturating_sub(OTHERS) / 2).clamp(LEAST, Semaphore::MAX_PERMITS);
+        let max_connections = (limit.saturating_sub(RESERVED_FILES) / 2)
+            .clamp(MIN_CONNECTIONS, Semaphore::MAX_PERMITS);
         Self {
-            free: Arc::new(Semaphore::new(most)),
-            most,
+            free: Arc::new(Semaphore::new(max_connections)),
+            max_connections,
         }
     }
 
-    /// Room for one more connection, once there is any.
-    pub(crate) async fn open(&self) -> File {
+    /// Waits for a permit for one connection.
+    pub(crate) async fn open(&self) -> FilePermit {
         let opening = Arc::clone(&self.free).acquire_owned();
         tokio::pin!(opening);
-        let permit = match timeout(LONG, &mut opening).await {
+        let permit = match timeout(WARN_AFTER, &mut opening).await {
             Ok(permit) => permit,
             Err(_) => {
                 tracing::warn!(
-                    connections = self.most,
+                    connections = self.max_connections,
                     "connections wait because the limit of open files is reached: raise it (LimitNOFILE in systemd, \
                      ulimit -Hn)"
                 );
                 opening.await
             }
         };
-        File {
+        FilePermit {
             _permit: permit.ok(),
         }
     }
@@ -64,14 +65,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn connections_wait_for_room_among_the_open_files() {
-        let files = Files::within(OTHERS + 2 * 20);
+    async fn connections_wait_at_the_open_file_limit() {
+        let files = Files::within(RESERVED_FILES + 2 * 20);
         let mut open = Vec::new();
         for _ in 0..20 {
             open.push(files.open().await);
         }
-        assert!(timeout(LONG * 2, files.open()).await.is_err());
+        assert!(timeout(WARN_AFTER * 2, files.open()).await.is_err());
         open.pop();
-        assert!(timeout(LONG, files.open()).await.is_ok());
+        assert!(timeout(WARN_AFTER, files.open()).await.is_ok());
     }
 }

@@ -11,93 +11,96 @@ use routing::{Exchanger, Route};
 use smtp::client::Pipelining;
 use tokio::time::Instant;
 
-/// How long one that failed comes behind the others, where one of these works.
-const REST: Duration = Duration::from_secs(10 * 60);
-/// How long one that lost commands is sent them one by one.
-const ONE_BY_ONE: Duration = Duration::from_secs(3600);
-/// How many are remembered, and for how long after they were last heard of.
-const MOST: u64 = 100_000;
-const MEMORY: Duration = Duration::from_secs(24 * 3600);
+/// How long a failed exchanger is tried last, if another one works.
+const COOLDOWN: Duration = Duration::from_secs(10 * 60);
+/// How long pipelining stays off for an exchanger that lost commands.
+const NO_PIPELINING_TIME: Duration = Duration::from_secs(3600);
+/// How many exchangers are remembered, and for how long after their last use.
+const MAX_HOSTS: u64 = 100_000;
+const IDLE_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// What is known of every exchanger, by its name; cheap to clone.
+/// The state of each exchanger, by host name. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Hosts(Cache<String, Known>);
+pub(crate) struct Hosts(Cache<String, HostState>);
 
-/// What is known of one.
+/// The state of one exchanger.
 #[derive(Debug, Clone, Copy, Default)]
-struct Known {
-    /// Whether it did what was last asked of it.
+struct HostState {
+    /// Whether it has accepted a message and not failed since.
     works: bool,
     /// When it failed last, if it has not worked since.
     failed_at: Option<Instant>,
     /// When it lost commands last.
-    lost_at: Option<Instant>,
+    lost_commands_at: Option<Instant>,
 }
 
-impl Known {
-    fn has_rested(&self, now: Instant) -> bool {
+impl HostState {
+    fn is_past_cooldown(&self, now: Instant) -> bool {
         self.failed_at
-            .is_none_or(|at| now.saturating_duration_since(at) >= REST)
+            .is_none_or(|at| now.saturating_duration_since(at) >= COOLDOWN)
     }
 }
 
 impl Default for Hosts {
     fn default() -> Self {
-        let cache = Cache::builder().max_capacity(MOST).time_to_idle(MEMORY);
+        let cache = Cache::builder()
+            .max_capacity(MAX_HOSTS)
+            .time_to_idle(IDLE_TTL);
         Self(cache.build())
     }
 }
 
 impl Hosts {
-    /// It took a message.
-    pub(crate) fn works(&self, host: &str) {
-        let known = self.known(host);
-        if !known.works {
-            let known = Known {
+    /// Records that `host` accepted a message.
+    pub(crate) fn succeeded(&self, host: &str) {
+        let state = self.state(host);
+        if !state.works {
+            let state = HostState {
                 works: true,
                 failed_at: None,
-                ..known
+                ..state
             };
-            self.0.insert(host.to_owned(), known);
+            self.0.insert(host.to_owned(), state);
         }
     }
 
-    /// It could not be reached, refused the session, or deferred a message for a reason of its own.
+    /// Records that `host` was unreachable, refused the session, or deferred a message because of
+    /// its own problem.
     pub(crate) fn failed(&self, host: &str) {
-        let known = Known {
+        let state = HostState {
             works: false,
             failed_at: Some(Instant::now()),
-            ..self.known(host)
+            ..self.state(host)
         };
-        self.0.insert(host.to_owned(), known);
+        self.0.insert(host.to_owned(), state);
     }
 
-    /// It offers PIPELINING, and lost commands.
+    /// Records that `host` lost commands although it offers PIPELINING.
     pub(crate) fn lost_commands(&self, host: &str) {
-        let known = Known {
-            lost_at: Some(Instant::now()),
-            ..self.known(host)
+        let state = HostState {
+            lost_commands_at: Some(Instant::now()),
+            ..self.state(host)
         };
-        self.0.insert(host.to_owned(), known);
+        self.0.insert(host.to_owned(), state);
     }
 
-    /// Whether it may be sent several commands at once.
+    /// Whether to pipeline commands to `host`.
     pub(crate) fn pipelining(&self, host: &str) -> Pipelining {
-        match self.known(host).lost_at {
-            Some(at) if at.elapsed() < ONE_BY_ONE => Pipelining::Never,
+        match self.state(host).lost_commands_at {
+            Some(at) if at.elapsed() < NO_PIPELINING_TIME => Pipelining::Never,
             Some(_) | None => Pipelining::Offered,
         }
     }
 
-    /// The exchangers in the order in which to try them: those that failed behind the others, the one that had the longest rest
-    /// first. As long as one works, those that have rested for long enough have their old places.
+    /// Sorts failed exchangers to the end, the oldest failure first. If any exchanger works, those
+    /// past their cooldown keep their original position.
     pub(crate) fn in_order<'a>(&self, mut exchangers: Vec<&'a Exchanger>) -> Vec<&'a Exchanger> {
         let now = Instant::now();
-        let one_works = exchangers.iter().any(|one| self.known(&one.host).works);
+        let one_works = exchangers.iter().any(|one| self.state(&one.host).works);
         exchangers.sort_by_cached_key(|exchanger| {
-            let known = self.known(&exchanger.host);
-            let is_forgiven = one_works && known.has_rested(now);
-            known.failed_at.filter(|_| !is_forgiven)
+            let state = self.state(&exchanger.host);
+            let is_restored = one_works && state.is_past_cooldown(now);
+            state.failed_at.filter(|_| !is_restored)
         });
         exchangers
     }
@@ -106,10 +109,10 @@ impl Hosts {
     pub(crate) fn has_other(&self, route: &Route, host: &str) -> bool {
         let now = Instant::now();
         let mut others = route.exchangers().iter().filter(|one| one.host != host);
-        others.any(|other| self.known(&other.host).has_rested(now))
+        others.any(|other| self.state(&other.host).is_past_cooldown(now))
     }
 
-    fn known(&self, host: &str) -> Known {
+    fn state(&self, host: &str) -> HostState {
         self.0.get(host).unwrap_or_default()
     }
 }
@@ -134,15 +137,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn exchangers_that_failed_come_last_until_they_have_rested() {
+    async fn failed_exchangers_come_last_during_their_cooldown() {
         let hosts = Hosts::default();
         assert_eq!(order(&hosts), "m1 m2 m3 m4");
         hosts.failed("m1");
         tokio::time::advance(Duration::from_secs(1)).await;
         hosts.failed("m2");
-        hosts.works("m3");
+        hosts.succeeded("m3");
         assert_eq!(order(&hosts), "m3 m4 m1 m2");
-        tokio::time::advance(REST).await;
+        tokio::time::advance(COOLDOWN).await;
         assert_eq!(order(&hosts), "m1 m2 m3 m4");
     }
 
@@ -152,19 +155,19 @@ mod tests {
         for first in ["m1", "m2", "m3", "m4", "m1"] {
             assert!(order(&hosts).starts_with(first), "{}", order(&hosts));
             hosts.failed(first);
-            tokio::time::advance(REST * 20).await;
+            tokio::time::advance(COOLDOWN * 20).await;
         }
-        hosts.works("m3");
+        hosts.succeeded("m3");
         assert!(order(&hosts).starts_with("m1"));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_loses_commands_gets_them_singly() {
+    async fn lost_commands_disable_pipelining_for_an_hour() {
         let hosts = Hosts::default();
         hosts.lost_commands("m1");
         assert_eq!(hosts.pipelining("m1"), Pipelining::Never);
         assert_eq!(hosts.pipelining("m2"), Pipelining::Offered);
-        tokio::time::advance(ONE_BY_ONE).await;
+        tokio::time::advance(NO_PIPELINING_TIME).await;
         assert_eq!(hosts.pipelining("m1"), Pipelining::Offered);
     }
 }

@@ -22,18 +22,18 @@ use throttle::Reason;
 use self::survey::Survey;
 use crate::duplicates::Duplicates;
 use crate::intake::Intake;
-use crate::sessions::Obstacle;
+use crate::sessions::ConnectLimit;
 use crate::site::Site;
 use crate::sites::Sites;
 use crate::traffic::Traffic;
 
 /// How many domains are looked up at once, and for how long an answer may wait for that.
-const LOOKUPS: usize = 64;
-const MOMENT: Duration = Duration::from_millis(400);
-/// The pause before questions are heard again after a failure.
+const MAX_LOOKUPS: usize = 64;
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(400);
+/// The pause before subscribing to questions again after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What can be asked about.
+/// The parts of a worker that answers are built from.
 pub(crate) struct Inspection {
     sites: Sites,
     duplicates: Duplicates,
@@ -42,7 +42,7 @@ pub(crate) struct Inspection {
 }
 
 impl Inspection {
-    /// Everything that `intake` passes on.
+    /// Inspects the jobs that pass through `intake`.
     pub(crate) fn of(intake: &Intake) -> Self {
         Self {
             sites: intake.sites.clone(),
@@ -91,24 +91,25 @@ impl Inspection {
         for domain in asked.into_iter().chain(survey.domains()) {
             self.add_domain(&mut survey, domain).await;
         }
-        survey.into_parts(self.held(&question.job_ids))
+        survey.into_parts(self.active_jobs(&question.job_ids))
     }
 
-    /// Finds out whose these domains are, as far as DNS tells within a moment: after a start nothing is known of those whose mail is all in the queue.
+    /// Resolves the providers of `domains`, within `LOOKUP_TIMEOUT`. A new worker has no route for
+    /// a domain until it pulls a job for it.
     async fn look_up(&self, domains: &[Domain]) {
-        let looking = stream::iter(domains).for_each_concurrent(LOOKUPS, async |domain| {
+        let looking = stream::iter(domains).for_each_concurrent(MAX_LOOKUPS, async |domain| {
             if self.routing.last_route(domain).await.is_none() {
-                // Whoever has mail for it will hear of a failure.
+                // Intake reports the error when it routes a job for this domain.
                 let _ = self.routing.resolve(domain).await;
             }
         });
-        let _ = tokio::time::timeout(MOMENT, looking).await;
+        let _ = tokio::time::timeout(LOOKUP_TIMEOUT, looking).await;
     }
 
-    /// Notes whose `domain` is, as far as is known, and how its last attempts ended.
+    /// Adds the provider of `domain` and its last attempts, if the provider is known.
     async fn add_domain(&self, survey: &mut Survey, domain: Domain) {
         let last = self.traffic.last_attempts(&domain).unwrap_or_default();
-        let mut provider = survey.owner(&domain);
+        let mut provider = survey.provider_of(&domain);
         if provider.is_none() {
             let route = self.routing.last_route(&domain).await;
             provider = route.map(|route| route.provider().clone());
@@ -119,16 +120,16 @@ impl Inspection {
         }
     }
 
-    /// Those of the jobs with these ids that this worker has.
-    fn held(&self, ids: &[String]) -> Vec<HeldJob> {
+    /// The jobs among `ids` that wait at a site or are being sent.
+    fn active_jobs(&self, ids: &[String]) -> Vec<HeldJob> {
         let ids = ids.iter().filter_map(|id| id.parse().ok());
         let ids: HashSet<JobId> = ids.collect();
-        let mut held: Vec<HeldJob> = Vec::new();
+        let mut jobs: Vec<HeldJob> = Vec::new();
         for site in self.sites.all().iter().filter(|_| !ids.is_empty()) {
-            let (waiting, pace) = (site.waiting() as u64, site.pace());
+            let (waiting, pace) = (site.waiting() as u64, site.jobs_per_second());
             site.inspect(|job| {
                 if ids.contains(&job.job.id) {
-                    held.push(HeldJob {
+                    jobs.push(HeldJob {
                         job_id: job.job.id.to_string(),
                         is_sending: false,
                         waiting,
@@ -141,25 +142,25 @@ impl Inspection {
         let sending = ids
             .iter()
             .filter(|id| self.duplicates.is_sending(**id) == Some(true));
-        held.extend(sending.map(|id| HeldJob {
+        jobs.extend(sending.map(|id| HeldJob {
             job_id: id.to_string(),
             is_sending: true,
             ..HeldJob::default()
         }));
-        held
+        jobs
     }
 }
 
-/// What limits a site, and how much that is.
+/// The limit that holds back a site, and its configured value.
 pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
     let connections = || (Limit::Connections, site.limits.connections.to_string());
-    match (site.obstacle(), sites.lacks(site)) {
-        (Some(Obstacle::CircuitBreaker), _) => (Limit::CircuitBreaker, String::new()),
+    match (site.connect_limit(), sites.bottleneck(site)) {
+        (Some(ConnectLimit::CircuitBreaker), _) => (Limit::CircuitBreaker, String::new()),
         (_, Some(Reason::RateLimited)) => {
             let rate = site.limits.rate.map(|rate| rate.to_string());
             (Limit::Rate, rate.unwrap_or_default())
         }
-        (Some(Obstacle::AllInUse), None) | (_, Some(Reason::ConnectionsInUse)) => connections(),
+        (Some(ConnectLimit::AllInUse), None) | (_, Some(Reason::ConnectionsInUse)) => connections(),
         (None, None) => (Limit::Unspecified, String::new()),
     }
 }

@@ -14,9 +14,9 @@ use queue::{Publisher, Pulled, QueueError, ScheduledBatch, Stage};
 use routing::{Route, RouteError, Routing};
 use tokio::sync::watch;
 
+use crate::active_job::ActiveJob;
 use crate::custody::Custody;
 use crate::duplicates::Duplicates;
-use crate::in_hand::InHand;
 use crate::judge::{Judge, Judgement, Outcome};
 use crate::screen::Screen;
 use crate::settle::Settler;
@@ -24,16 +24,16 @@ use crate::sites::Sites;
 use crate::trace::Times;
 use crate::window::Occupancy;
 
-/// When a job that this build cannot read is looked at again, by a newer build one hopes.
+/// The delay before an unreadable job is redelivered. A newer build may be able to read it.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
-/// When a job is taken again of whose earlier run nothing could be known.
-const LATER: Duration = Duration::from_secs(2);
-/// How long after it was stored a second copy is looked at.
-const FIRST_COPY: Duration = Duration::from_secs(3);
-/// How far the broker's clock may be ahead of ours.
-const CLOCKS: Duration = Duration::from_secs(5);
-/// The pauses before a completion record that could not be read is asked for again; longer together than Redis needs to fail over.
+/// The delay before a job is redelivered if the outcome of its earlier run is not yet known.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The minimum age of a possible duplicate before its completion record is looked up.
+const DUPLICATE_DELAY: Duration = Duration::from_secs(3);
+/// How far the nats-server's clock may be ahead of ours.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
+/// The pauses between tries to read a completion record. Together they outlast a Redis failover.
 const COMPLETION_PAUSES: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_millis(1000),
@@ -53,28 +53,29 @@ pub(crate) struct Intake {
     pub(crate) clock: Arc<dyn Clock>,
     /// When the connection to the queue was made.
     pub(crate) connections: watch::Receiver<Timestamp>,
-    /// Whether Redis had no answer when a completion record was asked for last, however often.
-    pub(crate) redis_is_away: AtomicBool,
+    /// Whether the last lookup of a completion record failed, including its retries.
+    pub(crate) redis_is_down: AtomicBool,
 }
 
-/// What is to be done with a pulled job.
+/// What to do with a pulled job.
 enum Next {
-    /// It is to be sent this way.
+    /// Send it by this route.
     Send(Arc<Route>),
-    /// It comes to its end, or is tried later, without having been sent.
+    /// End or defer it without sending it.
     Settle(Box<Judgement>),
     /// An earlier run of it had ended with this event.
     Ended(Bytes),
-    /// An earlier run stored the job again for a later time: this is a duplicate of what waits there.
+    /// An earlier run already scheduled the job for later, so this is a duplicate.
     DropDuplicate,
-    /// What became of an earlier run of it cannot be known now: the queue gives it out again soon.
+    /// The outcome of an earlier run is unknown for now. The queue redelivers the job soon.
     GiveBack,
-    /// Its time has not come, or an operator holds it back.
+    /// It is not due yet, or it is suspended.
     Postpone(Duration),
 }
 
 impl Intake {
-    /// The jobs of a batch that is due, in order. Where the queue does not answer the batch comes again soon.
+    /// The jobs of a due batch, in order. Empty at shutdown or if the queue does not answer: the
+    /// batch is then redelivered.
     pub(crate) async fn unpack(&self, batch: ScheduledBatch) -> Vec<Pulled> {
         if self.settler.shutdown.is_requested() {
             batch.release().await;
@@ -87,63 +88,63 @@ impl Intake {
         })
     }
 
-    /// Takes one job from the queue to its site, or settles it where nothing is left to send. A panic on the way is the
-    /// job's fault, and sets it aside.
+    /// Passes a pulled job to its site, or settles, postpones or returns it. A panic during
+    /// screening quarantines the job.
     pub(crate) async fn take(&self, pulled: Pulled, occupancy: Occupancy) {
-        let Some(held) = self.read(pulled, occupancy).await else {
+        let Some(active) = self.read(pulled, occupancy).await else {
             return;
         };
-        let decided = AssertUnwindSafe(self.decide(&held)).catch_unwind().await;
+        let decided = AssertUnwindSafe(self.decide(&active)).catch_unwind().await;
         let next = decided.unwrap_or_else(|_| {
-            tracing::error!(job = %held.job.id, "screening panicked, quarantining the job");
+            tracing::error!(job = %active.job.id, "screening panicked, quarantining the job");
             let detail = "the job could not be read, because of a bug in Postrider".to_owned();
-            self.quarantine(&held.job, detail)
+            self.quarantine(&active.job, detail)
         });
-        let job = held.job.id;
+        let job = active.job.id;
         match next {
-            Next::Send(route) => self.sites.push(route, held),
-            Next::Settle(judgement) => Box::pin(self.settler.settle(held, judgement)).await,
+            Next::Send(route) => self.sites.push(route, active),
+            Next::Settle(judgement) => Box::pin(self.settler.settle(active, judgement)).await,
             Next::Ended(event) => {
                 tracing::info!(%job, "job had ended before, recording its outcome again");
-                log_unsettled(Box::pin(self.settler.settle_again(held, event.to_vec())).await);
+                log_unsettled(Box::pin(self.settler.settle_again(active, event.to_vec())).await);
             }
             Next::DropDuplicate => {
                 tracing::info!(%job, "job is already scheduled for its next attempt");
-                held.lease.settle();
+                active.lease.settle();
             }
-            Next::GiveBack => Box::pin(held.give_back_after(LATER)).await,
-            Next::Postpone(delay) => Box::pin(self.settler.postpone(held, delay)).await,
+            Next::GiveBack => Box::pin(active.give_back_after(RETRY_DELAY)).await,
+            Next::Postpone(delay) => Box::pin(self.settler.postpone(active, delay)).await,
         }
     }
 
-    async fn decide(&self, held: &InHand) -> Next {
-        if let Some(next) = self.earlier_outcome(held).await {
+    async fn decide(&self, active: &ActiveJob) -> Next {
+        if let Some(next) = self.earlier_outcome(active).await {
             return next;
         }
-        if let Some(judgement) = self.screen.screen(&held.job) {
+        if let Some(judgement) = self.screen.screen(&active.job) {
             return Next::Settle(judgement);
         }
-        if let Some(early) = early(&held.job, self.clock.now()) {
-            // Made due by a cancellation that this worker has not heard of yet.
+        if let Some(early) = early(&active.job, self.clock.now()) {
+            // A cancellation made the job due, and has not reached this worker yet.
             return Next::Postpone(early);
         }
-        match self.routing.resolve(held.job.destination()).await {
+        match self.routing.resolve(active.job.destination()).await {
             Ok(route) => {
                 let orders = self.screen.orders.current();
-                match orders.suspend(&held.job, route.provider()) {
+                match orders.suspended_for(&active.job, route.provider()) {
                     Some(time) => Next::Postpone(time),
                     None => Next::Send(route),
                 }
             }
-            Err(error) => self.unroutable(&held.job, &error),
+            Err(error) => self.unroutable(&active.job, &error),
         }
     }
 
-    /// The job in these bytes. One that cannot be read stays in the queue, loudly; a second copy of one that is in hand stays
-    /// there for a while.
-    async fn read(&self, pulled: Pulled, occupancy: Occupancy) -> Option<InHand> {
+    /// Decodes the job and registers it as in progress. An unreadable job, or a duplicate of a job
+    /// in progress, returns to the queue with a delay.
+    async fn read(&self, pulled: Pulled, occupancy: Occupancy) -> Option<ActiveJob> {
         let connected = *self.connections.borrow();
-        let taken_in = Custody::of(&pulled, connected + CLOCKS);
+        let initial_custody = Custody::of(&pulled, connected + MAX_CLOCK_SKEW);
         let Pulled {
             payload,
             stored_at,
@@ -160,17 +161,17 @@ impl Intake {
                 return None;
             }
         };
-        let Some(copy) = self.duplicates.enter(&job, lease.handle()) else {
+        let Some(in_progress) = self.duplicates.enter(&job, lease.handle()) else {
             tracing::info!(job = %job.id, "duplicate of a job in progress, retrying it later");
-            lease.give_back_after(LATER).await;
+            lease.give_back_after(RETRY_DELAY).await;
             return None;
         };
-        Some(InHand {
+        Some(ActiveJob {
             job: Box::new(job),
             lease,
-            copy,
+            in_progress,
             stage,
-            taken_in,
+            initial_custody,
             stored_at,
             overflowed,
             was_moved: false,
@@ -179,42 +180,44 @@ impl Intake {
         })
     }
 
-    /// What an earlier run of the job left behind before it died: its end, or a schedule.
-    async fn earlier_outcome(&self, held: &InHand) -> Option<Next> {
-        // A call that is repeated under its idempotency key after Redis lost its memory brings its jobs as if they were new.
-        if let Some(event) = self.history.ended_here(held.job.id) {
+    /// Looks for the result of an earlier run of the job: a completion record or a schedule.
+    async fn earlier_outcome(&self, active: &ActiveJob) -> Option<Next> {
+        // If Redis lost its data, a call repeated under its idempotency key stores its jobs as new.
+        if let Some(event) = self.history.ended_here(active.job.id) {
             return Some(Next::Ended(event));
         }
-        if held.taken_in == Custody::Sole {
+        if active.initial_custody == Custody::Sole {
             return None;
         }
-        self.let_first_copy_end(held).await;
-        if let Some(event) = self.completion(held).await {
+        self.wait_for_original(active).await;
+        if let Some(event) = self.completion(active).await {
             return Some(Next::Ended(event));
         }
-        if held.taken_in == Custody::MayHaveDuplicate {
+        if active.initial_custody == Custody::MayHaveDuplicate {
             return None;
         }
-        self.next_after_schedule(held).await
+        self.next_after_schedule(active).await
     }
 
-    /// Waits where a repeated call has just stored the job once more: whoever has the first copy does not know of this one, and has sent it by
-    /// then. What was redelivered is older.
-    async fn let_first_copy_end(&self, held: &InHand) {
-        if held.taken_in == Custody::WasElsewhere {
-            let age = Duration::try_from(self.clock.now().duration_since(held.stored_at));
-            tokio::time::sleep(FIRST_COPY.saturating_sub(age.unwrap_or_default())).await;
+    /// Waits if a repeated call has just stored the job again. The worker with the original does
+    /// not know of this duplicate, and needs time to finish. A redelivered job is usually old
+    /// enough not to wait.
+    async fn wait_for_original(&self, active: &ActiveJob) {
+        if active.initial_custody == Custody::WasElsewhere {
+            let age = Duration::try_from(self.clock.now().duration_since(active.stored_at));
+            tokio::time::sleep(DUPLICATE_DELAY.saturating_sub(age.unwrap_or_default())).await;
         }
     }
 
-    /// The event that ended the job before, if one did. A Redis that is merely slow is asked again: without an answer
-    /// the job is sent, and may be sent twice.
-    async fn completion(&self, held: &InHand) -> Option<Bytes> {
-        let job = held.job.id;
-        let is_duplicate_at_most = held.taken_in == Custody::MayHaveDuplicate;
-        let is_away = self.redis_is_away.load(atomic::Ordering::Relaxed);
-        let pauses: &[Duration] = match is_duplicate_at_most && is_away {
-            // Seldom marked, and all of a campaign would stand in the window for as long.
+    /// The event in the job's completion record, if there is one. Retries if Redis fails: without
+    /// an answer the job is sent, possibly for the second time.
+    async fn completion(&self, active: &ActiveJob) -> Option<Bytes> {
+        let job = active.job.id;
+        let is_duplicate_at_most = active.initial_custody == Custody::MayHaveDuplicate;
+        let is_down = self.redis_is_down.load(atomic::Ordering::Relaxed);
+        let pauses: &[Duration] = match is_duplicate_at_most && is_down {
+            // Such jobs rarely have a record, and retries would stall a whole campaign in the
+            // window.
             true => &[],
             false => &COMPLETION_PAUSES,
         };
@@ -225,27 +228,28 @@ impl Intake {
             tokio::time::sleep(*pause).await;
             completion = self.history.done(job).await;
         }
-        self.redis_is_away
+        self.redis_is_down
             .store(completion.is_err(), atomic::Ordering::Relaxed);
         completion.unwrap_or_default()
     }
 
-    /// What is to be done with a job that an earlier run may have stored again for a later time; `None` where none has.
-    async fn next_after_schedule(&self, held: &InHand) -> Option<Next> {
-        match Box::pin(self.has_later_schedule(held)).await {
+    /// What to do if an earlier run may have scheduled the job for later. `None` if it has not.
+    async fn next_after_schedule(&self, active: &ActiveJob) -> Option<Next> {
+        match Box::pin(self.has_later_schedule(active)).await {
             Ok(true) => Some(Next::DropDuplicate),
             Ok(false) => None,
             Err(error) => {
-                tracing::debug!(job = %held.job.id, %error, "schedule not looked up, job is tried later");
+                tracing::debug!(job = %active.job.id, %error, "schedule lookup failed, retrying the job later");
                 Some(Next::GiveBack)
             }
         }
     }
 
-    /// Whether an earlier run of this job deferred or postponed it before it died. The schedule that the job has come of is not a
-    /// later one, although it may still seem to stand: whoever forgot the job for it would lose it.
-    async fn has_later_schedule(&self, held: &InHand) -> Result<bool, QueueError> {
-        let job = &held.job;
+    /// Whether an earlier run deferred or postponed this job before it died. The schedule that
+    /// produced this job may still be visible. It must not count, or the job would be dropped and
+    /// lost.
+    async fn has_later_schedule(&self, active: &ActiveJob) -> Result<bool, QueueError> {
+        let job = &active.job;
         let pending = self
             .publisher
             .pending_schedule(job.class, job.destination(), job.id)
@@ -258,8 +262,10 @@ impl Intake {
         };
         Ok(match scheduled.attempt.cmp(&job.attempt) {
             Ordering::Less => false,
-            // It was postponed, or this is what the job has come of.
-            Ordering::Equal => held.stage == Stage::Ready || held.lease.is_followed_by(&pending),
+            // Either the job was postponed, or this is the schedule that produced it.
+            Ordering::Equal => {
+                active.stage == Stage::Ready || active.lease.is_followed_by(&pending)
+            }
             Ordering::Greater => true,
         })
     }
@@ -273,10 +279,10 @@ impl Intake {
             verdict,
             detail: error.to_string(),
         };
-        let nowhere = Provider::new(job.destination().as_str());
+        let provider = Provider::new(job.destination().as_str());
         let judgement = self
             .judge
-            .judge(job, &nowhere, outcome, None, self.clock.now());
+            .judge(job, &provider, outcome, None, self.clock.now());
         Next::Settle(Box::new(judgement))
     }
 
@@ -285,7 +291,7 @@ impl Intake {
     }
 }
 
-/// How long before its time a job has come; `None` where it has not. Schedules fire within the second.
+/// The time left until `send_at`. `None` up to one second, which is the precision of schedules.
 fn early(job: &Job, now: Timestamp) -> Option<Duration> {
     let until = Duration::try_from(now.duration_until(job.send_at?)).ok()?;
     (until > Duration::from_secs(1)).then_some(until)

@@ -9,11 +9,12 @@ use suppression::Suppressed;
 
 use crate::backoff::Backoff;
 
-/// So many attempts wait for a server that offers more. One that is away for longer may be so for good.
-const SECOND_CHANCES: u32 = 3;
+/// How many attempts are deferred, not bounced, if a fallback server lacks what the message needs.
+/// After that, the preferred server may be gone for good.
+const SECOND_CHOICE_RETRIES: u32 = 3;
 
-/// What was refused for good is tried again no sooner than behind this attempt: somebody has to mend something first.
-const UNHURRIED: u32 = 4;
+/// A retry after a 5xx reply uses at least this step of the backoff: the cause needs a manual fix.
+const PERMANENT_REPLY_BACKOFF_STEP: u32 = 4;
 
 /// How an attempt ended.
 #[derive(Debug)]
@@ -25,29 +26,29 @@ pub(crate) enum Outcome {
     },
     /// The message was refused.
     Refused {
-        /// By the server, or by us because of what it offers.
+        /// The server refused it, or we did because the server lacks what the message needs.
         by: Party,
-        /// Whether another server, which could not be asked, may offer more.
+        /// Whether the connection was a fallback, so that a later one may offer more extensions.
         is_second_choice: bool,
-        /// At what.
+        /// The stage of the refusal.
         stage: Stage,
-        /// How.
+        /// The reply.
         reply: Reply,
     },
-    /// No connection came about. Says nothing about any recipient, and always passes.
+    /// Connecting failed. Always a soft failure: it says nothing about any recipient.
     NotConnected {
-        /// What that means, unless a server refused the session.
+        /// The class of the failure. If a server refused the session, its reply decides instead.
         class: BounceClass,
-        /// What a server said, if it said something that can be shown.
+        /// The server's reply, if there was one.
         reply: Option<Reply>,
-        /// What it refused with that reply, if it did.
+        /// The stage at which the server refused, if it did.
         refused_at: Option<Stage>,
         /// What happened, in words.
         detail: String,
     },
-    /// No server said anything about this job.
+    /// The attempt failed without a reply about this job.
     Failed {
-        /// What that means.
+        /// The class and permanence of the failure.
         verdict: Verdict,
         /// What happened, in words.
         detail: String,
@@ -55,7 +56,7 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// A failure that may pass.
+    /// A temporary failure.
     pub(crate) fn soft(class: BounceClass, detail: impl std::fmt::Display) -> Self {
         let verdict = Verdict {
             class,
@@ -67,7 +68,7 @@ impl Outcome {
         }
     }
 
-    /// What the server refused, if it refused the message.
+    /// The stage at which the server refused the message, if it did.
     fn refused_at(&self) -> Option<Stage> {
         match self {
             Self::Refused {
@@ -83,12 +84,12 @@ impl Outcome {
     }
 }
 
-/// What is to be done with a job: the event to record, and where there will be another attempt, when.
+/// The event to record for a job, and the time of its next attempt, if any.
 #[derive(Debug)]
 pub(crate) struct Judgement {
     pub(crate) event: Event,
     pub(crate) next_attempt_at: Option<Timestamp>,
-    /// What the server refused, if it refused the message.
+    /// The stage at which the server refused the message, if it did.
     pub(crate) refused_at: Option<Stage>,
 }
 
@@ -100,7 +101,7 @@ pub(crate) struct Judge {
 }
 
 impl Judge {
-    /// What `outcome`, of the attempt that `job` was due for, means at `now`.
+    /// Judges the `outcome` of the current attempt of `job`, which ended at `now`.
     pub(crate) fn judge(
         &self,
         job: &Job,
@@ -136,7 +137,9 @@ impl Judge {
                 let verdict = self.classifier.judge(stage, &reply, provider);
                 let permanence = match by {
                     Party::Peer => verdict.permanence,
-                    Party::Us if is_second_choice && attempt <= SECOND_CHANCES => Permanence::Soft,
+                    Party::Us if is_second_choice && attempt <= SECOND_CHOICE_RETRIES => {
+                        Permanence::Soft
+                    }
                     Party::Us => Permanence::Hard,
                 };
                 let verdict = Verdict {
@@ -175,7 +178,8 @@ impl Judge {
                 .is_some_and(|(stage, reply)| {
                     let refusal = Refusal::from_reply(stage, reply, provider);
                     let found = self.classifier.diagnose(&refusal);
-                    // DNS has led here, so the domain exists: the server means another, such as the sender's.
+                    // The recipient's domain resolved. So "host unknown" is about another domain,
+                    // such as the sender's.
                     found.suppresses && found.reason != Reason::HostUnknown
                 });
         Judgement {
@@ -192,17 +196,17 @@ impl Judge {
         }
     }
 
-    /// When to try again after the attempt at `now`, which ended with `reply` if a server said anything; `None` where time is over.
+    /// When to retry after the attempt that ended at `now`. `None` if the job expires first.
     fn next_attempt(&self, job: &Job, reply: Option<&Reply>, now: Timestamp) -> Option<Timestamp> {
         let attempt = job.next_attempt();
         let pause = match reply {
-            Some(reply) if reply.is_permanent() => attempt.max(UNHURRIED),
+            Some(reply) if reply.is_permanent() => attempt.max(PERMANENT_REPLY_BACKOFF_STEP),
             Some(_) | None => attempt,
         };
         self.backoff.next(pause, now, job.expires_at)
     }
 
-    /// The end of a job whose time was over before it could be tried again.
+    /// Ends a job that expired before its next attempt.
     pub(crate) fn expired(job: &Job, now: Timestamp) -> Judgement {
         let detail = "the lifetime ended before an attempt succeeded".to_owned();
         let event = Event {
@@ -216,7 +220,7 @@ impl Judge {
         }
     }
 
-    /// The end of a job that its sender cancelled.
+    /// Ends a job that was cancelled.
     pub(crate) fn cancelled(job: &Job, now: Timestamp) -> Judgement {
         let event = Event::of(job, EventKind::Cancelled, job.attempt, now);
         Judgement {
@@ -226,7 +230,7 @@ impl Judge {
         }
     }
 
-    /// The end of a job whose recipient must not be mailed.
+    /// Ends a job whose recipient is suppressed.
     pub(crate) fn suppressed(job: &Job, found: &Suppressed, now: Timestamp) -> Judgement {
         let Suppressed { reason, since } = found;
         let event = Event {
@@ -240,7 +244,7 @@ impl Judge {
         }
     }
 
-    /// The end of a job that cannot be trusted to be what was accepted.
+    /// Ends a job that is damaged or crashes workers.
     pub(crate) fn quarantined(job: &Job, detail: String, now: Timestamp) -> Judgement {
         let event = Event {
             detail,
@@ -320,14 +324,14 @@ pub(crate) mod tests {
         let later = pause(Party::Peer, 451, "try again later").unwrap();
         assert!((48..=72).contains(&later), "{later}");
         let blocked = "Client host blocked using zen.spamhaus.org";
-        let mended = pause(Party::Peer, 554, blocked).unwrap();
-        assert!((2880..=4320).contains(&mended), "{mended}");
+        let delayed = pause(Party::Peer, 554, blocked).unwrap();
+        assert!((2880..=4320).contains(&delayed), "{delayed}");
         assert_eq!(pause(Party::Peer, 550, "user unknown"), None);
         assert_eq!(pause(Party::Us, 550, "TLS is required"), None);
     }
 
     #[test]
-    fn only_a_refusal_of_the_address_itself_says_that_it_is_dead() {
+    fn only_a_refusal_of_the_address_marks_it_dead() {
         let judge = Judge {
             classifier: Classifier::builtin().unwrap(),
             backoff: Backoff::new(vec![Duration::from_secs(60)]).unwrap(),

@@ -9,14 +9,14 @@ use queue::{Pulled, PulledMessage, Puller, QueueError, ScheduledBatch};
 use runtime::{Shutdown, Tasks};
 
 use crate::intake::Intake;
-use crate::window::{Occupancy, Seats, Window};
+use crate::window::{Occupancy, Permits, Window};
 
 /// The pause after a pull that failed.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The most jobs of one pull.
-const BATCH: usize = 250;
+const MAX_PULL: usize = 250;
 
-/// Pulls until `end`; never more of this stream is in hand than `window` has room for.
+/// Pulls until `end`. `window` limits the jobs in progress.
 pub(crate) async fn run(
     puller: Puller,
     window: Window,
@@ -26,20 +26,22 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let mut is_flowing = false;
     loop {
-        let seats = tokio::select! {
+        let permits = tokio::select! {
             biased;
             () = end.requested() => return Ok(()),
-            seats = window.seats(BATCH) => seats,
+            permits = window.permits(MAX_PULL) => permits,
         };
-        // A pull that has begun is read to its end, also then: what the broker has handed out is given back at
-        // once and not after `ack_wait`.
-        // A message for which there is no room now would not come, and none behind it.
-        let octets = if is_flowing {
-            seats.octets()
+        // A pull is read to its end even after `end`, so its jobs return to the queue at once and
+        // not after `ack_wait`.
+        //
+        // After an empty pull, lift the byte limit: a message above it would block all messages
+        // behind it.
+        let bytes = if is_flowing {
+            permits.free_bytes()
         } else {
             usize::MAX
         };
-        match pull(&puller, octets, seats, &intake, &tasks).await {
+        match pull(&puller, bytes, permits, &intake, &tasks).await {
             Ok(received) => is_flowing = received > 0,
             Err(error) => {
                 tracing::warn!(stream = puller.stream(), %error, "pull failed, trying again");
@@ -49,57 +51,60 @@ pub(crate) async fn run(
     }
 }
 
-/// One batch, as large as there are seats for, and `octets`; answers how many messages came.
+/// Pulls once, limited by `permits` and `bytes`. Returns the number of NATS messages.
 async fn pull(
     puller: &Puller,
-    octets: usize,
-    mut seats: Seats,
+    bytes: usize,
+    mut permits: Permits,
     intake: &Arc<Intake>,
     tasks: &Tasks,
 ) -> Result<usize, QueueError> {
-    let messages = puller.messages(seats.count());
-    let mut batch = std::pin::pin!(puller.pull(messages, octets).await?);
+    let messages = puller.messages(permits.count());
+    let mut batch = std::pin::pin!(puller.pull(messages, bytes).await?);
     let mut received = 0;
     while let Some(pulled) = batch.next().await {
         let pulled = match pulled {
             Ok(pulled) => pulled,
-            // A batch that is full by octets ends in an error, too.
+            // A pull that reaches its byte limit also ends with an error.
             Err(_) if received > 0 => break,
             Err(error) => return Err(error),
         };
         received += 1;
         match pulled {
-            PulledMessage::Job(job) => admit(job, &mut seats, intake, tasks).await,
+            PulledMessage::Job(job) => admit(job, &mut permits, intake, tasks).await,
             PulledMessage::ReadyBatch(jobs) => {
                 for job in jobs {
-                    admit(job, &mut seats, intake, tasks).await;
+                    admit(job, &mut permits, intake, tasks).await;
                 }
             }
-            PulledMessage::ScheduledBatch(batch) => unpack(batch, &mut seats, intake, tasks).await,
+            PulledMessage::ScheduledBatch(batch) => {
+                unpack(batch, &mut permits, intake, tasks).await
+            }
         }
     }
     Ok(received)
 }
 
-/// Hands one job on, once there is room for it.
-async fn admit(job: Pulled, seats: &mut Seats, intake: &Arc<Intake>, tasks: &Tasks) {
-    let occupancy = seats.occupy(job.payload.len()).await;
-    hand_on(job, occupancy, intake, tasks);
+/// Waits for room in the window, then passes the job to intake.
+async fn admit(job: Pulled, permits: &mut Permits, intake: &Arc<Intake>, tasks: &Tasks) {
+    let occupancy = permits.occupy(job.payload.len()).await;
+    spawn_intake(job, occupancy, intake, tasks);
 }
 
-/// Hands on the jobs of a batch, once there is room for all of them: until they are looked at, they are in hand together.
-async fn unpack(batch: ScheduledBatch, seats: &mut Seats, intake: &Arc<Intake>, tasks: &Tasks) {
-    let octets: Vec<usize> = batch.jobs().map(Bytes::len).collect();
-    let occupancies = seats.occupy_together(&octets).await;
-    let (intake, handing) = (Arc::clone(intake), tasks.clone());
+/// Passes the jobs of a batch to intake. Waits for room for all of them, because they are unpacked
+/// together.
+async fn unpack(batch: ScheduledBatch, permits: &mut Permits, intake: &Arc<Intake>, tasks: &Tasks) {
+    let bytes: Vec<usize> = batch.jobs().map(Bytes::len).collect();
+    let occupancies = permits.occupy_together(&bytes).await;
+    let (intake, intake_tasks) = (Arc::clone(intake), tasks.clone());
     tasks.spawn("unpack", async move {
         for (job, occupancy) in intake.unpack(batch).await.into_iter().zip(occupancies) {
-            hand_on(job, occupancy, &intake, &handing);
+            spawn_intake(job, occupancy, &intake, &intake_tasks);
         }
     });
 }
 
-fn hand_on(job: Pulled, occupancy: Occupancy, intake: &Arc<Intake>, tasks: &Tasks) {
+fn spawn_intake(job: Pulled, occupancy: Occupancy, intake: &Arc<Intake>, tasks: &Tasks) {
     let intake = Arc::clone(intake);
     tasks.spawn("intake", async move { intake.take(job, occupancy).await });
 }

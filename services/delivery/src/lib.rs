@@ -8,9 +8,10 @@
 //! Invariants:
 //!
 //! - A job is settled only after its outcome, or its next schedule, is stored.
-//! - Without a proven lease, no final dot is sent.
+//! - Without a valid job lease, no final dot is sent.
 //! - Every pulled job is settled, returned to the queue, or redelivered.
 
+mod active_job;
 mod attempt;
 mod background;
 mod backoff;
@@ -25,7 +26,6 @@ mod failures;
 mod fair_queue;
 mod files;
 mod hosts;
-mod in_hand;
 mod inspection;
 mod intake;
 mod judge;
@@ -39,7 +39,7 @@ mod owned_lanes;
 mod poison;
 mod postponing;
 mod probe;
-mod refusals;
+mod refusal_warnings;
 mod refused;
 mod return_path;
 mod screen;

@@ -6,8 +6,8 @@ use routing::Providers;
 use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, OTHER, Unit};
 use throttle::{Mode, Throttle};
 
+use crate::active_job::ActiveJob;
 use crate::duplicates::Duplicates;
-use crate::in_hand::InHand;
 
 /// Every metric of a worker.
 pub const METRICS: &[&Metric] = &[
@@ -20,11 +20,11 @@ pub const METRICS: &[&Metric] = &[
     &WAITING,
     &RUNNABLE,
     &CONNECTIONS,
-    &IN_HAND,
+    &ACTIVE_JOBS,
     &LOCAL_LIMITS,
 ];
 
-/// What became of mail.
+/// Outcomes by provider and class.
 pub const OUTCOMES: Metric = Metric {
     name: "postrider.delivery.outcomes",
     kind: Kind::Counter,
@@ -33,7 +33,7 @@ pub const OUTCOMES: Metric = Metric {
     about: "Deferred attempts and ended jobs, by outcome.",
     question: "Is mail going out, and does each provider accept it?",
 };
-/// Why it was not delivered.
+/// Refusals by reason.
 pub const REFUSALS: Metric = Metric {
     name: "postrider.delivery.refusals",
     kind: Kind::Counter,
@@ -42,7 +42,7 @@ pub const REFUSALS: Metric = Metric {
     about: "Refused attempts, temporary and permanent, by reason.",
     question: "Why does a provider refuse mail?",
 };
-/// The same by the address that it was sent from.
+/// Outcomes by source.
 pub const SOURCE_OUTCOMES: Metric = Metric {
     name: "postrider.delivery.source.outcomes",
     kind: Kind::Counter,
@@ -52,7 +52,7 @@ pub const SOURCE_OUTCOMES: Metric = Metric {
          domain.",
     question: "Which source address has a problem, and at which provider?",
 };
-/// The same by customer.
+/// Outcomes by tenant.
 pub const TENANT_OUTCOMES: Metric = Metric {
     name: "postrider.delivery.tenant.outcomes",
     kind: Kind::Counter,
@@ -94,7 +94,7 @@ pub const WAITING: Metric = Metric {
          `circuit_breaker` (the provider refuses connections), or `none` (they wait for the worker itself).",
     question: "What does mail wait for?",
 };
-/// What more workers would take sooner.
+/// Jobs that wait for a worker.
 pub const RUNNABLE: Metric = Metric {
     name: "postrider.delivery.runnable",
     kind: Kind::Gauge,
@@ -112,8 +112,8 @@ pub const CONNECTIONS: Metric = Metric {
     about: "Open connections to mail exchangers.",
     question: "Are all connections that a provider allows in use?",
 };
-/// How much a worker has in its hands.
-pub const IN_HAND: Metric = Metric {
+/// Jobs in progress.
+pub const ACTIVE_JOBS: Metric = Metric {
     name: "postrider.delivery.jobs.in_hand",
     kind: Kind::Gauge,
     unit: Unit::Things("job"),
@@ -131,9 +131,9 @@ pub const LOCAL_LIMITS: Metric = Metric {
     question: "Do limits hold for all workers together?",
 };
 
-/// Tenants that have a label.
+/// How many tenants get their own label.
 const TENANTS: usize = 200;
-/// What stands for the provider of a job that ended before anybody knew where it goes.
+/// The provider label of an event that names no mail exchanger.
 const UNKNOWN: &str = "unknown";
 /// How jobs and attempts end.
 const KINDS: [EventKind; 7] = [
@@ -148,7 +148,7 @@ const KINDS: [EventKind; 7] = [
 /// The outcome of an attempt that was refused for the reputation of the source.
 const BLOCKED: &str = "blocked";
 
-/// Has those read that say how a worker is at the moment.
+/// Registers the gauges of the worker's current state.
 pub(crate) fn observe(
     metrics: &Metrics,
     throttle: &Throttle,
@@ -163,11 +163,13 @@ pub(crate) fn observe(
     metrics.observe(&RUNNABLE, move |jobs| {
         jobs.set(untaken.count() as f64, &[]);
     });
-    let in_hand = duplicates.clone();
-    metrics.observe(&IN_HAND, move |jobs| jobs.set(in_hand.count() as f64, &[]));
+    let active = duplicates.clone();
+    metrics.observe(&ACTIVE_JOBS, move |jobs| {
+        jobs.set(active.count() as f64, &[])
+    });
 }
 
-/// Counts what becomes of mail.
+/// Records the metrics of settled jobs.
 #[derive(Debug)]
 pub(crate) struct Tally {
     outcomes: Counter,
@@ -182,8 +184,8 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Begins at zero. Built-in providers and those that are `configured` have labels, and all others share one: a provider without a name
-    /// is a host, and there is no end of these.
+    /// Built-in and `configured` providers get their own label. All others share one: they are
+    /// named after hosts, so their number is unbounded.
     pub(crate) fn new(
         metrics: &Metrics,
         configured: impl IntoIterator<Item = Provider>,
@@ -217,7 +219,7 @@ impl Tally {
         self.providers.label(provider.as_str())
     }
 
-    /// Mail for `provider` has come: its series begin at zero before anything becomes of it.
+    /// Starts the series of `provider` at zero, before its first outcome.
     pub(crate) fn expect_mail_for(&self, provider: &Provider) {
         self.expect(self.label(provider));
     }
@@ -238,17 +240,17 @@ impl Tally {
         }
     }
 
-    /// `event` became of a job.
-    pub(crate) fn settled(&self, held: &InHand, event: &Event) {
-        let (job, hop) = (&held.job, event.hop.as_ref());
+    /// Counts `event`, which settles the job.
+    pub(crate) fn settled(&self, active: &ActiveJob, event: &Event) {
+        let (job, hop) = (&active.job, event.hop.as_ref());
         let provider = hop.map(|hop| self.label(&hop.provider));
         let (class, outcome) = (job.class.as_str(), event.kind.as_str());
-        let somewhere = provider.unwrap_or(UNKNOWN);
-        self.outcomes.add(1, &[somewhere, class, outcome]);
+        let provider_label = provider.unwrap_or(UNKNOWN);
+        self.outcomes.add(1, &[provider_label, class, outcome]);
         let tenant = self.tenants.label(job.tenant.as_str());
         self.tenant_outcomes.add(1, &[tenant, outcome]);
         if let Some(reason) = event.bounce_class {
-            self.refusals.add(1, &[somewhere, reason_name(reason)]);
+            self.refusals.add(1, &[provider_label, reason_name(reason)]);
         }
         if let (Some(hop), Some(provider)) = (hop, provider) {
             let outcome = match event.bounce_class {
@@ -257,7 +259,7 @@ impl Tally {
             };
             let labels = [hop.source.as_str(), provider, outcome];
             self.source_outcomes.add(1, &labels);
-            if let Some(begun) = held.times.sending {
+            if let Some(begun) = active.times.sending {
                 let took = event.occurred_at.duration_since(begun);
                 self.attempt_duration
                     .record(took.as_secs_f64(), &[provider]);
@@ -292,7 +294,7 @@ const REASONS: [BounceClass; 18] = [
     BounceClass::Undetermined,
 ];
 
-/// As events have it.
+/// The name of `reason`, as in events.
 pub(crate) fn reason_name(reason: BounceClass) -> &'static str {
     match reason {
         BounceClass::InvalidRecipient => "invalid_recipient",

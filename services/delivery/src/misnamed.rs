@@ -1,25 +1,26 @@
-//! Notices settings in `delivery.providers` that stand under a recipients' domain, such as "gmail.com", instead of its provider's
-//! name, "google". They apply to none of the domain's mail, and no other check can know this: the name could be that of an exchanger.
+//! Warns if `delivery.providers` names a recipient domain ("gmail.com") instead of its provider
+//! ("google"). Such settings do not apply to the domain's mail. The configuration check cannot
+//! detect this, because the name could be that of an exchanger.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::{Domain, Provider};
 
-/// The configured names that could be domains, each with whether its fault was told.
+/// The configured names that could be domains, each with whether its warning was logged.
 #[derive(Debug)]
-pub(crate) struct Misnamed(HashMap<Domain, AtomicBool>);
+pub(crate) struct MisnamedProviders(HashMap<Domain, AtomicBool>);
 
-impl Misnamed {
-    /// Nothing is known yet of the providers that are `named` in the configuration.
+impl MisnamedProviders {
+    /// Watches the providers that are `named` in the configuration.
     pub(crate) fn among(named: impl Iterator<Item = Provider>) -> Self {
         let domains = named.filter_map(|name| name.as_str().parse::<Domain>().ok());
         Self(domains.map(|name| (name, AtomicBool::default())).collect())
     }
 
-    /// Warns when the first mail for a domain with such a name goes to a provider with another.
-    pub(crate) fn look_at(&self, domain: &Domain, provider: &Provider) {
-        if self.is_news(domain, provider) {
+    /// Warns once if `domain` is configured as a provider, but its mail goes to another `provider`.
+    pub(crate) fn check(&self, domain: &Domain, provider: &Provider) {
+        if self.should_warn(domain, provider) {
             tracing::warn!(
                 %domain,
                 %provider,
@@ -28,10 +29,10 @@ impl Misnamed {
         }
     }
 
-    fn is_news(&self, domain: &Domain, provider: &Provider) -> bool {
-        let told = self.0.get(domain);
-        let told = told.filter(|_| provider.as_str() != domain.as_str());
-        told.is_some_and(|told| !told.swap(true, Ordering::Relaxed))
+    fn should_warn(&self, domain: &Domain, provider: &Provider) -> bool {
+        let warned = self.0.get(domain);
+        let warned = warned.filter(|_| provider.as_str() != domain.as_str());
+        warned.is_some_and(|warned| !warned.swap(true, Ordering::Relaxed))
     }
 }
 
@@ -40,15 +41,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_domain_in_the_place_of_its_provider_is_told_once() {
+    fn a_domain_used_as_a_provider_name_warns_once() {
         let named = ["google", "gmail.com", "example.net"].map(Provider::new);
-        let misnamed = Misnamed::among(named.into_iter());
-        let is_news = |domain: &str, provider: &str| {
-            misnamed.is_news(&domain.parse().unwrap(), &Provider::new(provider))
+        let misnamed = MisnamedProviders::among(named.into_iter());
+        let should_warn = |domain: &str, provider: &str| {
+            misnamed.should_warn(&domain.parse().unwrap(), &Provider::new(provider))
         };
-        assert!(!is_news("example.com", "google"));
-        assert!(!is_news("example.net", "example.net"));
-        assert!(is_news("gmail.com", "google"));
-        assert!(!is_news("gmail.com", "google"));
+        assert!(!should_warn("example.com", "google"));
+        assert!(!should_warn("example.net", "example.net"));
+        assert!(should_warn("gmail.com", "google"));
+        assert!(!should_warn("gmail.com", "google"));
     }
 }

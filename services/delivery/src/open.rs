@@ -14,24 +14,27 @@ use crate::config::{Security, Transport};
 use crate::connect::Connector;
 
 /// An open session.
-pub(crate) struct Opened {
+pub(crate) struct OpenSession {
     pub(crate) session: Session,
-    /// Whether the server took EHLO badly, and was greeted with HELO: then it offers nothing.
-    pub(crate) is_plainer: bool,
+    /// Whether the server closed the first connection on EHLO. This session uses HELO, so it has no
+    /// extensions.
+    pub(crate) used_helo: bool,
 }
 
 impl Connector {
-    /// Opens the session. Where nothing is required of it: with any certificate if that one cannot be checked, without TLS if
-    /// STARTTLS or the handshake fails all the same (RFC 7435), and with HELO if the server hangs up on EHLO (RFC 5321
-    /// section 3.2).
+    /// Opens the session. With opportunistic security, it reconnects with a fallback:
+    ///
+    /// - without a certificate check, if the handshake fails;
+    /// - without TLS, if STARTTLS fails or the handshake fails again (RFC 7435);
+    /// - with HELO, if the server closes the connection on EHLO (RFC 5321 section 3.2).
     pub(crate) async fn open(
         &self,
         stream: TcpStream,
         address: IpAddr,
         transport: Transport,
         hop: &Hop,
-    ) -> Result<Opened, SessionError> {
-        // A name that TLS cannot check still has an address it can.
+    ) -> Result<OpenSession, SessionError> {
+        // If the host name is not valid for TLS, the address is used.
         let host = hop
             .mx_host
             .parse()
@@ -42,18 +45,18 @@ impl Connector {
         loop {
             let failure = match Session::open(stream, &host, &options).await {
                 Ok(session) => {
-                    return Ok(Opened {
+                    return Ok(OpenSession {
                         session,
-                        is_plainer: options.dialect == Dialect::Smtp,
+                        used_helo: options.dialect == Dialect::Smtp,
                     });
                 }
                 Err(failure) => failure,
             };
-            options = match (transport.security, plainer(&failure, &options)) {
-                (Security::Opportunistic, Some(plainer)) => plainer,
+            options = match (transport.security, fallback(&failure, &options)) {
+                (Security::Opportunistic, Some(fallback)) => fallback,
                 _ => return Err(failure),
             };
-            tracing::debug!(host = hop.mx_host, error = %in_full(&failure), "session not opened, trying a simpler one");
+            tracing::debug!(host = hop.mx_host, error = %error_chain(&failure), "session not opened, trying a simpler one");
             let dialled = self.dialler().dial(address).await;
             stream = dialled.map_err(|_| failure)?;
         }
@@ -67,16 +70,16 @@ impl Connector {
         };
         options.framing = transport.framing;
         options.tls = match transport.security {
-            Security::Opportunistic | Security::Promised => TlsMode::Opportunistic,
+            Security::Opportunistic | Security::RequireTlsExtension => TlsMode::Opportunistic,
             Security::Required => TlsMode::Required,
         };
         options
     }
 }
 
-/// What may do for a server with which `options` led to `failure`: plainer each time, and so not for ever. Octets slipped in
-/// behind STARTTLS are no failure of the server's: the mail waits.
-fn plainer(failure: &SessionError, options: &Options) -> Option<Options> {
+/// The options to try after `options` led to `failure`. Each fallback drops a feature, so the
+/// retries end. Data injected after STARTTLS has no fallback: the mail waits.
+fn fallback(failure: &SessionError, options: &Options) -> Option<Options> {
     let with_tls = |tls| Options {
         tls,
         ..options.clone()
@@ -102,8 +105,8 @@ fn plainer(failure: &SessionError, options: &Options) -> Option<Options> {
     }
 }
 
-/// An error with all that caused it.
-pub(crate) fn in_full(error: &SessionError) -> String {
+/// The text of an error and of all its causes.
+pub(crate) fn error_chain(error: &SessionError) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

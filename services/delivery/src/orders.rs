@@ -1,7 +1,7 @@
-//! What operators have ordered about mail that is not sent yet: some waits until a time, and some is cancelled.
+//! Operators' orders that suspend or cancel unsent mail.
 //!
-//! A tenant may have a thousand orders, and every job asks. So a job is looked up, once for each kind of selection that there is, and not
-//! compared with every order.
+//! A tenant may have a thousand orders, and every job is checked. So the orders are indexed: a job
+//! needs one lookup for each kind of selection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,35 +10,35 @@ use std::time::Duration;
 use model::{Action, Clock, Job, Order, Provider, Selectable, Selection, Timestamp};
 use queue::{Derived, Directory};
 
-/// Every order, as this worker follows them; cheap to clone.
+/// This worker's view of all orders. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Orders {
-    known: Arc<Derived<Order, ByAction>>,
+    index: Arc<Derived<Order, ByAction>>,
     clock: Arc<dyn Clock>,
 }
 
-/// The orders that hold at a moment.
+/// A snapshot of the orders at one time.
 pub(crate) struct CurrentOrders {
-    known: Arc<ByAction>,
+    index: Arc<ByAction>,
     now: Timestamp,
 }
 
 impl Orders {
-    /// Follows `known`, which is loaded.
-    pub(crate) fn new(known: Directory<Order>, clock: Arc<dyn Clock>) -> Self {
-        let sort = |known: &Directory<Order>| {
-            let records = known.list("").into_iter();
+    /// Follows `directory`, which must be loaded.
+    pub(crate) fn new(directory: Directory<Order>, clock: Arc<dyn Clock>) -> Self {
+        let build_index = |directory: &Directory<Order>| {
+            let records = directory.list("").into_iter();
             ByAction::new(records.filter_map(|(_, record)| record.value.ok()))
         };
         Self {
-            known: Arc::new(Derived::new(known, sort)),
+            index: Arc::new(Derived::new(directory, build_index)),
             clock,
         }
     }
 
     pub(crate) fn current(&self) -> CurrentOrders {
         CurrentOrders {
-            known: self.known.get(),
+            index: self.index.get(),
             now: self.clock.now(),
         }
     }
@@ -46,29 +46,29 @@ impl Orders {
 
 impl CurrentOrders {
     pub(crate) fn is_empty(&self) -> bool {
-        let ByAction { suspend, cancel } = &*self.known;
+        let ByAction { suspend, cancel } = &*self.index;
         let mut all = suspend.orders.values().chain(cancel.orders.values());
-        !all.any(|order| order.holds(self.now))
+        !all.any(|order| order.is_in_force(self.now))
     }
 
-    /// Whether `job` is not to be sent any more. A provider is never a part of such an order.
-    pub(crate) fn cancel(&self, job: &Job) -> bool {
+    /// Whether an order cancels `job`. Such orders never select by provider.
+    pub(crate) fn cancels(&self, job: &Job) -> bool {
         let mail = Selectable::job(job, None);
-        let mut cancelling = self.known.cancel.about(&mail);
-        cancelling.any(|order| order.holds(self.now) && job.accepted_at <= order.at)
+        let mut cancelling = self.index.cancel.matching(&mail);
+        cancelling.any(|order| order.is_in_force(self.now) && job.accepted_at <= order.at)
     }
 
-    /// For how long `job` is held back, if it is: no longer than it lives.
-    pub(crate) fn suspend(&self, job: &Job, provider: &Provider) -> Option<Duration> {
+    /// How much longer `job` is suspended, if it is. At most its remaining lifetime.
+    pub(crate) fn suspended_for(&self, job: &Job, provider: &Provider) -> Option<Duration> {
         let mail = Selectable::job(job, Some(provider));
-        let suspending = self.known.suspend.about(&mail);
+        let suspending = self.index.suspend.matching(&mail);
         let until = suspending.map(|order| order.until.min(job.expires_at));
         let left = until.max()?.duration_since(self.now);
         Duration::try_from(left).ok().filter(|left| !left.is_zero())
     }
 }
 
-/// Every order there is, by what is to be done.
+/// All orders, by action.
 struct ByAction {
     suspend: BySelection,
     cancel: BySelection,
@@ -84,10 +84,11 @@ impl ByAction {
     }
 }
 
-/// Orders by the mail that they are about. There is one for each selection at most.
+/// Orders by their selection. A selection has at most one order.
 struct BySelection {
     orders: HashMap<Selection, Arc<Order>>,
-    /// A selection of each kind: one by tenant and campaign, one by provider, and so on.
+    /// One example of each kind of selection in use: by tenant and campaign, by provider, and so
+    /// on.
     kinds: Vec<Selection>,
 }
 
@@ -115,7 +116,7 @@ impl BySelection {
     }
 
     /// The orders that select `mail`.
-    fn about(&self, mail: &Selectable<'_>) -> impl Iterator<Item = &Arc<Order>> {
+    fn matching(&self, mail: &Selectable<'_>) -> impl Iterator<Item = &Arc<Order>> {
         let kinds = self.kinds.iter();
         kinds.filter_map(|kind| self.orders.get(&kind.same_parts_of(mail)?))
     }
@@ -127,7 +128,7 @@ mod tests {
     use crate::judge::tests::job;
 
     const TENANTS: usize = 20;
-    const OF_EACH: usize = 1000;
+    const ORDERS_PER_TENANT: usize = 1000;
 
     fn order(action: Action, selection: Selection, until: Timestamp) -> Arc<Order> {
         Arc::new(Order {
@@ -148,42 +149,43 @@ mod tests {
         }
     }
 
-    fn at(known: &Arc<ByAction>, now: Timestamp) -> CurrentOrders {
-        let known = Arc::clone(known);
-        CurrentOrders { known, now }
+    fn at(index: &Arc<ByAction>, now: Timestamp) -> CurrentOrders {
+        let index = Arc::clone(index);
+        CurrentOrders { index, now }
     }
 
     #[test]
-    fn a_job_finds_its_own_among_many_orders_in_few_look_ups() {
+    fn a_job_needs_one_lookup_per_kind_of_selection() {
         let (job, google) = (job(), Provider::new("google"));
         let (now, later) = (job.accepted_at, job.expires_at);
         let of_google = Selection {
             provider: Some(google.clone()),
             ..Selection::default()
         };
-        let campaigns = (0..TENANTS * OF_EACH).map(|number| {
+        let campaigns = (0..TENANTS * ORDERS_PER_TENANT).map(|number| {
             let selection = campaign(number % TENANTS, number / TENANTS);
             order(Action::Suspend, selection, later)
         });
         let orders = campaigns.chain([order(Action::Suspend, of_google, later)]);
-        let known = Arc::new(ByAction::new(orders));
-        assert_eq!(known.suspend.kinds.len(), 2, "by campaign, and by provider");
+        let index = Arc::new(ByAction::new(orders));
+        assert_eq!(index.suspend.kinds.len(), 2, "by campaign, and by provider");
 
         let mut own = job.clone();
         own.tenant = "tenant-7".parse().unwrap();
         own.labels.campaign = "campaign 999".into();
         let elsewhere = Provider::new("elsewhere");
-        let is_held = |job: &Job, provider| at(&known, now).suspend(job, provider).is_some();
-        assert!(is_held(&own, &elsewhere), "by its campaign");
-        assert!(is_held(&job, &google), "by its provider");
-        assert!(!is_held(&job, &elsewhere));
+        let is_suspended =
+            |job: &Job, provider| at(&index, now).suspended_for(job, provider).is_some();
+        assert!(is_suspended(&own, &elsewhere), "by its campaign");
+        assert!(is_suspended(&job, &google), "by its provider");
+        assert!(!is_suspended(&job, &elsewhere));
         own.labels.campaign = "campaign 1000".into();
-        assert!(!is_held(&own, &elsewhere), "nobody has ordered that");
-        assert!(!at(&known, now).cancel(&own));
+        assert!(!is_suspended(&own, &elsewhere), "no order selects it");
+        assert!(!at(&index, now).cancels(&own));
     }
 
     #[test]
-    fn an_order_ends_at_its_time_and_cancels_nothing_that_came_later() {
+    fn an_order_expires_and_does_not_cancel_later_jobs() {
         let mut job = job();
         let until = job.accepted_at + Duration::from_secs(60);
         let all = Selection {
@@ -191,18 +193,18 @@ mod tests {
             ..Selection::default()
         };
         let orders = [Action::Suspend, Action::Cancel].map(|one| order(one, all.clone(), until));
-        let known = Arc::new(ByAction::new(orders.into_iter()));
+        let index = Arc::new(ByAction::new(orders.into_iter()));
         let anywhere = Provider::new("anywhere");
-        let before = at(&known, until - Duration::from_secs(1));
+        let before = at(&index, until - Duration::from_secs(1));
         assert_eq!(
-            before.suspend(&job, &anywhere),
+            before.suspended_for(&job, &anywhere),
             Some(Duration::from_secs(1))
         );
-        assert!(before.cancel(&job) && !before.is_empty());
-        let ended = at(&known, until);
-        assert_eq!(ended.suspend(&job, &anywhere), None);
-        assert!(!ended.cancel(&job) && ended.is_empty());
+        assert!(before.cancels(&job) && !before.is_empty());
+        let ended = at(&index, until);
+        assert_eq!(ended.suspended_for(&job, &anywhere), None);
+        assert!(!ended.cancels(&job) && ended.is_empty());
         job.accepted_at += Duration::from_secs(1);
-        assert!(!before.cancel(&job));
+        assert!(!before.cancels(&job));
     }
 }

@@ -10,23 +10,23 @@ use model::{Address, Body, BounceClass, DirectoryRecord, Job};
 use rand::RngExt as _;
 use smtp::client::{Content, ContentFacts, Envelope, NotCanonical};
 
+use crate::active_job::ActiveJob;
 use crate::attempt::Ended;
-use crate::bodies::{self, NoBody};
+use crate::bodies::{self, BodyError};
 use crate::connect::Connection;
 use crate::custody::Custody;
-use crate::in_hand::InHand;
 use crate::judge::{Judge, Outcome};
-use crate::poison::{Noted, Suspicion};
-use crate::return_path::Marks;
-use crate::send_locks::Reserved;
+use crate::poison::{GuardDecision, GuardedAttempt};
+use crate::return_path::Tracking;
+use crate::send_locks::SendLock;
 use crate::sender::Sender;
-use crate::signatures::{Covering, Signature};
+use crate::signatures::{CoveringDomain, Signature};
 use crate::site::Site;
 
-/// When a job whose body could not be read is tried again.
-const BODY_PAUSE: Duration = Duration::from_secs(30);
-/// When a job that has to be attempted alone, and cannot be now, is tried again: in seconds.
-const ALONE_PAUSE: std::ops::Range<f64> = 1.0..5.0;
+/// The delay before a job is retried if its body could not be read.
+const BODY_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// The delay before a job is retried if it needs isolation while another job is isolated.
+const ISOLATION_RETRY_SECONDS: std::ops::Range<f64> = 1.0..5.0;
 
 /// Your own code that runs for each job right before it is sent.
 ///
@@ -39,191 +39,203 @@ pub trait Hook: Send + Sync {
 /// A job that is ready to be sent.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
-    pub(crate) held: InHand,
+    pub(crate) active: ActiveJob,
     pub(crate) envelope: Envelope,
-    /// Being made from the moment the letter is written, beside the message before it on the connection.
+    /// Signing starts when the message is prepared, and runs while the previous message is sent.
     pub(crate) signature: Signature,
     content: [Bytes; 2],
-    reserved: Option<Reserved>,
-    noted: Option<Noted>,
+    send_lock: Option<SendLock>,
+    guarded: Option<GuardedAttempt>,
 }
 
-/// The octets that a server takes in content.
+/// The content that a server accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Bits {
-    /// All: it offers 8BITMIME (RFC 6152).
-    Eight,
+pub(crate) enum BodyEncoding {
+    /// 8-bit content: the server offers 8BITMIME (RFC 6152).
+    EightBit,
     /// ASCII only.
-    Seven,
+    SevenBit,
 }
 
-impl Bits {
-    pub(crate) fn taken_by(connection: &Connection) -> Self {
+impl BodyEncoding {
+    pub(crate) fn accepted_by(connection: &Connection) -> Self {
         match connection.session.extensions().eight_bit_mime {
-            true => Self::Eight,
-            false => Self::Seven,
+            true => Self::EightBit,
+            false => Self::SevenBit,
         }
     }
 }
 
-/// What stands in the way of sending a job, and what is to be done with it instead.
+/// A job that could not be prepared, and what to do with it.
 pub(crate) struct Unsendable {
-    pub(crate) held: InHand,
+    pub(crate) active: ActiveJob,
     pub(crate) ended: Ended,
 }
 
 impl Outgoing {
-    /// Makes a job ready to be sent to a server that takes `bits`. What panics on the way is the job's fault, and ends its attempt alone.
-    pub(crate) async fn write(
+    /// Prepares a job for a server that accepts `encoding`. A panic while the message is built
+    /// quarantines this job and affects no other.
+    pub(crate) async fn prepare(
         sender: &Sender,
         site: &Site,
-        bits: Bits,
-        held: InHand,
+        encoding: BodyEncoding,
+        active: ActiveJob,
     ) -> Result<Self, Unsendable> {
-        if held.is_lost() {
+        if active.is_lost() {
             let ended = Ended::Leave;
-            return Err(Unsendable { held, ended });
+            return Err(Unsendable { active, ended });
         }
-        let reserved = match reserve(sender, &held).await {
-            Ok(reserved) => reserved,
-            Err(ended) => return Err(Unsendable { held, ended }),
+        let send_lock = match acquire_send_lock(sender, &active).await {
+            Ok(send_lock) => send_lock,
+            Err(ended) => return Err(Unsendable { active, ended }),
         };
-        let noted = match note(sender, &held).await {
-            Ok(noted) => noted,
+        let guarded = match begin_guard(sender, &active).await {
+            Ok(guarded) => guarded,
             Err(ended) => {
-                sender.send_locks.release(&held.job, reserved).await;
-                return Err(Unsendable { held, ended });
+                sender.send_locks.release(&active.job, send_lock).await;
+                return Err(Unsendable { active, ended });
             }
         };
-        let writing = AssertUnwindSafe(write(sender, site, bits, &held));
-        let writing = writing.catch_unwind().await;
-        match writing.unwrap_or_else(|_| Err(panicked(sender, &held))) {
-            Ok(Written {
+        let preparing = AssertUnwindSafe(prepare(sender, site, encoding, &active));
+        let preparing = preparing.catch_unwind().await;
+        match preparing.unwrap_or_else(|_| Err(panicked(sender, &active))) {
+            Ok(Prepared {
                 envelope,
                 content,
                 signature,
             }) => {
-                held.copy.mark_sending();
+                active.in_progress.mark_sending();
                 Ok(Self {
-                    held,
+                    active,
                     envelope,
                     signature,
                     content,
-                    reserved,
-                    noted,
+                    send_lock,
+                    guarded,
                 })
             }
             Err(ended) => {
-                forget(sender, &held, noted).await;
+                end_guard(sender, &active, guarded).await;
                 if !matches!(ended, Ended::Settle(_)) {
-                    sender.send_locks.release(&held.job, reserved).await;
+                    sender.send_locks.release(&active.job, send_lock).await;
                 }
-                Err(Unsendable { held, ended })
+                Err(Unsendable { active, ended })
             }
         }
     }
 
-    /// The content behind its signatures, in the order in which it is sent.
+    /// The signatures and the content, in the order in which they are sent.
     pub(crate) fn chunks<'a>(&'a self, signatures: &'a [u8]) -> [&'a [u8]; 3] {
         let [head, rest] = &self.content;
         [signatures, head, rest]
     }
 
-    /// Whether no other worker sends it by now that may have been given it as well, or its twin.
-    pub(crate) fn is_ours(&self) -> bool {
-        let is_reserved = self.reserved.as_ref().is_some_and(Reserved::is_good);
-        is_reserved || self.held.custody() == Custody::Sole
+    /// Whether only this worker may send the job: it has a valid send lock, or needs none.
+    pub(crate) fn is_exclusive(&self) -> bool {
+        let is_locked = self.send_lock.as_ref().is_some_and(SendLock::is_valid);
+        is_locked || self.active.custody() == Custody::Sole
     }
 
-    /// Asks once more, where it was written a while ago.
-    pub(crate) async fn refresh(&self, sender: &Sender) {
-        let reserved = self.reserved.as_ref();
-        sender.send_locks.refresh(&self.held.job, reserved).await;
+    /// Renews the send lock if it expires soon.
+    pub(crate) async fn refresh_send_lock(&self, sender: &Sender) {
+        let send_lock = self.send_lock.as_ref();
+        sender.send_locks.refresh(&self.active.job, send_lock).await;
     }
 
-    /// Keeps it so, for as long as this is polled.
-    pub(crate) async fn keep_ours(&self, sender: &Sender) -> Infallible {
-        let reserved = self.reserved.as_ref();
-        sender.send_locks.keep(&self.held.job, reserved).await
+    /// Renews the send lock for as long as this future is polled.
+    pub(crate) async fn keep_send_lock(&self, sender: &Sender) -> Infallible {
+        let send_lock = self.send_lock.as_ref();
+        sender.send_locks.keep(&self.active.job, send_lock).await
     }
 
-    /// It takes long: should the worker die now, it is not because of this one.
-    pub(crate) async fn acquit(&self, sender: &Sender) {
-        if let Some(noted) = &self.noted {
-            sender.poison.acquit(&self.held.job, noted).await;
+    /// Called when the attempt stalls. A crash from now on does not count against this job.
+    pub(crate) async fn clear_suspicion(&self, sender: &Sender) {
+        if let Some(guarded) = &self.guarded {
+            sender
+                .poison
+                .clear_suspicion(&self.active.job, guarded)
+                .await;
         }
     }
 
-    /// The attempt came to an outcome: the job alone is left.
-    pub(crate) async fn close(self, sender: &Sender) -> InHand {
-        forget(sender, &self.held, self.noted).await;
-        self.held
+    /// Ends an attempt that has an outcome, and returns the job. Does not release the send lock.
+    pub(crate) async fn close(self, sender: &Sender) -> ActiveJob {
+        end_guard(sender, &self.active, self.guarded).await;
+        self.active
     }
 
-    /// It was not sent: the job alone is left, for whoever is given it.
-    pub(crate) async fn close_unsent(mut self, sender: &Sender) -> InHand {
-        let reserved = self.reserved.take();
-        sender.send_locks.release(&self.held.job, reserved).await;
+    /// Releases the send lock of a message that was not sent, and returns the job.
+    pub(crate) async fn close_unsent(mut self, sender: &Sender) -> ActiveJob {
+        let send_lock = self.send_lock.take();
+        sender.send_locks.release(&self.active.job, send_lock).await;
         self.close(sender).await
     }
 }
 
-/// Removes the note of intent, where one was made.
-async fn forget(sender: &Sender, held: &InHand, noted: Option<Noted>) {
-    if noted.is_some() {
-        sender.poison.end(&held.job).await;
+/// Removes the job's poison-message guard, if it has one.
+async fn end_guard(sender: &Sender, active: &ActiveJob, guarded: Option<GuardedAttempt>) {
+    if guarded.is_some() {
+        sender.poison.end(&active.job).await;
     }
 }
 
-/// What is sent of a job.
-struct Written {
+/// The parts of an outgoing message.
+struct Prepared {
     envelope: Envelope,
     /// The recipient's own header fields, and the rest of the message.
     content: [Bytes; 2],
     signature: Signature,
 }
 
-async fn write(sender: &Sender, site: &Site, bits: Bits, held: &InHand) -> Result<Written, Ended> {
-    let job = &held.job;
-    // It may have waited here for long, where its provider takes little.
+async fn prepare(
+    sender: &Sender,
+    site: &Site,
+    encoding: BodyEncoding,
+    active: &ActiveJob,
+) -> Result<Prepared, Ended> {
+    let job = &active.job;
+    // Screen again: the job may have waited long for a slow provider.
     if let Some(judgement) = sender.screen.screen(job) {
         return Err(Ended::Settle(judgement));
     }
     let body = tokio::select! {
-        body = body(sender, held) => body?,
+        body = body(sender, active) => body?,
         () = sender.shutdown().requested() => return Err(Ended::GiveBack),
     };
     if let Some(hook) = &sender.hook {
         hook.before_attempt(job);
     }
-    let waits = |problem: String| unsigned(sender, site, held, &problem);
-    let domain = sender.signatures.find(&job.tenant, &body).map_err(waits)?;
-    let Marks {
+    let defer = |problem: String| unsigned(sender, site, active, &problem);
+    let domain = sender.signatures.find(&job.tenant, &body).map_err(defer)?;
+    let Tracking {
         sender: from,
         fields,
-    } = marks(sender, job, domain.as_ref(), &body);
+    } = tracking(sender, job, domain.as_ref(), &body);
     let content = [fields, body];
-    let spoiled = |error: NotCanonical| quarantined(sender, held, &error.to_string());
-    let (content, facts) = with_bits(bits, content).map_err(spoiled)?;
-    // What is signed is what is sent: nothing changes the content from here on.
+    let damaged = |error: NotCanonical| quarantined(sender, active, &error.to_string());
+    let (content, facts) = encode(encoding, content).map_err(damaged)?;
+    // The content must not change from here on, or the signature would break.
     let signing = sender.signatures.begin(domain, &content[0], &content[1]);
-    let signature = signing.await.map_err(waits)?;
+    let signature = signing.await.map_err(defer)?;
     let facts = ContentFacts {
-        size: facts.size + signature.longest as u64,
+        size: facts.size + signature.max_size as u64,
         ..facts
     };
-    Ok(Written {
+    Ok(Prepared {
         envelope: envelope(job, from, facts),
         content,
         signature,
     })
 }
 
-/// The content in its final form for this server: without 8-bit octets, if it does not take them. Where that cannot be, it stays as it is,
-/// and the session refuses it.
-fn with_bits(bits: Bits, content: [Bytes; 2]) -> Result<([Bytes; 2], ContentFacts), NotCanonical> {
+/// Converts 8-bit content to 7 bits if the server needs that. If the conversion fails, the content
+/// stays unchanged and the session refuses it.
+fn encode(
+    encoding: BodyEncoding,
+    content: [Bytes; 2],
+) -> Result<([Bytes; 2], ContentFacts), NotCanonical> {
     let facts = Content::new(&[&content[0], &content[1]])?.facts();
-    if !facts.eight_bit || bits == Bits::Eight {
+    if !facts.eight_bit || encoding == BodyEncoding::EightBit {
         return Ok((content, facts));
     }
     let whole = content.concat();
@@ -235,52 +247,54 @@ fn with_bits(bits: Bits, content: [Bytes; 2]) -> Result<([Bytes; 2], ContentFact
     Ok((content, facts))
 }
 
-/// The end of an attempt to send a message that has to be signed, and cannot be: it waits.
-pub(crate) fn unsigned(sender: &Sender, site: &Site, held: &InHand, problem: &str) -> Ended {
+/// Ends the attempt with a soft failure, because the message must be signed and cannot be.
+pub(crate) fn unsigned(sender: &Sender, site: &Site, active: &ActiveJob, problem: &str) -> Ended {
     let detail = format!("not sent, as it cannot be signed: {problem}");
     let outcome = Outcome::soft(BounceClass::AuthFailure, detail);
     let (provider, now) = (&site.path.provider, sender.clock.now());
-    let judgement = sender.judge.judge(&held.job, provider, outcome, None, now);
+    let judgement = sender
+        .judge
+        .judge(&active.job, provider, outcome, None, now);
     Ended::Settle(Box::new(judgement))
 }
 
-/// Reserves a job that another worker may have been given as well, or its twin.
-async fn reserve(sender: &Sender, held: &InHand) -> Result<Option<Reserved>, Ended> {
+/// Acquires the send lock if the job needs one. Gives up at shutdown.
+async fn acquire_send_lock(sender: &Sender, active: &ActiveJob) -> Result<Option<SendLock>, Ended> {
     tokio::select! {
-        reserved = sender.send_locks.make(held) => reserved,
+        send_lock = sender.send_locks.acquire(active) => send_lock,
         () = sender.shutdown().requested() => Err(Ended::GiveBack),
     }
 }
 
-/// Makes the note of intent of a job that was in other hands before.
-async fn note(sender: &Sender, held: &InHand) -> Result<Option<Noted>, Ended> {
-    if held.taken_in != Custody::WasElsewhere {
+/// Writes the poison-message guard if the job was redelivered.
+async fn begin_guard(sender: &Sender, active: &ActiveJob) -> Result<Option<GuardedAttempt>, Ended> {
+    if active.initial_custody != Custody::WasElsewhere {
         return Ok(None);
     }
-    match sender.poison.begin(&held.job).await {
-        Suspicion::Noted(noted) => Ok(Some(noted)),
-        Suspicion::NotNow => {
-            let pause = rand::rng().random_range(ALONE_PAUSE);
+    match sender.poison.begin(&active.job).await {
+        GuardDecision::Attempt(guarded) => Ok(Some(guarded)),
+        GuardDecision::RetryLater => {
+            let pause = rand::rng().random_range(ISOLATION_RETRY_SECONDS);
             Err(Ended::GiveBackAfter(Duration::from_secs_f64(pause)))
         }
-        Suspicion::Condemned => {
-            tracing::error!(job = %held.job.id, "workers crashed on every attempt of this job, quarantining it");
+        GuardDecision::Quarantine => {
+            tracing::error!(job = %active.job.id, "workers crashed on every attempt of this job, quarantining it");
             let detail = "every attempt to send it crashed the worker";
-            Err(quarantined(sender, held, detail))
+            Err(quarantined(sender, active, detail))
         }
     }
 }
 
-/// How a message from `domain` is marked, so that reports say which it was.
-fn marks(sender: &Sender, job: &Job, domain: Option<&Covering>, body: &[u8]) -> Marks {
+/// The return path and header fields that identify a message from `domain` in reports.
+fn tracking(sender: &Sender, job: &Job, domain: Option<&CoveringDomain>, body: &[u8]) -> Tracking {
     let record = domain.and_then(|domain| domain.record.value.as_ref().ok());
     match (&sender.return_path_keys, record.map(|record| &**record)) {
         (Some(keys), Some(DirectoryRecord::Domain(domain))) => {
             let url = sender.unsubscribe_url.as_deref();
-            Marks::new(keys, url, job, domain, body)
+            Tracking::new(keys, url, job, domain, body)
         }
         (None, _) | (_, None) | (_, Some(DirectoryRecord::Tenant(_) | DirectoryRecord::Key(_))) => {
-            Marks::none(job)
+            Tracking::none(job)
         }
     }
 }
@@ -288,7 +302,7 @@ fn marks(sender: &Sender, job: &Job, domain: Option<&Covering>, body: &[u8]) -> 
 fn envelope(job: &Job, from: Option<Address>, content: ContentFacts) -> Envelope {
     let mut dsn = job.dsn.clone();
     if from != job.sender {
-        // Bounces come to us, and the headers say enough.
+        // Bounces come to our return path, and we need only the headers.
         dsn.ret = "HDRS".to_owned();
     }
     Envelope {
@@ -298,62 +312,62 @@ fn envelope(job: &Job, from: Option<Address>, content: ContentFacts) -> Envelope
     }
 }
 
-/// The message's body, wherever it is kept, as it was accepted. One that is spoiled within its job is so for ever; of one that
-/// is kept elsewhere a good copy may be had later.
-async fn body(sender: &Sender, held: &InHand) -> Result<Bytes, Ended> {
-    let job = &held.job;
+/// Reads the body and verifies its checksum. A damaged inline body quarantines the job. A blob that
+/// is damaged or unavailable is retried, because a later read may succeed.
+async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Ended> {
+    let job = &active.job;
     let name = match &job.body {
-        Body::Inline(octets) => {
-            let body = unpacked(job, octets).filter(|body| is_accepted(job, body));
+        Body::Inline(bytes) => {
+            let body = unpacked(job, bytes).filter(|body| matches_checksum(job, body));
             return body.ok_or_else(|| {
                 tracing::error!(job = %job.id, "job's checksum does not match, quarantining it");
                 let detail = "the stored message does not match its checksum";
-                quarantined(sender, held, detail)
+                quarantined(sender, active, detail)
             });
         }
         Body::Blob(name) => name,
     };
     let read = async {
-        let octets = bodies::stored(&sender.blobs, name).await?;
-        unpacked(job, &octets).ok_or(NoBody::Spoiled)
+        let bytes = bodies::stored(&sender.blobs, name).await?;
+        unpacked(job, &bytes).ok_or(BodyError::Corrupt)
     };
     let stored = Box::pin(sender.bodies.get(name, job.body_size, read)).await;
     let detail = match stored {
-        Ok(body) if is_accepted(job, &body) => return Ok(body),
+        Ok(body) if matches_checksum(job, &body) => return Ok(body),
         Ok(_) => format!("body {name} does not match its checksum"),
-        Err(NoBody::NoRoom) => {
+        Err(BodyError::NoMemory) => {
             tracing::info!(job = %job.id, "no room in memory for a large message yet, job is tried later");
-            return Err(Ended::GiveBackAfter(BODY_PAUSE));
+            return Err(Ended::GiveBackAfter(BODY_RETRY_DELAY));
         }
         Err(error) => format!("read body {name}: {error}"),
     };
     tracing::error!(job = %job.id, detail, "body not available, job is tried later");
-    Err(Ended::GiveBackAfter(BODY_PAUSE))
+    Err(Ended::GiveBackAfter(BODY_RETRY_DELAY))
 }
 
-/// The body that was stored as `octets`, if it can be unpacked.
-fn unpacked(job: &Job, octets: &Bytes) -> Option<Bytes> {
+/// The body that was stored as `bytes`, if it can be unpacked.
+fn unpacked(job: &Job, bytes: &Bytes) -> Option<Bytes> {
     let size = usize::try_from(job.body_size).ok()?;
-    job.packing.unpack(octets, size).ok()
+    job.packing.unpack(bytes, size).ok()
 }
 
-/// Whether `body` is what was accepted.
-fn is_accepted(job: &Job, body: &Bytes) -> bool {
+/// Whether the content matches the checksum that ingest stored.
+fn matches_checksum(job: &Job, body: &Bytes) -> bool {
     Job::checksum_of(&job.recipient_header, body) == job.checksum
 }
 
-/// The end of a job whose attempt panicked.
-pub(crate) fn panicked(sender: &Sender, held: &InHand) -> Ended {
-    tracing::error!(job = %held.job.id, "attempt panicked, quarantining the job");
+/// Quarantines a job whose attempt panicked.
+pub(crate) fn panicked(sender: &Sender, active: &ActiveJob) -> Ended {
+    tracing::error!(job = %active.job.id, "attempt panicked, quarantining the job");
     quarantined(
         sender,
-        held,
+        active,
         "a bug in Postrider interrupted the attempt to send it",
     )
 }
 
-/// The end of a job that cannot be sent as it is.
-pub(crate) fn quarantined(sender: &Sender, held: &InHand, detail: &str) -> Ended {
-    let judgement = Judge::quarantined(&held.job, detail.to_owned(), sender.clock.now());
+/// Ends the attempt by quarantining the job.
+pub(crate) fn quarantined(sender: &Sender, active: &ActiveJob, detail: &str) -> Ended {
+    let judgement = Judge::quarantined(&active.job, detail.to_owned(), sender.clock.now());
     Ended::Settle(Box::new(judgement))
 }

@@ -15,26 +15,27 @@ use crate::lane;
 use crate::sites::SLOW_SHARE;
 use crate::window::{Stay, Window};
 
-/// How long a change of workers settles before lanes move: several often come or go together.
-const SETTLE: Duration = Duration::from_millis(300);
-/// How often jobs that stay for long make room for others.
-const RELIEF: Duration = Duration::from_secs(1);
+/// The delay before lanes move after the workers change. Several workers often start or stop
+/// together.
+const REBALANCE_DELAY: Duration = Duration::from_millis(300);
+/// How often jobs are moved to the slow window.
+const MOVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The lanes this worker has, and what it takes to pull them.
+/// The lanes that this worker owns, and their pull tasks.
 pub(crate) struct OwnedLanes {
     queue: Queue,
     leases: JobLeases,
     intake: Arc<Intake>,
-    /// Jobs in hand at most, over all lanes.
+    /// The most jobs in the windows of all streams together.
     window: usize,
-    /// Octets in hand at most, over all lanes.
+    /// The most bytes in the windows of all streams together.
     window_bytes: u64,
-    /// The room for what stays in hand for long.
+    /// The slow window.
     slow: Window,
-    leased: Vec<Lane>,
-    /// What their jobs are pulled into.
+    owned: Vec<Lane>,
+    /// One window for each stream of the owned lanes.
     windows: Vec<Window>,
-    /// Ends the pulling of what is leased now.
+    /// Stops the current pull tasks.
     pulling: Shutdown,
     tasks: Tasks,
 }
@@ -54,41 +55,42 @@ impl OwnedLanes {
             window_bytes: config.window_bytes.0 - config.window_bytes.0 / SLOW_SHARE as u64,
             slow: intake.sites.slow(),
             intake,
-            leased: Vec::new(),
+            owned: Vec::new(),
             windows: Vec::new(),
             pulling: tasks.shutdown().child(),
             tasks: tasks.clone(),
         }
     }
 
-    /// Pulls what is this worker's among `members` until shutdown.
+    /// Pulls this worker's lanes until shutdown, and rebalances when `members` change.
     pub(crate) async fn run(mut self, members: Arc<Members>) -> anyhow::Result<()> {
         let mut alive = members.alive();
         while !self.tasks.shutdown().is_requested() {
             let workers = alive.borrow_and_update().clone();
-            self.lease(members.own(), &workers);
+            self.rebalance(members.own_id(), &workers);
             tokio::select! {
                 changed = alive.changed() => changed.context("follow the other workers")?,
                 () = self.tasks.shutdown().requested() => break,
             }
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(REBALANCE_DELAY).await;
         }
         members.leave().await;
         Ok(())
     }
 
-    /// Pulls what is `own`'s among `workers`, and nothing else any more. What was pulled stays in hand.
-    /// A stream that cannot be reached keeps no other from being pulled.
-    fn lease(&mut self, own: &str, workers: &BTreeSet<String>) {
-        let leased = self.queue.lanes().leased(own, workers);
-        let lanes: Vec<Lane> = leased.into_iter().cloned().collect();
-        if lanes == self.leased {
+    /// Pulls exactly the lanes that the worker `own` owns among `workers`. Pulled jobs stay in
+    /// progress, except those that `Sites::give_back_provider_lane_jobs` returns. An unreachable
+    /// stream does not block other streams.
+    fn rebalance(&mut self, own: &str, workers: &BTreeSet<String>) {
+        let owned = self.queue.lanes().owned_by(own, workers);
+        let lanes: Vec<Lane> = owned.into_iter().cloned().collect();
+        if lanes == self.owned {
             return;
         }
         self.pulling.request();
         self.windows.iter().for_each(Window::close);
         self.pulling = self.tasks.shutdown().child();
-        self.intake.sites.give_back_own();
+        self.intake.sites.give_back_provider_lane_jobs();
         self.windows = self.pull(self.pullers(&lanes));
         let names: Vec<&str> = lanes.iter().map(Lane::key).collect();
         let names = names.join(" ");
@@ -97,10 +99,10 @@ impl OwnedLanes {
             lanes = names,
             "lanes assigned to this worker"
         );
-        self.leased = lanes;
+        self.owned = lanes;
     }
 
-    /// A puller for every stream of `lanes`, and what becomes of its jobs that stay for long.
+    /// A puller for each stream of `lanes`, with the policy for its slow jobs.
     fn pullers(&self, lanes: &[Lane]) -> Vec<(Puller, Stay)> {
         let mut pullers = Vec::new();
         for lane in lanes {
@@ -118,13 +120,14 @@ impl OwnedLanes {
         pullers
     }
 
-    /// Pulls with all of `pullers`, each with its share of the window, until the lanes are leased anew; answers these shares.
+    /// Runs each puller with an equal share of the window until the lanes change. Returns their
+    /// windows.
     fn pull(&self, pullers: Vec<(Puller, Stay)>) -> Vec<Window> {
         let streams = pullers.len().max(1);
-        let (jobs, octets) = (self.window / streams, self.window_bytes / streams as u64);
+        let (jobs, bytes) = (self.window / streams, self.window_bytes / streams as u64);
         let mut windows = Vec::new();
         for (puller, stay) in pullers {
-            let window = Window::new(jobs, octets, stay);
+            let window = Window::new(jobs, bytes, stay);
             windows.push(window.clone());
             let (intake, tasks, end) = (
                 Arc::clone(&self.intake),
@@ -134,21 +137,21 @@ impl OwnedLanes {
             self.tasks
                 .spawn_vital("pull", lane::run(puller, window, intake, tasks, end));
         }
-        let relief = relieve(windows.clone(), self.slow.clone(), self.pulling.clone());
-        self.tasks.spawn("relieve windows", relief);
+        let moving = move_slow_jobs(windows.clone(), self.slow.clone(), self.pulling.clone());
+        self.tasks.spawn("move slow jobs", moving);
         windows
     }
 }
 
-/// Moves what stays in hand for long out of the windows, every second until `end`.
-async fn relieve(windows: Vec<Window>, slow: Window, end: Shutdown) {
+/// Moves slow jobs from `windows` to `slow`, every second until `end`.
+async fn move_slow_jobs(windows: Vec<Window>, slow: Window, end: Shutdown) {
     while !end.is_requested() {
         for window in &windows {
-            window.relieve(&slow);
+            window.move_slow_jobs(&slow);
         }
         tokio::select! {
             () = end.requested() => {}
-            () = tokio::time::sleep(RELIEF) => {}
+            () = tokio::time::sleep(MOVE_INTERVAL) => {}
         }
     }
 }

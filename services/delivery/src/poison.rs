@@ -1,10 +1,11 @@
 //! Finds jobs that crash workers.
 //!
-//! A redelivered job was in progress in a worker that died, was stopped, or lost its connection to NATS. Usually the
-//! job is not the cause. To find the cause, the worker writes a mark before it attempts such a job, and removes the
-//! mark after the attempt. If the worker dies during the attempt, the mark stays. A job with such a mark is attempted
-//! alone, without other marked jobs, so that the next crash identifies one job. After [`DEATHS`] crashes the job is
-//! quarantined. Jobs that were not redelivered cost nothing.
+//! A redelivered job was in progress in a worker that died, was stopped, or lost its connection to
+//! NATS. Usually the job is not the cause. To find the cause, the worker writes a poison-message
+//! guard before it attempts such a job, and removes the guard after the attempt. If the worker dies
+//! during the attempt, the guard stays. A job with such a guard is isolated: a worker attempts one
+//! of them at a time, so that the next crash identifies one job. After [`MAX_CRASHES`] crashes the
+//! job is quarantined. Jobs that were not redelivered cost nothing.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,45 +13,48 @@ use history::History;
 use model::Job;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// So many workers died in the middle of an attempt before the job is set aside.
-const DEATHS: u32 = 3;
+/// A job is quarantined after this many workers died during its attempts.
+const MAX_CRASHES: u32 = 3;
 
-/// Watches over attempts of jobs that came more than once; one for the whole worker.
+/// Guards the attempts of redelivered jobs. One per worker.
 #[derive(Debug)]
 pub(crate) struct PoisonGuard {
     history: History,
-    ward: Arc<Semaphore>,
+    isolation: Arc<Semaphore>,
 }
 
-/// What is known of a job that is about to be attempted.
+/// What to do with a redelivered job.
 #[derive(Debug)]
-pub(crate) enum Suspicion {
-    /// It may be attempted. A note of intent stands as long as that goes on.
-    Noted(Noted),
-    /// It is to be attempted alone, and another such job is being attempted.
-    NotNow,
-    /// It has ended too many workers.
-    Condemned,
+pub(crate) enum GuardDecision {
+    /// Attempt the job. Its guard stays in Redis during the attempt.
+    Attempt(GuardedAttempt),
+    /// The job needs isolation, and another job is isolated now.
+    RetryLater,
+    /// The job has crashed too many workers.
+    Quarantine,
 }
 
-/// An attempt with a note of intent.
+/// An attempt with a poison-message guard.
 #[derive(Debug)]
-pub(crate) struct Noted {
-    /// Held by a job that is attempted alone.
-    alone: Mutex<Option<OwnedSemaphorePermit>>,
+pub(crate) struct GuardedAttempt {
+    /// The isolation permit, if the job is isolated.
+    isolation: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
-impl Noted {
-    fn new(alone: Option<OwnedSemaphorePermit>) -> Self {
+impl GuardedAttempt {
+    fn new(isolation: Option<OwnedSemaphorePermit>) -> Self {
         Self {
-            alone: Mutex::new(alone),
+            isolation: Mutex::new(isolation),
         }
     }
 
-    /// The next may be attempted as well.
-    fn need_not_be_alone(&self) {
-        let mut alone = self.alone.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(alone.take());
+    /// Lets the next suspected job start.
+    fn end_isolation(&self) {
+        let mut isolation = self
+            .isolation
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        drop(isolation.take());
     }
 }
 
@@ -58,40 +62,41 @@ impl PoisonGuard {
     pub(crate) fn new(history: History) -> Self {
         Self {
             history,
-            ward: Arc::new(Semaphore::new(1)),
+            isolation: Arc::new(Semaphore::new(1)),
         }
     }
 
-    /// Notes that a redelivered job is about to be attempted. Without Redis no job is suspected; one that answers too late may have the
-    /// note all the same, so that it is removed in any case.
-    pub(crate) async fn begin(&self, job: &Job) -> Suspicion {
-        let standing = match self.history.begin_attempt(job.id).await {
-            Ok(standing) => standing,
+    /// Writes the guard before an attempt. If Redis fails, the job is not suspected. The write may
+    /// still arrive late, so the guard must be removed in any case.
+    pub(crate) async fn begin(&self, job: &Job) -> GuardDecision {
+        let crashes = match self.history.begin_attempt(job.id).await {
+            Ok(crashes) => crashes,
             Err(error) => {
                 tracing::debug!(job = %job.id, %error, "poison-message guard not written");
-                return Suspicion::Noted(Noted::new(None));
+                return GuardDecision::Attempt(GuardedAttempt::new(None));
             }
         };
-        if standing == 0 {
-            return Suspicion::Noted(Noted::new(None));
+        if crashes == 0 {
+            return GuardDecision::Attempt(GuardedAttempt::new(None));
         }
-        if standing >= DEATHS {
+        if crashes >= MAX_CRASHES {
             self.end(job).await;
-            return Suspicion::Condemned;
+            return GuardDecision::Quarantine;
         }
-        match Arc::clone(&self.ward).try_acquire_owned() {
-            Ok(permit) => Suspicion::Noted(Noted::new(Some(permit))),
+        match Arc::clone(&self.isolation).try_acquire_owned() {
+            Ok(permit) => GuardDecision::Attempt(GuardedAttempt::new(Some(permit))),
             Err(_) => {
                 self.withdraw(job).await;
-                Suspicion::NotNow
+                GuardDecision::RetryLater
             }
         }
     }
 
-    /// The attempt takes long: a job ends its process when it is read or written, and not while a server thinks about it.
-    pub(crate) async fn acquit(&self, job: &Job, noted: &Noted) {
+    /// Stops counting a stalled attempt. A job crashes a worker while it is read or written, not
+    /// while the worker waits for a reply.
+    pub(crate) async fn clear_suspicion(&self, job: &Job, guarded: &GuardedAttempt) {
         self.withdraw(job).await;
-        noted.need_not_be_alone();
+        guarded.end_isolation();
     }
 
     async fn withdraw(&self, job: &Job) {
@@ -100,7 +105,7 @@ impl PoisonGuard {
         }
     }
 
-    /// The attempt came to an end, and with it every suspicion.
+    /// Removes the guard and the crash count after an attempt has ended.
     pub(crate) async fn end(&self, job: &Job) {
         if let Err(error) = self.history.end_attempt(job.id).await {
             tracing::debug!(job = %job.id, %error, "poison-message guard not removed");

@@ -27,7 +27,7 @@ impl Probe {
         Ok(Self { connector })
     }
 
-    /// The name that other servers are greeted with.
+    /// The name that the worker sends in EHLO.
     pub fn ehlo_name(&self) -> String {
         self.connector.options.hello.to_string()
     }
@@ -62,7 +62,7 @@ impl Probe {
             IpAddr::V4(_) => "0.0.0.0:0",
             IpAddr::V6(_) => "[::]:0",
         };
-        // Sends nothing: the system only says which way a packet would go.
+        // This sends no packet. The kernel only selects a route.
         let socket = UdpSocket::bind(any).ok()?;
         socket.connect((address, self.connector.mx_port)).ok()?;
         Some(socket.local_addr().ok()?.ip())

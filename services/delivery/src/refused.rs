@@ -10,18 +10,19 @@ use crate::outgoing::Outgoing;
 use crate::sender::Sender;
 use crate::site::Site;
 
-/// Learns from `judgement` what it says of the server; where the job is to go instead, if it is.
-pub(crate) fn elsewhere(
+/// Updates the state of the host and the connection from `judgement`. Returns `Some` if the job
+/// should use another connection or exchanger instead of being settled.
+pub(crate) fn reroute(
     sender: &Sender,
     site: &Site,
     connection: &mut Connection,
-    letter: &Outgoing,
+    outgoing: &Outgoing,
     judgement: &Judgement,
 ) -> Option<Ended> {
     let event = &judgement.event;
     if event.kind == EventKind::Delivered {
-        connection.taken += 1;
-        sender.connector.hosts.works(&connection.hop.mx_host);
+        connection.delivered += 1;
+        sender.connector.hosts.succeeded(&connection.hop.mx_host);
         return None;
     }
     let (stage, reply) = (judgement.refused_at?, event.reply.as_ref()?);
@@ -29,42 +30,44 @@ pub(crate) fn elsewhere(
     if event.kind == EventKind::Bounced {
         return None;
     }
-    if connection.taken > 0 && is_about_connection(stage, reply, class) {
+    if connection.delivered > 0 && is_about_connection(stage, reply, class) {
         connection.is_retired = true;
         return Some(Ended::PutBack);
     }
     if is_about_server(stage, reply, class)
-        && let Some(moved) = another_exchanger(sender, site, connection, letter)
+        && let Some(moved) = try_other_exchanger(sender, site, connection, outgoing)
     {
         return Some(moved);
     }
     if reply.is_permanent() && class != BounceClass::MailboxFull {
-        sender.refusals.warn(&site.path.provider, class, reply);
+        sender
+            .refusal_warnings
+            .warn(&site.path.provider, class, reply);
     }
     None
 }
 
-/// The server of `connection` has failed: the next connection tries another, if there is one. The job goes there at once, unless it was
-/// moved before.
-pub(crate) fn another_exchanger(
+/// Marks the host of `connection` as failed, so that new connections prefer other exchangers. Moves
+/// the job to another exchanger, if there is one and the job was not moved before.
+pub(crate) fn try_other_exchanger(
     sender: &Sender,
     site: &Site,
     connection: &mut Connection,
-    letter: &Outgoing,
+    outgoing: &Outgoing,
 ) -> Option<Ended> {
     let (hosts, host) = (&sender.connector.hosts, &connection.hop.mx_host);
     hosts.failed(host);
-    if letter.held.was_moved || !hosts.has_other(&site.route, host) {
+    if outgoing.active.was_moved || !hosts.has_other(&site.route, host) {
         return None;
     }
     connection.is_retired = true;
     Some(Ended::Move)
 }
 
-/// Whether a server that has taken messages over this connection wants no more over it: some take three recipients, and answer
-/// 452 to the next. A new connection may take as many again.
+/// Whether the reply looks like a limit per connection. Some servers accept three recipients and
+/// answer 452 to the fourth. A new connection may accept three more.
 fn is_about_connection(stage: Stage, reply: &Reply, class: BounceClass) -> bool {
-    // Codes for addresses and mailboxes are about these.
+    // X.1.X is about the address, and X.2.X about the mailbox (RFC 3463).
     let is_about_recipient = matches!(reply.enhanced(), Some(EnhancedCode(_, 1 | 2, _)));
     let is_about_number = class == BounceClass::RateLimited || matches!(reply.code(), 421 | 452);
     let is_envelope = matches!(stage, Stage::MailFrom | Stage::RcptTo);
@@ -76,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_limit_ends_a_connection_that_has_taken_mail() {
+    fn only_a_limit_retires_a_connection_that_has_delivered_mail() {
         let reply = |code, enhanced: &str| Reply::new(code, enhanced.parse().ok(), "");
         for (reply, class, expected) in [
             (reply(452, "4.5.3"), BounceClass::RateLimited, true),
@@ -86,11 +89,11 @@ mod tests {
             (reply(452, ""), BounceClass::MailboxFull, false),
             (reply(450, "4.2.0"), BounceClass::Greylisted, false),
         ] {
-            let said = is_about_connection(Stage::RcptTo, &reply, class);
-            assert_eq!(said, expected, "{reply}");
+            let actual = is_about_connection(Stage::RcptTo, &reply, class);
+            assert_eq!(actual, expected, "{reply}");
         }
-        let behind_the_dot =
+        let after_final_dot =
             is_about_connection(Stage::EndOfData, &reply(452, ""), BounceClass::RemoteSystem);
-        assert!(!behind_the_dot);
+        assert!(!after_final_dot);
     }
 }

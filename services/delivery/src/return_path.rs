@@ -10,17 +10,17 @@ use verp::{Keys, Token};
 use crate::unsubscribe;
 
 /// The longest campaign that `Feedback-ID` shows.
-const CAMPAIGN: usize = 64;
+const MAX_CAMPAIGN_CHARS: usize = 64;
 
 /// A message's envelope sender and the header fields that precede its own.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Marks {
+pub(crate) struct Tracking {
     pub(crate) sender: Option<Address>,
     pub(crate) fields: Bytes,
 }
 
-impl Marks {
-    /// Those of a message that leaves as it was given.
+impl Tracking {
+    /// No tracking: the message keeps its sender and its fields.
     pub(crate) fn none(job: &Job) -> Self {
         Self {
             sender: job.sender.clone(),
@@ -28,8 +28,8 @@ impl Marks {
         }
     }
 
-    /// Those of a message from `domain`, whose header section is in `content`. `unsubscribe_url` is where readers of bulk mail
-    /// unsubscribe.
+    /// Tracking for a message from `domain`. `content` begins with its header section.
+    /// `unsubscribe_url` is where readers of bulk mail unsubscribe.
     pub(crate) fn new(
         keys: &Keys,
         unsubscribe_url: Option<&str>,
@@ -51,8 +51,8 @@ impl Marks {
             fields.extend(unsubscribe::fields(url, &token, keys, job, domain).into_bytes());
         }
         fields.extend_from_slice(&job.recipient_header);
-        // Without a sender nobody is to be told of a bounce (RFC 5321 section 4.5.5). Where records are missing, receivers might refuse a
-        // return path that does not exist.
+        // A message with a null sender must cause no bounce (RFC 5321 section 4.5.5). An unverified
+        // domain may lack DNS records, and receivers might then refuse the return path.
         let has_return_path = job.sender.is_some() && domain.state == DomainState::Verified;
         let return_path = || format!("{local}@{}", domain.return_path()).parse().ok();
         Self {
@@ -65,11 +65,11 @@ impl Marks {
     }
 }
 
-/// By these Gmail counts complaints: campaign, tenant, class, and who sends. None is unique to a message, or it would not be counted; the last has
-/// 5 to 15 characters.
+/// The field by which Gmail counts complaints: campaign, tenant, class and sender ID. Gmail does
+/// not count parts that are unique to a message. The sender ID has 5 to 15 characters.
 fn feedback_id(job: &Job, domain: &SendingDomain) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let campaign = job.labels.campaign.chars().take(CAMPAIGN);
+    let campaign = job.labels.campaign.chars().take(MAX_CAMPAIGN_CHARS);
     let mut campaign: String = campaign
         .map(|c| if is_plain(c) { c } else { '-' })
         .collect();
@@ -82,7 +82,7 @@ fn feedback_id(job: &Job, domain: &SendingDomain) -> String {
 
 /// Whether the message's own header section has the field that begins with `name`, which is in lower case.
 fn has_field(content: &[u8], name: &[u8]) -> bool {
-    let lines = content.split(|octet| *octet == b'\n');
+    let lines = content.split(|byte| *byte == b'\n');
     let mut header = lines.take_while(|line| !line.trim_ascii().is_empty());
     header.any(|line| {
         let beginning = line.get(..name.len());
@@ -109,17 +109,17 @@ mod tests {
         }
     }
 
-    fn marks(job: &Job, state: DomainState, content: &str) -> (String, String) {
+    fn tracking(job: &Job, state: DomainState, content: &str) -> (String, String) {
         let keys = Keys::new(&[1; 32], &[]);
-        let marks = Marks::new(
+        let tracking = Tracking::new(
             &keys,
             None,
             job,
             &domain("shop.example", state),
             content.as_bytes(),
         );
-        let sender = marks.sender.map(|sender| sender.to_string());
-        let fields = String::from_utf8(marks.fields.to_vec()).unwrap();
+        let sender = tracking.sender.map(|sender| sender.to_string());
+        let fields = String::from_utf8(tracking.fields.to_vec()).unwrap();
         (sender.unwrap_or_default(), fields)
     }
 
@@ -129,7 +129,7 @@ mod tests {
         job.sender = Some("orders@shop.example".parse().unwrap());
         job.labels.campaign = "Spring: 50 % off".into();
         job.recipient_header = Bytes::from_static(b"X-Own: 1\r\n");
-        let (sender, fields) = marks(&job, DomainState::Verified, "Subject: hi\r\n\r\n");
+        let (sender, fields) = tracking(&job, DomainState::Verified, "Subject: hi\r\n\r\n");
         let (local, domain) = sender.split_once('@').unwrap();
         assert_eq!(domain, "bounces.shop.example");
         assert_eq!(
@@ -146,9 +146,9 @@ mod tests {
 
         // The same in every attempt, or greylisting would never end.
         job.attempt += 1;
-        assert_eq!(marks(&job, DomainState::Verified, "").0, sender);
+        assert_eq!(tracking(&job, DomainState::Verified, "").0, sender);
         job.id = JobId::fresh();
-        assert_ne!(marks(&job, DomainState::Verified, "").0, sender);
+        assert_ne!(tracking(&job, DomainState::Verified, "").0, sender);
     }
 
     #[test]
@@ -156,8 +156,8 @@ mod tests {
         let fields = |job: &Job, content: &str| {
             let (keys, url) = (Keys::new(&[1; 32], &[]), "https://mail.example.com/u/");
             let domain = domain("shop.example", DomainState::Verified);
-            let marks = Marks::new(&keys, Some(url), job, &domain, content.as_bytes());
-            String::from_utf8(marks.fields.to_vec()).unwrap()
+            let tracking = Tracking::new(&keys, Some(url), job, &domain, content.as_bytes());
+            String::from_utf8(tracking.fields.to_vec()).unwrap()
         };
         let mut job = job();
         job.labels.list = "news & more".into();
@@ -179,25 +179,25 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_stays_where_there_is_no_return_path() {
+    fn the_sender_is_kept_without_a_return_path() {
         let mut job = job();
-        assert_eq!(marks(&job, DomainState::Verified, "").0, "");
+        assert_eq!(tracking(&job, DomainState::Verified, "").0, "");
         job.sender = Some("orders@shop.example".parse().unwrap());
-        let degraded = marks(&job, DomainState::Degraded, "").0;
+        let degraded = tracking(&job, DomainState::Degraded, "").0;
         assert_eq!(degraded, "orders@shop.example");
     }
 
     #[test]
-    fn a_feedback_id_stands_once_and_is_long_enough() {
+    fn a_feedback_id_appears_once_and_has_a_valid_length() {
         let own = "Subject: hi\r\nfeedback-id: a:b:c:shop1\r\n\r\n";
         assert!(
-            !marks(&job(), DomainState::Verified, own)
+            !tracking(&job(), DomainState::Verified, own)
                 .1
                 .contains("Feedback-ID")
         );
         let quoted = "Subject: hi\r\n\r\nFeedback-ID: a:b:c:shop1\r\n";
         assert!(
-            marks(&job(), DomainState::Verified, quoted)
+            tracking(&job(), DomainState::Verified, quoted)
                 .1
                 .contains("Feedback-ID")
         );

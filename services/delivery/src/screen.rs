@@ -9,7 +9,7 @@ use suppression::{Mail, Suppressions};
 use crate::judge::{Judge, Judgement};
 use crate::orders::Orders;
 
-/// Knows which jobs end without being sent; one for the whole worker.
+/// Finds the jobs that must end without being sent. One per worker.
 #[derive(Clone)]
 pub(crate) struct Screen {
     pub(crate) cancellations: Cancellations,
@@ -19,10 +19,10 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
-    /// How `job` ends that is not to be sent any more: it was cancelled, its lifetime is over, or its recipient is suppressed.
+    /// The judgement for `job` if it was cancelled, has expired, or its recipient is suppressed.
     pub(crate) fn screen(&self, job: &Job) -> Option<Box<Judgement>> {
         let now = self.clock.now();
-        if self.cancellations.contain(job) || self.orders.current().cancel(job) {
+        if self.cancellations.contains(job) || self.orders.current().cancels(job) {
             return Some(Box::new(Judge::cancelled(job, now)));
         }
         if now >= job.expires_at {

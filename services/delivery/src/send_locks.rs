@@ -1,7 +1,7 @@
-//! Makes sure that one worker sends a job if several workers have it. This happens after a nats-server died, or if a
-//! repeated call stored the job in another lane, too (ADR 10).
+//! Makes sure that one worker sends a job if several workers have it. This happens after a
+//! nats-server died, or if a repeated call stored the job in another lane, too (ADR 10).
 //!
-//! The worker reserves such a job in Redis before it sends it. Other jobs cost nothing.
+//! The worker acquires a send lock in Redis before it sends such a job. Other jobs cost nothing.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,57 +12,60 @@ use history::History;
 use model::Job;
 use tokio::time::Instant;
 
+use crate::active_job::ActiveJob;
 use crate::attempt::Ended;
 use crate::custody::Custody;
-use crate::in_hand::InHand;
 
-/// When a job that another worker has reserved is taken again, to see what has become of it.
-const LATER: Duration = Duration::from_secs(2);
-/// When Redis is asked again that did not answer: once it may have been merely late.
-const PAUSE: Duration = Duration::from_millis(1200);
-/// How long an answer may take that is not waited for: no longer than a limit may be late.
-const AT_ONCE: Duration = Duration::from_millis(50);
-/// The share of its time that must be left when a reservation is relied on.
+/// The delay before a job is retried if another worker has its send lock.
+const LOCKED_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The delay before a failed request is repeated. Redis may only have been slow.
+const REDIS_RETRY_DELAY: Duration = Duration::from_millis(1200);
+/// The timeout with [`Retry::Never`]. It is short, because the job already has its token.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
+/// A lock is not relied on during the last 1/`MARGIN` of its TTL.
 const MARGIN: u32 = 3;
 
-/// Makes send_locks; one for the whole worker.
+/// Acquires, renews and releases send locks. One per worker.
 #[derive(Debug)]
 pub(crate) struct SendLocks {
     history: History,
-    /// How long one is good, and so how long a job waits whose worker dies before it has sent it.
+    /// The lifetime of a lock. A job waits this long if its worker dies before sending it.
     ttl: Duration,
-    /// Whether Redis did not answer for long when it was asked last.
-    is_away: AtomicBool,
+    /// Whether the last call of `try_lock_twice` failed. The next call then does not retry.
+    redis_is_down: AtomicBool,
 }
 
-/// Whether a Redis that does not answer is waited for.
+/// Whether a failed request to Redis is repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Patience {
-    None,
+enum Retry {
+    Never,
     Once,
 }
 
-/// A reservation.
+/// The right to send a job that other workers may have, too.
 #[derive(Debug)]
-pub(crate) struct Reserved {
-    until: Mutex<Instant>,
-    /// Without Redis it is assumed.
-    is_made: bool,
+pub(crate) struct SendLock {
+    valid_until: Mutex<Instant>,
+    /// Whether Redis granted the lock when it was acquired. Without an answer, the worker assumes
+    /// it.
+    is_confirmed: bool,
 }
 
-impl Reserved {
-    /// Whether it holds for a while yet.
-    pub(crate) fn is_good(&self) -> bool {
-        !self.remains().is_zero()
+impl SendLock {
+    /// Whether the worker may still rely on the lock.
+    pub(crate) fn is_valid(&self) -> bool {
+        !self.remaining().is_zero()
     }
 
-    /// For how long it is relied on.
-    fn remains(&self) -> Duration {
-        self.until().saturating_duration_since(Instant::now())
+    /// How much longer the lock is valid.
+    fn remaining(&self) -> Duration {
+        self.valid_until().saturating_duration_since(Instant::now())
     }
 
-    fn until(&self) -> MutexGuard<'_, Instant> {
-        self.until.lock().unwrap_or_else(PoisonError::into_inner)
+    fn valid_until(&self) -> MutexGuard<'_, Instant> {
+        self.valid_until
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -71,105 +74,115 @@ impl SendLocks {
         Self {
             history,
             ttl,
-            is_away: AtomicBool::default(),
+            redis_is_down: AtomicBool::default(),
         }
     }
 
-    /// Reserves the job where another worker may have it as well, or its twin, or says what is to be done with it instead. Without
-    /// Redis both may send it.
-    pub(crate) async fn make(&self, held: &InHand) -> Result<Option<Reserved>, Ended> {
-        let custody = held.custody();
-        if custody == Custody::Sole && !held.occupancy.is_left() {
+    /// Acquires the lock if another worker may have the job or a duplicate. Returns `None` if no
+    /// lock is needed. If the lock is denied, the error says what to do with the job. Without
+    /// Redis, both workers may send it.
+    pub(crate) async fn acquire(&self, active: &ActiveJob) -> Result<Option<SendLock>, Ended> {
+        let custody = active.custody();
+        if custody == Custody::Sole && !active.occupancy.lane_may_have_moved() {
             return Ok(None);
         }
-        let is_old = held.lease.may_be_shared();
-        let asked = Instant::now();
-        // A whole campaign comes through an overflow lane, and each of its jobs has its token by now: what waits here leaves in a burst.
-        let patience = if custody < Custody::MayBeElsewhere {
-            Patience::None
+        let may_be_shared = active.lease.may_be_shared();
+        let requested_at = Instant::now();
+        // A whole campaign can come through an overflow lane, and its jobs already have their
+        // tokens. If they waited for Redis here, they would leave in a burst.
+        let retry = if custody < Custody::MayBeElsewhere {
+            Retry::Never
         } else {
-            Patience::Once
+            Retry::Once
         };
-        let is_made = match self.ask(&held.job, patience).await {
-            Some(false) if is_old => return Err(Ended::Leave),
-            Some(false) => return Err(Ended::GiveBackAfter(LATER)),
+        let is_confirmed = match self.try_lock(&active.job, retry).await {
+            Some(false) if may_be_shared => return Err(Ended::Leave),
+            Some(false) => return Err(Ended::GiveBackAfter(LOCKED_RETRY_DELAY)),
             Some(true) => true,
             None => false,
         };
-        let until = Mutex::new(self.relied_on(asked));
-        Ok(Some(Reserved { until, is_made }))
+        let valid_until = Mutex::new(self.valid_until(requested_at));
+        Ok(Some(SendLock {
+            valid_until,
+            is_confirmed,
+        }))
     }
 
-    /// Prolongs a reservation for as long as this is polled: until its job is sent and answered for.
-    pub(crate) async fn keep(&self, job: &Job, reserved: Option<&Reserved>) -> Infallible {
-        let Some(reserved) = reserved else {
+    /// Renews the lock for as long as this future is polled: until the server has replied to the
+    /// message.
+    pub(crate) async fn keep(&self, job: &Job, send_lock: Option<&SendLock>) -> Infallible {
+        let Some(send_lock) = send_lock else {
             return std::future::pending().await;
         };
-        if !reserved.is_made {
-            // Redis may have been late, and says no before the final dot.
-            self.prolong(job, reserved).await;
+        if !send_lock.is_confirmed {
+            // Redis may only have been slow. It can still deny the lock before the final dot.
+            self.renew(job, send_lock).await;
         }
         loop {
             tokio::time::sleep(self.ttl / MARGIN).await;
-            self.prolong(job, reserved).await;
+            self.renew(job, send_lock).await;
         }
     }
 
-    /// Prolongs a reservation that is not new any more: its job waited for the one before.
-    pub(crate) async fn refresh(&self, job: &Job, reserved: Option<&Reserved>) {
-        if let Some(reserved) = reserved
-            && reserved.remains() < self.ttl / 2
+    /// Renews the lock if it is valid for less than half of the TTL. This happens if the job waited
+    /// for the previous message.
+    pub(crate) async fn refresh(&self, job: &Job, send_lock: Option<&SendLock>) {
+        if let Some(send_lock) = send_lock
+            && send_lock.remaining() < self.ttl / 2
         {
-            self.prolong(job, reserved).await;
+            self.renew(job, send_lock).await;
         }
     }
 
-    async fn prolong(&self, job: &Job, reserved: &Reserved) {
-        let asked = Instant::now();
-        *reserved.until() = match self.history.reserve(job.id, self.ttl).await {
-            // Another has it, or it has ended.
-            Ok(false) => asked,
-            Ok(true) | Err(_) => self.relied_on(asked),
+    async fn renew(&self, job: &Job, send_lock: &SendLock) {
+        let requested_at = Instant::now();
+        *send_lock.valid_until() = match self.history.acquire_send_lock(job.id, self.ttl).await {
+            // Another worker has the lock, or the job has ended.
+            Ok(false) => requested_at,
+            Ok(true) | Err(_) => self.valid_until(requested_at),
         };
     }
 
-    /// Gives up a reservation of a job that was not sent.
-    pub(crate) async fn release(&self, job: &Job, reserved: Option<Reserved>) {
-        // One that is not good any more may be another's by now.
-        if reserved.is_some_and(|reserved| reserved.is_made && reserved.is_good())
-            && let Err(error) = self.history.release(job.id).await
+    /// Releases the lock of a job that was not sent.
+    pub(crate) async fn release(&self, job: &Job, send_lock: Option<SendLock>) {
+        // An expired lock may belong to another worker by now.
+        if send_lock.is_some_and(|send_lock| send_lock.is_confirmed && send_lock.is_valid())
+            && let Err(error) = self.history.release_send_lock(job.id).await
         {
             tracing::debug!(job = %job.id, %error, "send lock not released, it expires by itself");
         }
     }
 
-    /// Until when one counts that was asked for at `asked`.
-    fn relied_on(&self, asked: Instant) -> Instant {
-        asked + self.ttl - self.ttl / MARGIN
+    /// Until when the worker relies on a lock that it requested at `requested_at`.
+    fn valid_until(&self, requested_at: Instant) -> Instant {
+        requested_at + self.ttl - self.ttl / MARGIN
     }
 
-    /// Whether this worker has the job now; `None` where Redis does not answer.
-    async fn ask(&self, job: &Job, patience: Patience) -> Option<bool> {
-        match patience {
-            Patience::None => {
-                let reserving = self.history.reserve(job.id, self.ttl);
-                tokio::time::timeout(AT_ONCE, reserving).await.ok()?.ok()
+    /// Whether Redis granted the lock. `None` if it did not answer.
+    async fn try_lock(&self, job: &Job, retry: Retry) -> Option<bool> {
+        match retry {
+            Retry::Never => {
+                let locking = self.history.acquire_send_lock(job.id, self.ttl);
+                tokio::time::timeout(SHORT_TIMEOUT, locking)
+                    .await
+                    .ok()?
+                    .ok()
             }
-            Patience::Once => self.ask_twice(job).await,
+            Retry::Once => self.try_lock_twice(job).await,
         }
     }
 
-    /// The same, asking again where Redis may have been merely late.
-    async fn ask_twice(&self, job: &Job) -> Option<bool> {
-        let mut answer = self.history.reserve(job.id, self.ttl).await;
+    /// Requests the lock. Retries once after an error, unless Redis is known to be down.
+    async fn try_lock_twice(&self, job: &Job) -> Option<bool> {
+        let mut answer = self.history.acquire_send_lock(job.id, self.ttl).await;
         if let Err(error) = &answer
-            && !self.is_away.load(Ordering::Relaxed)
+            && !self.redis_is_down.load(Ordering::Relaxed)
         {
             tracing::debug!(job = %job.id, %error, "send lock not obtained, trying again");
-            tokio::time::sleep(PAUSE).await;
-            answer = self.history.reserve(job.id, self.ttl).await;
+            tokio::time::sleep(REDIS_RETRY_DELAY).await;
+            answer = self.history.acquire_send_lock(job.id, self.ttl).await;
         }
-        self.is_away.store(answer.is_err(), Ordering::Relaxed);
+        self.redis_is_down.store(answer.is_err(), Ordering::Relaxed);
         answer.ok()
     }
 }

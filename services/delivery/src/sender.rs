@@ -10,19 +10,19 @@ use throttle::Throttle;
 use tokio::sync::oneshot;
 use verp::Keys;
 
+use crate::active_job::ActiveJob;
 use crate::bodies::Bodies;
 use crate::connect::Connector;
-use crate::in_hand::InHand;
 use crate::judge::{Judge, Judgement};
 use crate::outgoing::Hook;
 use crate::poison::PoisonGuard;
-use crate::refusals::Refusals;
+use crate::refusal_warnings::RefusalWarnings;
 use crate::screen::Screen;
 use crate::send_locks::SendLocks;
-use crate::settle::{Marked, Settler};
+use crate::settle::{CompletionSignal, Settler};
 use crate::signatures::Signatures;
 
-/// The means to send; one for the whole worker.
+/// The shared parts that sessions need to send mail. One per worker.
 pub(crate) struct Sender {
     pub(crate) connector: Connector,
     pub(crate) throttle: Throttle,
@@ -38,7 +38,7 @@ pub(crate) struct Sender {
     /// Where readers of bulk mail unsubscribe.
     pub(crate) unsubscribe_url: Option<String>,
     pub(crate) judge: Arc<Judge>,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusal_warnings: RefusalWarnings,
     pub(crate) settler: Arc<Settler>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) idle: Duration,
@@ -55,19 +55,24 @@ impl Sender {
         self.tasks.shutdown()
     }
 
-    /// Settles in the background. What is answered ends as soon as a completion record says how the job ended, or none is going to:
-    /// until then the connection must not complete another message, or its death would cost two duplicates.
-    pub(crate) fn settle(&self, held: InHand, judgement: Box<Judgement>) -> oneshot::Receiver<()> {
+    /// Settles the job in the background. The receiver resolves when the completion record is
+    /// written, or when none will be. Until then the connection must not complete another message,
+    /// or a crash would cause two duplicates.
+    pub(crate) fn settle(
+        &self,
+        active: ActiveJob,
+        judgement: Box<Judgement>,
+    ) -> oneshot::Receiver<()> {
         let settler = Arc::clone(&self.settler);
-        let (marked, told) = oneshot::channel();
-        let traced = settler.traces.carried(&held.job.traceparent);
+        let (signal, written) = oneshot::channel();
+        let traced = settler.traces.carried(&active.job.traceparent);
         let settling = async move {
             settler
-                .settle_telling(held, judgement, Marked::telling(marked))
+                .settle_and_signal(active, judgement, CompletionSignal::new(signal))
                 .await;
         };
         self.tasks
             .spawn("settle", telemetry::following(traced, settling));
-        told
+        written
     }
 }

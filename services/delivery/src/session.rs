@@ -1,4 +1,4 @@
-//! Gets a permit and a connection for a session. `session_loop.rs` sends messages over it.
+//! Gets a slot and a connection for a session. `session_loop.rs` sends messages over it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,31 +12,32 @@ use crate::sender::Sender;
 use crate::sessions::SessionState;
 use crate::site::Site;
 
-/// The longest a session sleeps before it asks again whether it is still wanted.
-const NAP: Duration = Duration::from_secs(1);
-/// Who connects for so long has others try meanwhile.
-const LONG: Duration = Duration::from_secs(5);
+/// The longest that a session sleeps before it checks whether it is still needed.
+const MAX_SLOT_SLEEP: Duration = Duration::from_secs(1);
+/// If connecting takes longer than this, the site may start other sessions.
+const SLOW_CONNECT: Duration = Duration::from_secs(5);
 
-/// An open connection and the right to use it.
-pub(crate) struct Opened {
+/// An open connection and its slot.
+pub(crate) struct AdmittedConnection {
     pub(crate) slot: SlotGuard,
     pub(crate) connection: Connection,
-    /// From when until when it was made.
+    /// When connecting began and ended.
     pub(crate) connecting: (Timestamp, Timestamp),
 }
 
-/// One more connection to `site`; `None` where it is not wanted, at shutdown, and where it could not be made.
-pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<Opened> {
+/// Opens a connection to `site`. `None` if it is no longer needed, if connecting fails, or at
+/// shutdown.
+pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedConnection> {
     let slot = admit(sender, site).await?;
     let begun = sender.clock.now();
     let connecting = sender.connector.connect(&site.route, site.transport);
     let connected = tokio::select! {
-        connected = noting_delay(site, connecting) => connected,
-        // What waits is given back by whoever runs this.
+        connected = track_slow_connect(site, connecting) => connected,
+        // `Sites` returns the waiting jobs to the queue.
         () = sender.shutdown().requested() => return None,
     };
     match connected {
-        Ok(connection) => Some(Opened {
+        Ok(connection) => Some(AdmittedConnection {
             slot,
             connection,
             connecting: (begun, sender.clock.now()),
@@ -48,35 +49,35 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<Opened> {
     }
 }
 
-/// Waits for `connecting`, and lets others try once that has taken long.
-async fn noting_delay<T>(site: &Site, connecting: impl Future<Output = T>) -> T {
+/// Waits for `connecting`. After [`SLOW_CONNECT`], counts the session as slow to connect.
+async fn track_slow_connect<T>(site: &Site, connecting: impl Future<Output = T>) -> T {
     tokio::pin!(connecting);
     tokio::select! {
         biased;
         connected = &mut connecting => connected,
-        () = tokio::time::sleep(LONG) => {
-            let _delayed = site.count_session(SessionState::Delayed);
+        () = tokio::time::sleep(SLOW_CONNECT) => {
+            let _slow = site.count_session(SessionState::SlowToConnect);
             connecting.await
         }
     }
 }
 
-/// A connection slot, with the first message's token where it was not another's; `None` where it is not worth waiting for
-/// one.
+/// Waits for a slot. It includes the first message's token, unless another session handed it over.
+/// `None` at shutdown, if no job waits, or if all slots are in use and the site has other sessions.
 async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<SlotGuard> {
     let limits = site.limits.shared();
     let waiter: Arc<dyn Waiter> = site.clone();
     while site.has_waiting() && !sender.shutdown().is_requested() {
-        let opened = tokio::select! {
-            opened = sender.throttle.slot(&site.path, &limits, &waiter) => opened,
+        let granted = tokio::select! {
+            granted = sender.throttle.slot(&site.path, &limits, &waiter) => granted,
             () = sender.shutdown().requested() => return None,
         };
-        let wait = match opened {
+        let wait = match granted {
             Ok(slot) => return Some(slot),
             Err(wait) => wait,
         };
         tokio::select! {
-            () = tokio::time::sleep(wait.retry_after.min(NAP)) => {}
+            () = tokio::time::sleep(wait.retry_after.min(MAX_SLOT_SLEEP)) => {}
             () = sender.shutdown().requested() => return None,
         }
         if wait.reason == Reason::ConnectionsInUse && site.has_other_sessions() {
@@ -86,19 +87,20 @@ async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<SlotGuard> {
     None
 }
 
-/// No connection: with others open their jobs are safe there; otherwise everything that waits is tried later.
+/// Records a failed connection. If the site has other sessions, the waiting jobs are left to them.
+/// Otherwise each waiting job is settled with a failed attempt.
 fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
     site.not_connected();
     if let Some(reply) = failure.reply.as_ref().filter(|reply| reply.is_permanent()) {
         let provider = &site.path.provider;
-        sender.refusals.warn(provider, failure.class, reply);
+        sender.refusal_warnings.warn(provider, failure.class, reply);
     }
     tracing::info!(provider = %site.path.provider, detail = failure.detail, "no connection");
     if site.has_other_sessions() {
         return;
     }
     site.pause_connecting();
-    for held in site.take_all() {
+    for active in site.take_all() {
         let NotConnected {
             class,
             detail,
@@ -115,7 +117,7 @@ fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
         let now = sender.clock.now();
         let judgement = sender
             .judge
-            .judge(&held.job, &site.path.provider, outcome, hop, now);
-        sender.settle(held, Box::new(judgement));
+            .judge(&active.job, &site.path.provider, outcome, hop, now);
+        sender.settle(active, Box::new(judgement));
     }
 }

@@ -7,24 +7,27 @@ use model::{EventKind, Timestamp};
 use throttle::SlotGuard;
 use tokio::sync::oneshot;
 
+use crate::active_job::ActiveJob;
 use crate::attempt::{Ended, IsFirst, attempt};
 use crate::connect::Connection;
-use crate::in_hand::InHand;
-use crate::outgoing::{Bits, Outgoing, Unsendable};
+use crate::outgoing::{BodyEncoding, Outgoing, Unsendable};
 use crate::sender::Sender;
-use crate::session::Opened;
+use crate::session::AdmittedConnection;
 use crate::sessions::SessionState;
 use crate::site::{Site, Turn};
 
-/// A session that is at one message for so long serves nobody else: what stands behind it, and what waits, is for others.
-const LONG: Duration = Duration::from_secs(5);
-/// So many times longer than for a job a connection waits for the token of one, and at least for so long.
-const IDLE_FOR_TOKEN: u32 = 12;
-const SHORTEST_FOR_TOKEN: Duration = Duration::from_secs(1);
+/// A session is stalled if one message takes longer than this. Other sessions then take its next
+/// message and the waiting jobs.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// A connection waits for a token for this multiple of the idle timeout, and at least for
+/// [`MIN_TOKEN_TIMEOUT`].
+const TOKEN_TIMEOUT_FACTOR: u32 = 12;
+const MIN_TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends the site's jobs, one after the other, until nothing is left, the connection is used up or wanted for others, or shutdown.
-pub(crate) async fn converse(sender: &Sender, site: &Site, opened: Opened) {
-    let mut conversation = SessionLoop {
+/// Sends the site's jobs until none is left, the connection is used up, its slot is preempted, or
+/// shutdown begins.
+pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection) {
+    let mut session_loop = SessionLoop {
         sender,
         site,
         slot: opened.slot,
@@ -34,19 +37,19 @@ pub(crate) async fn converse(sender: &Sender, site: &Site, opened: Opened) {
         sent: 0,
         following: None,
     };
-    while let Some(letter) = conversation.next_letter().await {
-        let is_last = conversation.is_used_up();
+    while let Some(outgoing) = session_loop.next_message().await {
+        let is_last = session_loop.is_used_up();
         if !is_last {
-            conversation.look_ahead().await;
+            session_loop.look_ahead().await;
         }
-        let ended = conversation.send(&letter).await;
-        conversation.learn(&ended);
-        conversation.conclude(letter, ended).await;
-        if is_last || !conversation.goes_on() {
+        let ended = session_loop.send(&outgoing).await;
+        session_loop.update_site(&ended);
+        session_loop.conclude(outgoing, ended).await;
+        if is_last || !session_loop.can_continue() {
             break;
         }
     }
-    conversation.connection.session.quit().await;
+    session_loop.connection.session.quit().await;
 }
 
 struct SessionLoop<'a> {
@@ -54,62 +57,66 @@ struct SessionLoop<'a> {
     site: &'a Site,
     slot: SlotGuard,
     connection: Connection,
-    /// When the connection was made; told of the first message alone.
+    /// When connecting began and ended. Only the trace of the first message shows it.
     connecting: Option<(Timestamp, Timestamp)>,
-    /// When the message that is being sent began to be.
+    /// When sending of the current message began.
     sending: Timestamp,
-    /// Messages sent, with the one that is being sent.
+    /// Messages sent, including the current one.
     sent: u32,
-    /// The one behind it.
+    /// The next message, prepared for pipelining.
     following: Option<Outgoing>,
 }
 
 impl SessionLoop<'_> {
-    async fn next_letter(&mut self) -> Option<Outgoing> {
-        let letter = match self.following.take() {
-            Some(letter) => letter,
-            None => next_letter(self.sender, self.site, self.bits(), &self.slot).await?,
+    async fn next_message(&mut self) -> Option<Outgoing> {
+        let outgoing = match self.following.take() {
+            Some(outgoing) => outgoing,
+            None => next_message(self.sender, self.site, self.encoding(), &self.slot).await?,
         };
         self.sent += 1;
-        Some(letter)
+        Some(outgoing)
     }
 
-    fn bits(&self) -> Bits {
-        Bits::taken_by(&self.connection)
+    fn encoding(&self) -> BodyEncoding {
+        BodyEncoding::accepted_by(&self.connection)
     }
 
-    /// Whether no message is to follow the one that is about to be sent.
+    /// Whether the current message must be the last on this connection.
     fn is_used_up(&self) -> bool {
-        let is_worn = self.sent >= self.site.limits.messages_per_connection;
-        is_worn || self.slot.is_wanted() || !self.slot.is_fresh()
+        let is_at_limit = self.sent >= self.site.limits.messages_per_connection;
+        is_at_limit || self.slot.is_wanted() || !self.slot.is_valid()
     }
 
-    /// Finds what to send next, so that its envelope can go ahead.
+    /// Prepares the next message, so that its envelope can be pipelined.
     async fn look_ahead(&mut self) {
         if self.site.is_prompt() {
-            let (bits, slot) = (self.bits(), &self.slot);
-            self.following = waiting_letter(self.sender, self.site, bits, slot).await;
+            let (encoding, slot) = (self.encoding(), &self.slot);
+            self.following = try_next_message(self.sender, self.site, encoding, slot).await;
         }
     }
 
-    /// Sends a message, with the envelope of the next behind it. Where that takes long the next is left to others.
-    async fn send(&mut self, letter: &Outgoing) -> Ended {
+    /// Sends a message, followed by the envelope of the next one. Releases the next one if the
+    /// session stalls or shutdown begins.
+    async fn send(&mut self, outgoing: &Outgoing) -> Ended {
         let (sender, site, is_first) = (self.sender, self.site, self.is_first());
         self.sending = sender.clock.now();
         let next = self.following.as_ref();
-        let next = next.map(|letter| letter.envelope.clone());
+        let next = next.map(|outgoing| outgoing.envelope.clone());
         let connection = &mut self.connection;
-        let traced = sender.settler.traces.carried(&letter.held.job.traceparent);
-        let sending = attempt(sender, site, connection, letter, next.as_ref(), is_first);
+        let traced = sender
+            .settler
+            .traces
+            .carried(&outgoing.active.job.traceparent);
+        let sending = attempt(sender, site, connection, outgoing, next.as_ref(), is_first);
         let sending = telemetry::following(traced, sending);
         tokio::pin!(sending);
         tokio::select! {
             biased;
             ended = &mut sending => ended,
-            next_ended = held_up(sender) => {
-                let _held_up = site.count_session(SessionState::HeldUp);
-                let leaving = leave_to_others(sender, site, self.following.take(), next_ended);
-                tokio::join!(sending, leaving, letter.acquit(sender)).0
+            next_ended = stall_or_shutdown(sender) => {
+                let _stalled = site.count_session(SessionState::Stalled);
+                let releasing = release_next(sender, site, self.following.take(), next_ended);
+                tokio::join!(sending, releasing, outgoing.clear_suspicion(sender)).0
             }
         }
     }
@@ -121,22 +128,24 @@ impl SessionLoop<'_> {
         }
     }
 
-    /// Takes in what the end of a message says of its site. A server that ends the connection with the first one, and says nothing or 421, has
-    /// had enough of us; any other answer is one about the message. So is a 421 behind the final dot, where others are taken (ADR 11).
-    fn learn(&self, ended: &Ended) {
+    /// Updates the site after a message. Only the first message of a connection affects the circuit
+    /// breaker. The breaker opens if the connection ended without a reply or with 421. Any other
+    /// reply is about the message. So is a 421 after the final dot, if the site accepts other
+    /// messages (ADR 11).
+    fn update_site(&self, ended: &Ended) {
         let (Ended::Settle(judgement), site) = (ended, self.site) else {
             return;
         };
         if judgement.event.kind == EventKind::Delivered {
-            site.note_taken();
+            site.record_delivery();
         }
         if self.is_first() == IsFirst::No {
             return;
         }
         let was_read = judgement.refused_at == Some(Stage::EndOfData);
         let reply = judgement.event.reply.as_ref();
-        let is_about_message =
-            reply.is_some_and(|reply| reply.code() != 421) || was_read && site.has_taken_lately();
+        let is_about_message = reply.is_some_and(|reply| reply.code() != 421)
+            || was_read && site.has_delivered_recently();
         if self.connection.session.is_reusable() || is_about_message {
             site.resume_connecting();
         } else {
@@ -145,30 +154,32 @@ impl SessionLoop<'_> {
         }
     }
 
-    /// Does with a job what its attempt calls for, and with the next where the connection has ended.
-    async fn conclude(&mut self, letter: Outgoing, ended: Ended) {
-        let mut held = match ended {
-            Ended::Settle(_) => letter.close(self.sender).await,
-            _ => letter.close_unsent(self.sender).await,
+    /// Applies `ended` to the job. Puts the next message back if the connection cannot continue.
+    async fn conclude(&mut self, outgoing: Outgoing, ended: Ended) {
+        let mut active = match ended {
+            Ended::Settle(_) => outgoing.close(self.sender).await,
+            _ => outgoing.close_unsent(self.sender).await,
         };
-        held.times.sending = Some(self.sending);
-        held.times.connecting = self.connecting.take();
-        if !self.goes_on() {
-            // Before the one that was sent, which goes in front of it should it be put back as well.
+        active.times.sending = Some(self.sending);
+        active.times.connecting = self.connecting.take();
+        if !self.can_continue() {
+            // The next job goes back first, so that the order stays the same if the current job
+            // goes back, too.
             let next = self.following.take();
-            leave_to_others(self.sender, self.site, next, Ended::PutBack).await;
+            release_next(self.sender, self.site, next, Ended::PutBack).await;
         }
-        if let Some(marked) = conclude(self.sender, self.site, held, ended).await {
-            // Told by being dropped.
-            let _ = marked.await;
+        if let Some(written) = conclude(self.sender, self.site, active, ended).await {
+            // The signal is the drop of the sender, so the error is expected.
+            let _ = written.await;
         }
         if self.following.is_none() {
-            self.take_back_envelope().await;
+            self.withdraw_envelope().await;
         }
     }
 
-    /// Of the next message, if its envelope went ahead. At shutdown that may take no time: no message is in it.
-    async fn take_back_envelope(&mut self) {
+    /// Withdraws a pipelined envelope, if there is one. Shutdown does not wait for this, because no
+    /// content was sent.
+    async fn withdraw_envelope(&mut self) {
         tokio::select! {
             biased;
             () = self.connection.session.withdraw() => {}
@@ -177,36 +188,39 @@ impl SessionLoop<'_> {
     }
 
     /// Whether another message can be sent.
-    fn goes_on(&self) -> bool {
+    fn can_continue(&self) -> bool {
         self.connection.session.is_reusable() && !self.connection.is_retired
     }
 }
 
-/// Does with a job that was to be sent next over this connection what it calls for.
-async fn leave_to_others(sender: &Sender, site: &Site, next: Option<Outgoing>, ended: Ended) {
+/// Applies `ended` to the next message, which this connection will not send.
+async fn release_next(sender: &Sender, site: &Site, next: Option<Outgoing>, ended: Ended) {
     if let Some(next) = next {
         conclude(sender, site, next.close_unsent(sender).await, ended).await;
     }
 }
 
-/// Resolves when a message has taken long, or shutdown has begun: what is to be done with the one behind it.
-async fn held_up(sender: &Sender) -> Ended {
+/// Resolves when the session stalls or shutdown begins. Returns what to do with the next message.
+async fn stall_or_shutdown(sender: &Sender) -> Ended {
     tokio::select! {
-        () = tokio::time::sleep(LONG) => Ended::PutBack,
+        () = tokio::time::sleep(STALLED_AFTER) => Ended::PutBack,
         () = sender.shutdown().requested() => Ended::GiveBack,
     }
 }
 
-/// The next job that can be sent, with its token; `None` when none comes for a while, when the slot is wanted for others, and at
-/// shutdown. Under a low limit a token may take longer than servers wait: who has none for long leaves, and comes back with one.
-async fn next_letter(
+/// Waits for a job and a token, and prepares the message. `None` after a timeout, if the slot is
+/// preempted, or at shutdown.
+///
+/// Under a low rate limit, a token may take longer than the server keeps an idle connection. The
+/// session then ends, and a new one connects when it has a token.
+async fn next_message(
     sender: &Sender,
     site: &Site,
-    bits: Bits,
+    encoding: BodyEncoding,
     slot: &SlotGuard,
 ) -> Option<Outgoing> {
     let limits = site.limits.shared();
-    let silence = (sender.idle * IDLE_FOR_TOKEN).max(SHORTEST_FOR_TOKEN);
+    let token_timeout = (sender.idle * TOKEN_TIMEOUT_FACTOR).max(MIN_TOKEN_TIMEOUT);
     loop {
         let turn = tokio::select! {
             biased;
@@ -218,39 +232,40 @@ async fn next_letter(
             biased;
             () = sender.shutdown().requested() => return None,
             () = slot.token(&limits) => {}
-            () = tokio::time::sleep(silence) => return None,
+            () = tokio::time::sleep(token_timeout) => return None,
             () = slot.wanted() => return None,
         }
-        if let Some(letter) = first_letter(sender, site, bits, slot, turn).await {
-            return Some(letter);
+        if let Some(outgoing) = first_sendable(sender, site, encoding, slot, turn).await {
+            return Some(outgoing);
         }
     }
 }
 
-/// The first of the waiting jobs that can be sent: those that cannot have no part of its token.
-async fn first_letter<'site>(
+/// Prepares the first waiting job that can be sent. Jobs that cannot be sent do not use up the
+/// token.
+async fn first_sendable<'site>(
     sender: &Sender,
     site: &'site Site,
-    bits: Bits,
+    encoding: BodyEncoding,
     slot: &SlotGuard,
     turn: Turn<'site>,
 ) -> Option<Outgoing> {
     let mut next = Some(turn);
     while let Some(turn) = next {
-        if let Some(letter) = write(sender, site, bits, turn.take()?).await {
-            return Some(letter);
+        if let Some(outgoing) = prepare(sender, site, encoding, turn.take()?).await {
+            return Some(outgoing);
         }
-        let goes_on = !sender.shutdown().is_requested() && !slot.is_wanted();
-        next = site.turn().filter(|_| goes_on);
+        let can_continue = !sender.shutdown().is_requested() && !slot.is_wanted();
+        next = site.turn().filter(|_| can_continue);
     }
     None
 }
 
-/// A job that is waiting already, if it has its token at once.
-async fn waiting_letter(
+/// Prepares a message if a job and a token are available now.
+async fn try_next_message(
     sender: &Sender,
     site: &Site,
-    bits: Bits,
+    encoding: BodyEncoding,
     slot: &SlotGuard,
 ) -> Option<Outgoing> {
     if sender.shutdown().is_requested() {
@@ -258,46 +273,51 @@ async fn waiting_letter(
     }
     let turn = site.turn()?;
     slot.take(&site.limits.shared()).await.ok()?;
-    let held = turn.take()?;
-    write(sender, site, bits, held).await
+    let active = turn.take()?;
+    prepare(sender, site, encoding, active).await
 }
 
-async fn write(sender: &Sender, site: &Site, bits: Bits, mut held: InHand) -> Option<Outgoing> {
-    held.times.taken = Some(sender.clock.now());
-    match Outgoing::write(sender, site, bits, held).await {
-        Ok(letter) => Some(letter),
-        Err(Unsendable { held, ended }) => {
-            conclude(sender, site, held, ended).await;
+async fn prepare(
+    sender: &Sender,
+    site: &Site,
+    encoding: BodyEncoding,
+    mut active: ActiveJob,
+) -> Option<Outgoing> {
+    active.times.taken = Some(sender.clock.now());
+    match Outgoing::prepare(sender, site, encoding, active).await {
+        Ok(outgoing) => Some(outgoing),
+        Err(Unsendable { active, ended }) => {
+            conclude(sender, site, active, ended).await;
             None
         }
     }
 }
 
-/// Does with a job what its attempt calls for. Where it is settled, what is answered ends with its completion record.
+/// Applies `ended` to a job. If that settles the job, returns the receiver of [`Sender::settle`].
 async fn conclude(
     sender: &Sender,
     site: &Site,
-    mut held: InHand,
+    mut active: ActiveJob,
     ended: Ended,
 ) -> Option<oneshot::Receiver<()>> {
     match ended {
-        Ended::Settle(judgement) => return Some(sender.settle(held, judgement)),
-        Ended::PutBack => site.put_back(held),
+        Ended::Settle(judgement) => return Some(sender.settle(active, judgement)),
+        Ended::PutBack => site.put_back(active),
         Ended::Move => {
-            held.was_moved = true;
-            site.put_back(held);
+            active.was_moved = true;
+            site.put_back(active);
         }
         Ended::GiveBack => {
             site.not_sent();
-            held.give_back().await;
+            active.give_back().await;
         }
         Ended::GiveBackAfter(delay) => {
             site.not_sent();
-            held.give_back_after(delay).await;
+            active.give_back_after(delay).await;
         }
         Ended::Leave => {
             site.not_sent();
-            tracing::info!(job = %held.job.id, "another worker may have the job, leaving it to that worker");
+            tracing::info!(job = %active.job.id, "another worker may have the job, leaving it to that worker");
         }
     }
     None

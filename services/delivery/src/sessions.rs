@@ -8,86 +8,88 @@ use crate::circuit_breaker::CircuitBreaker;
 
 /// Connections tried at once to a site that has not answered yet.
 const FIRST_CONNECTIONS: u32 = 5;
-/// So many of those that have tried to connect for long have others try beside them: an exchanger that hangs may have a neighbour that is well.
-const SECOND_TRIES: u32 = 2;
-/// Where a message took long, for so long no other is made ready behind one that is being sent.
-const LATELY: Duration = Duration::from_secs(60);
-/// A site that took a message so long ago takes mail.
-const JUST_NOW: Duration = Duration::from_secs(10);
+/// How many extra sessions may start because others are slow to connect. If one exchanger hangs,
+/// another may work.
+const MAX_EXTRA_CONNECTS: u32 = 2;
+/// For this long after a stall, sessions do not prepare their next message in advance.
+const RECENT_STALL: Duration = Duration::from_secs(60);
+/// For this long after a delivery, the site counts as accepting mail.
+const RECENT_DELIVERY: Duration = Duration::from_secs(10);
 
-/// Those of one site. A session is counted from when it tries to connect until its connection has ended.
+/// The sessions of one site. A session counts from before it gets a slot until it has ended.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     count: u32,
-    /// Those that have a connection.
+    /// Sessions that have a connection.
     connected: u32,
-    /// Those that are at one message for long, and serve nobody else meanwhile.
-    held_up: u32,
-    /// When one was last.
-    held_up_at: Option<Instant>,
-    /// Those that have tried to connect for long.
-    delayed: u32,
-    /// When a message was taken last.
-    took_at: Option<Instant>,
+    /// Sessions whose current message takes long.
+    stalled: u32,
+    /// When a session last stalled.
+    stalled_at: Option<Instant>,
+    /// Sessions that have been connecting for a long time.
+    slow_to_connect: u32,
+    /// When a message was last delivered.
+    delivered_at: Option<Instant>,
     reachability: Reachability,
     circuit_breaker: CircuitBreaker,
 }
 
-/// What became of the connections that were tried last, and so how many may be tried at once.
+/// The result of the latest connects. It limits the number of sessions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Reachability {
-    /// None was made since there was none.
+    /// No result yet, or all sessions have ended since the last success.
     #[default]
     Untried,
-    /// One was made.
+    /// A connect succeeded.
     Answering,
-    /// One could not be made.
+    /// A connect failed while no connection was open.
     Failing,
 }
 
-/// What sessions are counted by, beside that they are there. One that is connected may be held up, too.
+/// The states by which sessions are counted. A stalled session also counts as connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SessionState {
     /// It has a connection.
     Connected,
-    /// It is at one message for long, and serves nobody else meanwhile: what waits is worth another.
-    HeldUp,
-    /// It has tried to connect for long: others may be quicker.
-    Delayed,
+    /// Its current message takes long. The waiting jobs may need another session.
+    Stalled,
+    /// It has been connecting for a long time. Another session may be faster.
+    SlowToConnect,
 }
 
 /// Why no further connection is tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Obstacle {
-    /// The last one could not be made, or was of no use.
+pub(crate) enum ConnectLimit {
+    /// The last connection failed, or ended with its first message.
     CircuitBreaker,
-    /// There are as many as are allowed.
+    /// The site has its maximum number of sessions.
     AllInUse,
 }
 
 impl Sessions {
-    /// Counts one more in, if the `waiting` jobs are worth it and it is not above `most`. Until a connection is made a few try, and after a
-    /// failure one alone, in its time: a site that is down hears little of it, however many jobs wait.
-    pub(crate) fn claim(&mut self, waiting: usize, most: u32, now: Instant) -> bool {
+    /// Adds a session if the `waiting` jobs need one, up to `max`. Only a few are allowed before
+    /// the first connection succeeds, and only one after a failure. So a site that is down gets few
+    /// connections, however many jobs wait.
+    pub(crate) fn try_add(&mut self, waiting: usize, max: u32, now: Instant) -> bool {
         if self.circuit_breaker.is_open(now) {
             return false;
         }
         let limit = match self.reachability {
-            Reachability::Untried => most.min(FIRST_CONNECTIONS),
-            Reachability::Answering => most,
+            Reachability::Untried => max.min(FIRST_CONNECTIONS),
+            Reachability::Answering => max,
             Reachability::Failing => 1,
         };
-        let stuck = self.held_up + self.delayed.min(SECOND_TRIES);
+        let stuck = self.stalled + self.slow_to_connect.min(MAX_EXTRA_CONNECTS);
         let serving = self.count.saturating_sub(stuck);
-        let claimed = serving < worthwhile(waiting, limit) && self.count < limit;
-        if claimed {
+        let is_added = serving < target_connections(waiting, limit) && self.count < limit;
+        if is_added {
             self.count += 1;
             self.circuit_breaker.tried(now);
         }
-        claimed
+        is_added
     }
 
-    /// Counts one out that has ended.
+    /// Removes a session that has ended.
     pub(crate) fn count_ended(&mut self) {
         self.count -= 1;
         if self.count == 0 && self.reachability == Reachability::Answering {
@@ -95,31 +97,32 @@ impl Sessions {
         }
     }
 
-    /// Counts one that is in `state` from now on.
-    pub(crate) fn count_in(&mut self, state: SessionState, now: Instant) {
+    /// Records that a session has entered `state`.
+    pub(crate) fn enter(&mut self, state: SessionState, now: Instant) {
         match state {
             SessionState::Connected => {
                 self.connected += 1;
                 self.reachability = Reachability::Answering;
             }
-            SessionState::HeldUp => {
-                self.held_up += 1;
-                self.held_up_at = Some(now);
+            SessionState::Stalled => {
+                self.stalled += 1;
+                self.stalled_at = Some(now);
             }
-            SessionState::Delayed => self.delayed += 1,
+            SessionState::SlowToConnect => self.slow_to_connect += 1,
         }
     }
 
-    /// Counts one out that is in `state` no longer.
-    pub(crate) fn count_out(&mut self, state: SessionState) {
+    /// Records that a session has left `state`.
+    pub(crate) fn leave(&mut self, state: SessionState) {
         match state {
             SessionState::Connected => self.connected -= 1,
-            SessionState::HeldUp => self.held_up -= 1,
-            SessionState::Delayed => self.delayed -= 1,
+            SessionState::Stalled => self.stalled -= 1,
+            SessionState::SlowToConnect => self.slow_to_connect -= 1,
         }
     }
 
-    /// One could not connect. That says little of a site to which others are connected: they stay as many, and the next is tried in its time.
+    /// Records a failed connect. If other sessions are connected, the site is still reachable, and
+    /// new connections only pause.
     pub(crate) fn not_connected(&mut self, now: Instant) {
         if self.connected > 0 {
             self.pause_connecting(now);
@@ -128,59 +131,59 @@ impl Sessions {
         }
     }
 
-    /// None is tried for a while.
+    /// Opens the circuit breaker.
     pub(crate) fn pause_connecting(&mut self, now: Instant) {
         self.circuit_breaker.failed(now);
     }
 
-    /// Mail can be sent over a new connection: others may be tried.
+    /// Closes the circuit breaker, because a new connection works.
     pub(crate) fn resume_connecting(&mut self) {
         self.circuit_breaker.succeeded();
     }
 
-    /// Whether there is none, and nothing that the next would have to know.
-    pub(crate) fn can_be_forgotten(&self, now: Instant) -> bool {
+    /// Whether there is no session, and the circuit breaker has no state to keep.
+    pub(crate) fn is_unused(&self, now: Instant) -> bool {
         self.count == 0 && !self.circuit_breaker.is_remembered(now)
     }
 
-    /// How many have a connection.
+    /// The number of open connections.
     pub(crate) fn connections(&self) -> u32 {
         self.connected
     }
 
-    /// What keeps others from being tried, where `most` are allowed.
-    pub(crate) fn obstacle(&self, most: u32, now: Instant) -> Option<Obstacle> {
+    /// What prevents more connections, if `max` are allowed.
+    pub(crate) fn connect_limit(&self, max: u32, now: Instant) -> Option<ConnectLimit> {
         if self.circuit_breaker.is_open(now) || self.reachability == Reachability::Failing {
-            return Some(Obstacle::CircuitBreaker);
+            return Some(ConnectLimit::CircuitBreaker);
         }
-        (self.count >= most).then_some(Obstacle::AllInUse)
+        (self.count >= max).then_some(ConnectLimit::AllInUse)
     }
 
-    /// Whether there is another than the caller's.
+    /// Whether there is a session besides the caller's.
     pub(crate) fn has_others(&self) -> bool {
         self.count > 1
     }
 
-    /// Notes that one had its message taken.
-    pub(crate) fn note_taken(&mut self, now: Instant) {
-        self.took_at = Some(now);
+    /// Records a delivered message.
+    pub(crate) fn record_delivery(&mut self, now: Instant) {
+        self.delivered_at = Some(now);
     }
 
-    /// Whether one had its message taken lately.
-    pub(crate) fn has_taken_lately(&self, now: Instant) -> bool {
-        self.took_at
-            .is_some_and(|at| now.saturating_duration_since(at) < JUST_NOW)
+    /// Whether a message was delivered within [`RECENT_DELIVERY`].
+    pub(crate) fn has_delivered_recently(&self, now: Instant) -> bool {
+        self.delivered_at
+            .is_some_and(|at| now.saturating_duration_since(at) < RECENT_DELIVERY)
     }
 
-    /// Whether none was held up lately.
+    /// Whether no session stalled within [`RECENT_STALL`].
     pub(crate) fn are_prompt(&self) -> bool {
-        self.held_up_at.is_none_or(|at| at.elapsed() > LATELY)
+        self.stalled_at.is_none_or(|at| at.elapsed() > RECENT_STALL)
     }
 }
 
-/// How many connections `waiting` jobs are worth, under a limit: the first opens at once, the last only for a queue
-/// of some hundred.
-fn worthwhile(waiting: usize, limit: u32) -> u32 {
+/// How many connections `waiting` jobs need, up to `limit`. The first opens for one job, the last
+/// only for a long queue.
+fn target_connections(waiting: usize, limit: u32) -> u32 {
     const JOBS_TO_SATURATION: f64 = 40.0;
     let share = 1.0 - (-(waiting as f64) / JOBS_TO_SATURATION).exp();
     ((f64::from(limit) * share).ceil() as u32).min(limit)
@@ -192,83 +195,83 @@ mod tests {
 
     const MANY: usize = 1000;
 
-    /// Counts in as many as are worth it.
-    fn claim_all(sessions: &mut Sessions, now: Instant) -> u32 {
-        while sessions.claim(MANY, 20, now) {}
+    /// Adds as many sessions as possible, and returns the total.
+    fn add_all(sessions: &mut Sessions, now: Instant) -> u32 {
+        while sessions.try_add(MANY, 20, now) {}
         sessions.count
     }
 
     #[test]
     fn connections_follow_the_queue_up_to_the_limit() {
         assert_eq!(
-            [0, 1, 5, 40, 1000].map(|waiting| worthwhile(waiting, 20)),
+            [0, 1, 5, 40, 1000].map(|waiting| target_connections(waiting, 20)),
             [0, 1, 3, 13, 20]
         );
-        assert_eq!(worthwhile(1, 1), 1);
+        assert_eq!(target_connections(1, 1), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_site_that_cannot_be_reached_is_tried_over_one_connection() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        assert_eq!(claim_all(&mut sessions, now), FIRST_CONNECTIONS);
+        assert_eq!(add_all(&mut sessions, now), FIRST_CONNECTIONS);
         for _ in 0..FIRST_CONNECTIONS {
             sessions.not_connected(now);
             sessions.count_ended();
         }
-        assert_eq!(claim_all(&mut sessions, now), 1);
+        assert_eq!(add_all(&mut sessions, now), 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refused_connection_costs_no_other() {
+    async fn a_refused_connection_does_not_affect_open_connections() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        claim_all(&mut sessions, now);
-        sessions.count_in(SessionState::Connected, now);
-        assert_eq!(claim_all(&mut sessions, now), 20);
-        (1..20).for_each(|_| sessions.count_in(SessionState::Connected, now));
-        // Two have ended, and the first that takes their place is turned away.
+        add_all(&mut sessions, now);
+        sessions.enter(SessionState::Connected, now);
+        assert_eq!(add_all(&mut sessions, now), 20);
+        (1..20).for_each(|_| sessions.enter(SessionState::Connected, now));
+        // Two sessions end, and the first replacement is refused.
         for _ in 0..2 {
-            sessions.count_out(SessionState::Connected);
+            sessions.leave(SessionState::Connected);
             sessions.count_ended();
         }
-        assert!(sessions.claim(MANY, 20, now));
+        assert!(sessions.try_add(MANY, 20, now));
         sessions.not_connected(now);
         sessions.count_ended();
-        assert_eq!(claim_all(&mut sessions, now), 18, "at once");
+        assert_eq!(add_all(&mut sessions, now), 18, "at once");
         let later = now + Duration::from_secs(1);
-        assert_eq!(claim_all(&mut sessions, later), 19, "one, to see");
-        sessions.count_in(SessionState::Connected, now);
+        assert_eq!(add_all(&mut sessions, later), 19, "one probe");
+        sessions.enter(SessionState::Connected, now);
         sessions.resume_connecting();
-        assert_eq!(claim_all(&mut sessions, later), 20);
+        assert_eq!(add_all(&mut sessions, later), 20);
     }
 
-    /// An exchanger that takes connections and says nothing has five minutes for its greeting; the next may be well.
+    /// A silent exchanger has five minutes for its greeting. The next exchanger may work.
     #[tokio::test(start_paused = true)]
-    async fn slow_connects_let_others_try() {
+    async fn slow_connects_allow_extra_sessions() {
         let now = Instant::now();
         let mut connected = Sessions::default();
-        connected.claim(1, 20, now);
-        connected.count_in(SessionState::Connected, now);
-        connected.count_in(SessionState::HeldUp, now);
+        connected.try_add(1, 20, now);
+        connected.enter(SessionState::Connected, now);
+        connected.enter(SessionState::Stalled, now);
         for (mut sessions, before) in [(Sessions::default(), 0), (connected, 1)] {
             for _ in 0..20 {
-                while sessions.claim(1, 20, now) {}
-                sessions.count_in(SessionState::Delayed, now);
+                while sessions.try_add(1, 20, now) {}
+                sessions.enter(SessionState::SlowToConnect, now);
             }
-            assert_eq!(sessions.count - before, 1 + SECOND_TRIES);
+            assert_eq!(sessions.count - before, 1 + MAX_EXTRA_CONNECTS);
         }
     }
 
-    /// Its tries take longer than the pauses between them: some are always under way.
+    /// Its connects take longer than the pauses between them, so some are always in progress.
     #[tokio::test(start_paused = true)]
     async fn a_silent_site_is_tried_over_one_connection() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        claim_all(&mut sessions, now);
-        sessions.count_in(SessionState::Connected, now);
-        sessions.count_out(SessionState::Connected);
+        add_all(&mut sessions, now);
+        sessions.enter(SessionState::Connected, now);
+        sessions.leave(SessionState::Connected);
         for _ in 0..FIRST_CONNECTIONS {
             sessions.not_connected(now);
             sessions.count_ended();
-            assert!(!sessions.claim(MANY, 20, now) || !sessions.has_others());
+            assert!(!sessions.try_add(MANY, 20, now) || !sessions.has_others());
         }
     }
 }

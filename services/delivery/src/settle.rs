@@ -1,7 +1,10 @@
 //! Stores the outcome of an attempt, and only then acknowledges the job (ADR 4).
 //!
-//! A terminal outcome: completion record, what its sender is to be told, event, acknowledgement. A deferral: next schedule, event, acknowledgement. Killed
-//! between any two of these steps, the job comes back, finds its completion record or its schedule, and goes on from there.
+//! - A final outcome: completion record, failure for the bounce mail, event, acknowledgement.
+//! - A deferral: next schedule, event, acknowledgement.
+//!
+//! If the worker dies between two steps, the job is redelivered. The next worker finds the
+//! completion record or the schedule, and continues from there.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -15,49 +18,53 @@ use runtime::Shutdown;
 use telemetry::Traces;
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::active_job::ActiveJob;
 use crate::custody::Custody;
-use crate::failures::FailureNotes;
-use crate::in_hand::InHand;
+use crate::failures::FailureRecorder;
 use crate::judge::Judgement;
 use crate::metrics::Tally;
-use crate::postponing::Soonest;
+use crate::postponing::MinDelays;
 use crate::trace;
 use crate::traffic::Traffic;
 
-/// The first pause before a schedule that was not stored is published again, and the longest: whatever the queue has no
-/// room for must not keep it busy.
-const PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(8);
-/// How often the completion record of a job is renewed whose end the queue does not record.
-const RENEWAL: Duration = Duration::from_secs(5);
-/// How long the queue is waited for at shutdown, to store the events of jobs that have ended and to forget these.
-pub(crate) const LAST_EVENTS: Duration = Duration::from_secs(10);
-/// How long Redis is waited for at shutdown, to hear what it missed.
-pub(crate) const LAST_WRITES: Duration = Duration::from_secs(2);
-/// How many jobs from overflow lanes a worker puts back at a time. Who stands behind them waits for a campaign anyway; more would take
-/// the queue's time from everybody else (ADR 11).
-pub(crate) const OVERFLOWED_AT_ONCE: usize = 96;
-/// A transactional job is postponed for no more of what is left of its lifetime: it is to be tried once more.
-const IN_TIME: RangeInclusive<f64> = 0.8..=0.95;
-/// How long a completion record lives for a job that another worker may have been given: longer than any is postponed at a time.
+/// The first delay before a schedule is published again. It doubles up to [`MAX_RETRY_DELAY`], so
+/// that retries do not overload a full queue.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(8);
+/// How often a completion record is renewed while settling waits for the queue.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long shutdown waits for the queue to store events and to confirm acknowledgements.
+pub(crate) const QUEUE_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long shutdown waits for pending writes to Redis.
+pub(crate) const REDIS_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many jobs from overflow lanes a worker postpones at a time. The jobs behind them wait for a
+/// campaign anyway. More writes would slow the queue for all other mail (ADR 11).
+pub(crate) const MAX_OVERFLOW_WRITES: usize = 96;
+/// A transactional job is postponed for at most this share of its remaining lifetime, so that it
+/// can still be attempted.
+const MAX_LIFETIME_SHARE: RangeInclusive<f64> = 0.8..=0.95;
+/// The TTL of a completion record if another worker may have the job. It exceeds the longest delay
+/// for a slow site.
 const SHARED_COMPLETION_TTL: Duration = Duration::from_secs(3 * 3600);
 /// How long a completion record lives for a job that was neither deferred nor redelivered: far beyond any redelivery.
 const COMPLETION_TTL: Duration = Duration::from_secs(15 * 60);
 
-/// Held by a settlement until its completion record is written; whoever has the other end waits for that.
+/// Dropped when the completion record is written, or when none will be. This wakes the receiver.
 #[derive(Debug, Default)]
-pub(crate) struct Marked {
-    _told: Option<oneshot::Sender<()>>,
+pub(crate) struct CompletionSignal {
+    _sender: Option<oneshot::Sender<()>>,
 }
 
-impl Marked {
-    /// Tells whoever has the other end of `told`, by dropping it.
-    pub(crate) fn telling(told: oneshot::Sender<()>) -> Self {
-        Self { _told: Some(told) }
+impl CompletionSignal {
+    /// Wraps the sending end of the signal.
+    pub(crate) fn new(sender: oneshot::Sender<()>) -> Self {
+        Self {
+            _sender: Some(sender),
+        }
     }
 }
 
-/// How a job ended, for whoever is given it once more.
+/// A completion record: the final event of a job, in case the job is delivered again.
 struct Completion {
     job: JobId,
     event: Vec<u8>,
@@ -69,72 +76,80 @@ pub(crate) struct Settler {
     pub(crate) publisher: Publisher,
     pub(crate) blobs: Blobs,
     pub(crate) events: EventRecorder,
-    pub(crate) failures: FailureNotes,
+    pub(crate) failures: FailureRecorder,
     pub(crate) history: History,
     pub(crate) clock: Arc<dyn Clock>,
-    /// The soonest a job comes back that was not attempted. The longer one is twice `ack_wait`: a schedule of which it is not known whether it
-    /// is stored does not fire before it is stored again.
-    pub(crate) soonest: Soonest,
-    /// Turns to put back what came through an overflow lane.
-    pub(crate) overflow_turns: Semaphore,
+    /// The minimum delays of jobs that were not attempted. The longer one is twice `ack_wait`, so
+    /// that an unconfirmed schedule does not fire before it is stored again.
+    pub(crate) min_delays: MinDelays,
+    /// Limits how many jobs from overflow lanes are postponed at a time.
+    pub(crate) overflow_permits: Semaphore,
     pub(crate) tally: Tally,
     pub(crate) traces: Traces,
-    /// Told of every outcome.
+    /// Recent results, for operators.
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) shutdown: Shutdown,
 }
 
 impl Settler {
-    /// Makes `judgement` of `held` durable and lets the queue forget the job.
-    pub(crate) async fn settle(&self, held: InHand, judgement: Box<Judgement>) {
-        self.settle_telling(held, judgement, Marked::default())
+    /// Stores `judgement`, and then acknowledges the job.
+    pub(crate) async fn settle(&self, active: ActiveJob, judgement: Box<Judgement>) {
+        self.settle_and_signal(active, judgement, CompletionSignal::default())
             .await;
     }
 
-    /// The same, and drops `marked` as soon as a completion record says how the job ended, or none is going to.
-    pub(crate) async fn settle_telling(
+    /// Like [`Self::settle`]. Drops `signal` when the completion record is written, or when none
+    /// will be.
+    pub(crate) async fn settle_and_signal(
         &self,
-        held: InHand,
+        active: ActiveJob,
         judgement: Box<Judgement>,
-        marked: Marked,
+        signal: CompletionSignal,
     ) {
         let event = &judgement.event;
-        // What was delivered is delivered. Anything else is for whoever has the job now to decide.
-        if event.kind != EventKind::Delivered && !held.lease.is_proven() {
-            return tracing::info!(job = %held.job.id, "job lease lost, leaving the job to redelivery");
+        // A delivery is recorded even without a valid lease. Any other result is left to the worker
+        // that gets the job next.
+        if event.kind != EventKind::Delivered && !active.lease.is_valid() {
+            return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
         }
-        self.tally.settled(&held, event);
-        trace::record(&self.traces, &held, event);
-        self.traffic.note(event);
-        if event.kind == EventKind::Cancelled && held.stage == Stage::Deferred {
-            self.traffic.cancelled(&held.job, event.occurred_at);
+        self.tally.settled(&active, event);
+        trace::record(&self.traces, &active, event);
+        self.traffic.record_attempt(event);
+        if event.kind == EventKind::Cancelled && active.stage == Stage::Deferred {
+            self.traffic
+                .record_cancelled(&active.job, event.occurred_at);
         }
         let settled = match judgement.next_attempt_at {
             Some(at) => {
-                drop(marked);
-                Box::pin(self.defer(held, event, at)).await
+                drop(signal);
+                Box::pin(self.defer(active, event, at)).await
             }
-            None => self.end(held, event, marked).await,
+            None => self.end(active, event, signal).await,
         };
         if let Err(error) = settled {
             tracing::warn!(%error, "job not settled, leaving it to redelivery");
         }
     }
 
-    /// Records the outcome an earlier run of this job left behind, and forgets the job.
+    /// Records the `event` from an existing completion record, and acknowledges the job.
     pub(crate) async fn settle_again(
         &self,
-        held: InHand,
+        active: ActiveJob,
         event: Vec<u8>,
     ) -> Result<(), QueueError> {
-        let completion = self.completion(&held, event);
-        self.record_marked(&held.job, &completion).await?;
-        self.forget(held, &completion).await;
+        let completion = self.completion(&active, event);
+        self.record_outcome(&active.job, &completion).await?;
+        self.acknowledge(active, &completion).await;
         Ok(())
     }
 
-    async fn end(&self, held: InHand, event: &Event, marked: Marked) -> Result<(), QueueError> {
-        let mut completion = self.completion(&held, api::encode_event(event));
+    async fn end(
+        &self,
+        active: ActiveJob,
+        event: &Event,
+        signal: CompletionSignal,
+    ) -> Result<(), QueueError> {
+        let mut completion = self.completion(&active, api::encode_event(event));
         let Completion { job, ttl, .. } = completion;
         match self.history.mark_done(job, &completion.event, ttl).await {
             Ok(None) => {}
@@ -144,28 +159,30 @@ impl Settler {
             }
             Err(error) => tracing::debug!(%job, %error, "completion record not written"),
         }
-        drop(marked);
-        self.record_marked(&held.job, &completion).await?;
-        if held.taken_in == Custody::WasElsewhere {
-            // A run that died behind its schedule would otherwise see the job sent once more.
-            let (class, to) = (held.job.class, held.job.destination());
+        drop(signal);
+        self.record_outcome(&active.job, &completion).await?;
+        if active.initial_custody == Custody::WasElsewhere {
+            // An earlier worker may have stored a schedule before it died. That would send the job
+            // again.
+            let (class, to) = (active.job.class, active.job.destination());
             Box::pin(self.publisher.purge_schedule(class, to, job)).await?;
         }
-        self.forget(held, &completion).await;
+        self.acknowledge(active, &completion).await;
         Ok(())
     }
 
-    /// Lets the queue forget a job that has ended, and then its body: should the job come again without its completion record, it has to find that.
-    async fn forget(&self, held: InHand, completion: &Completion) {
-        let InHand {
+    /// Acknowledges a job that has ended. Removes its blob only after nats-server has confirmed
+    /// that: a job that is redelivered without a completion record needs its body.
+    async fn acknowledge(&self, active: ActiveJob, completion: &Completion) {
+        let ActiveJob {
             job,
             lease,
-            copy,
+            in_progress,
             occupancy,
             ..
-        } = held;
-        // Another copy finds the completion record.
-        drop((occupancy, copy));
+        } = active;
+        // From here on, a duplicate finds the completion record.
+        drop((occupancy, in_progress));
         let body = match &job.body {
             Body::Inline(_) if lease.is_last() => return lease.settle(),
             Body::Inline(_) => None,
@@ -173,105 +190,113 @@ impl Settler {
         };
         drop(job);
         tokio::select! {
-            is_forgotten = self.keep(completion, lease.settle_and_wait()) => {
-                if let Some(name) = body.filter(|_| is_forgotten) {
+            is_confirmed = self.renew_during(completion, lease.settle_and_wait()) => {
+                if let Some(name) = body.filter(|_| is_confirmed) {
                     self.discard_body(completion.job, &name).await;
                 }
             }
-            () = self.too_late() => {}
+            () = self.flush_deadline() => {}
         }
     }
 
-    async fn defer(&self, held: InHand, event: &Event, at: Timestamp) -> Result<(), QueueError> {
-        let batching = held.batching();
-        let InHand { mut job, lease, .. } = held;
+    async fn defer(
+        &self,
+        active: ActiveJob,
+        event: &Event,
+        at: Timestamp,
+    ) -> Result<(), QueueError> {
+        let batching = active.batching();
+        let ActiveJob { mut job, lease, .. } = active;
         job.attempt = event.attempt;
         if !self.schedule(&mut job, &lease, at, batching, None).await {
             return Ok(());
         }
         self.record(api::encode_event(event)).await?;
-        // Until then a redelivery has to find the schedule, which fires before long.
+        // Acknowledge at once: a redelivery must find the schedule, which may fire soon.
         lease.settle_now().await;
         Ok(())
     }
 
     /// Puts the job back into the queue for `delay`. It was not attempted.
-    pub(crate) async fn postpone(&self, held: InHand, delay: Duration) {
-        if !held.lease.is_proven() {
-            return tracing::info!(job = %held.job.id, "job lease lost, leaving the job to redelivery");
+    pub(crate) async fn postpone(&self, active: ActiveJob, delay: Duration) {
+        if !active.lease.is_valid() {
+            return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
         }
-        let batching = held.batching();
-        let turns = held.overflowed.then_some(&self.overflow_turns);
-        let InHand { mut job, lease, .. } = held;
+        let batching = active.batching();
+        let permits = active.overflowed.then_some(&self.overflow_permits);
+        let ActiveJob { mut job, lease, .. } = active;
         let delay = match job.class {
             Class::Transactional => {
-                let part = rand::rng().random_range(IN_TIME);
-                delay.min(self.left(&job).mul_f64(part))
+                let part = rand::rng().random_range(MAX_LIFETIME_SHARE);
+                delay.min(self.remaining_lifetime(&job).mul_f64(part))
             }
             Class::Bulk => delay,
         };
-        let at = self.after(delay.max(self.soonest.sending));
-        if !self.schedule(&mut job, &lease, at, batching, turns).await {
+        let at = self.after(delay.max(self.min_delays.sending));
+        if !self.schedule(&mut job, &lease, at, batching, permits).await {
             return;
         }
-        // A backlog is postponed no faster than the broker forgets it: until then a job keeps its room in the window.
-        lease.settle_in_turn().await;
+        // The job keeps its permit meanwhile. So a backlog is postponed no faster than nats-server
+        // removes it.
+        lease.settle_with_backpressure().await;
     }
 
-    /// Stores the job's next schedule, however long that takes, and answers whether it is stored. Its body is set aside
-    /// first. It is not where the lease is lost meanwhile: then the job is for whoever has it now.
+    /// Offloads the job's body and stores its next schedule, with unlimited retries. Returns
+    /// `false` and leaves the job to redelivery if the lease is lost, or on
+    /// [`QueueError::NotKnown`].
     ///
-    /// A schedule that was stored and not acknowledged must not fire before it is stored again, so each repetition
-    /// lies far enough ahead, and replaces the one before under the job's own subject. There a job that may have a twin
-    /// belongs from the first: it has that of its twin replaced, too.
+    /// A write that failed may still have stored the schedule, which must not fire before it is
+    /// stored again. So each retry sets a time far enough ahead, and replaces the previous schedule
+    /// under the job's own subject. A job that another worker may have uses that subject from the
+    /// start, so that it replaces the schedule of its duplicate, too.
     ///
-    /// Where there are `turns`, it has one while it stores, and none while it waits to try again.
+    /// Takes one of `permits` for each write, and releases it between retries.
     async fn schedule(
         &self,
         job: &mut Job,
         lease: &JobLease,
         mut at: Timestamp,
         mut batching: Batching,
-        turns: Option<&Semaphore>,
+        permits: Option<&Semaphore>,
     ) -> bool {
-        let mut pause = PAUSE;
+        let mut pause = FIRST_RETRY_DELAY;
         loop {
-            let mut turn = None;
-            if let Some(turns) = turns {
-                turn = turns.acquire().await.ok();
-                at = at.max(self.after(self.soonest.sending));
+            let mut permit = None;
+            if let Some(permits) = permits {
+                permit = permits.acquire().await.ok();
+                at = at.max(self.after(self.min_delays.sending));
             }
-            if !lease.is_proven() {
+            if !lease.is_valid() {
                 tracing::info!(job = %job.id, "job lease lost, leaving the job to redelivery");
                 return false;
             }
-            self.blobs.set_aside(job).await;
+            self.blobs.offload(job).await;
             let payload = api::encode_job(job).into();
             let (publisher, class, to) = (&self.publisher, job.class, job.destination());
             let stored = publisher.schedule(class, to, job.id, at, payload, batching);
             let error = match stored.await {
                 Ok(()) => {
                     let left = Duration::try_from(at.duration_since(self.clock.now()));
-                    self.traffic.put_back(job, left.unwrap_or_default());
+                    self.traffic.record_scheduled(job, left.unwrap_or_default());
                     return true;
                 }
-                // It may wait already, and would wait twice. When it comes again that is known.
+                // A retry could schedule the job twice. The redelivery checks for the schedule.
                 Err(QueueError::NotKnown) => {
                     tracing::info!(job = %job.id, "not known whether the job is scheduled, leaving it to redelivery");
                     return false;
                 }
                 Err(error) => error,
             };
-            drop(turn);
+            drop(permit);
             tracing::warn!(job = %job.id, %error, "schedule not stored, publishing again");
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
-            at = at.max(self.after(self.soonest.silent));
+            pause = (pause * 2).min(MAX_RETRY_DELAY);
+            at = at.max(self.after(self.min_delays.silent));
             batching = Batching::Single;
         }
     }
 
-    /// Removes a body that was set aside. What stays is collected by its age.
+    /// Removes an offloaded body. If that fails, the body is removed later by its age.
     async fn discard_body(&self, job: JobId, name: &str) {
         if let Err(error) = self.blobs.remove(name).await {
             tracing::debug!(%job, %error, "body not removed");
@@ -279,7 +304,7 @@ impl Settler {
     }
 
     /// How much of the job's lifetime is left.
-    fn left(&self, job: &Job) -> Duration {
+    fn remaining_lifetime(&self, job: &Job) -> Duration {
         let left = job.expires_at.duration_since(self.clock.now());
         Duration::try_from(left).unwrap_or_default()
     }
@@ -291,25 +316,30 @@ impl Settler {
             .unwrap_or(Timestamp::MAX)
     }
 
-    /// Records the event that ended `job`, and before it what its sender is to be told.
-    async fn record_marked(&self, job: &Job, completion: &Completion) -> Result<(), QueueError> {
+    /// Records the failure for a bounce mail, if one is needed, and then the job's final event.
+    async fn record_outcome(&self, job: &Job, completion: &Completion) -> Result<(), QueueError> {
         let recording = async {
             if job.tells_sender {
-                // Seldom, and large: not to be a part of every settlement.
-                Box::pin(self.failures.note(job, &completion.event)).await?;
+                // Boxed, because this future is large and rarely needed.
+                Box::pin(self.failures.record(job, &completion.event)).await?;
             }
             self.record(completion.event.clone()).await
         };
-        self.keep(completion, recording).await
+        self.renew_during(completion, recording).await
     }
 
-    /// Waits for a part of settling a job that has ended, and renews its completion record meanwhile. A queue that stores nothing for hours, because it
-    /// is full, must not outlast the completion record, and neither must a job that others came with: what then comes once more would be sent twice.
-    async fn keep<T>(&self, completion: &Completion, settling: impl Future<Output = T>) -> T {
+    /// Waits for `settling`, and renews the completion record meanwhile. The wait can take hours if
+    /// the queue is full or another job of the batch is slow. If the record expired, a redelivered
+    /// job would be sent twice.
+    async fn renew_during<T>(
+        &self,
+        completion: &Completion,
+        settling: impl Future<Output = T>,
+    ) -> T {
         tokio::pin!(settling);
         loop {
             let Completion { job, event, ttl } = completion;
-            match tokio::time::timeout(RENEWAL, &mut settling).await {
+            match tokio::time::timeout(RENEWAL_INTERVAL, &mut settling).await {
                 Ok(settled) => return settled,
                 Err(_) => match Box::pin(self.history.keep_done(*job, event, *ttl)).await {
                     Ok(()) => {}
@@ -319,8 +349,8 @@ impl Settler {
         }
     }
 
-    /// Waits until an event is stored; at shutdown not for ever. A job whose event is not comes again, and finds what became
-    /// of it.
+    /// Waits until an event is stored, or until the flush deadline at shutdown. If the event is not
+    /// stored, the job is redelivered and finds its completion record or schedule.
     async fn record(&self, event: Vec<u8>) -> Result<(), QueueError> {
         let recording = async {
             let recorded = self.events.record(event).await?;
@@ -329,35 +359,35 @@ impl Settler {
         };
         tokio::select! {
             recorded = recording => recorded,
-            () = self.too_late() => Err(QueueError::NotKnown),
+            () = self.flush_deadline() => Err(QueueError::NotKnown),
         }
     }
 
-    /// Resolves a while after shutdown has begun.
-    async fn too_late(&self) {
+    /// Resolves [`QUEUE_FLUSH_TIMEOUT`] after shutdown begins, or after this call if that is later.
+    async fn flush_deadline(&self) {
         self.shutdown.requested().await;
-        tokio::time::sleep(LAST_EVENTS).await;
+        tokio::time::sleep(QUEUE_FLUSH_TIMEOUT).await;
     }
 
-    /// What is to be remembered of a job that ended with `event`.
-    fn completion(&self, held: &InHand, event: Vec<u8>) -> Completion {
+    /// The completion record for a job that ended with `event`.
+    fn completion(&self, active: &ActiveJob, event: Vec<u8>) -> Completion {
         Completion {
-            job: held.job.id,
+            job: active.job.id,
             event,
-            ttl: self.completion_ttl(held),
+            ttl: self.completion_ttl(active),
         }
     }
 
-    /// How long the completion record of a job lives. One that was deferred or redelivered may have a copy in the queue until its lifetime ends; one that
-    /// another worker may have been given may be postponed there.
-    fn completion_ttl(&self, held: &InHand) -> Duration {
-        match (held.stage, held.custody()) {
+    /// The TTL of a job's completion record. A deferred or redelivered job may have a duplicate in
+    /// the queue until it expires. If another worker may have the job, that worker may postpone it.
+    fn completion_ttl(&self, active: &ActiveJob) -> Duration {
+        match (active.stage, active.custody()) {
             (Stage::Ready, Custody::Sole | Custody::MayHaveDuplicate | Custody::IsFromBefore) => {
                 COMPLETION_TTL
             }
             (Stage::Ready, Custody::MayBeElsewhere) => SHARED_COMPLETION_TTL,
             (Stage::Ready, Custody::WasElsewhere) | (Stage::Deferred, _) => {
-                COMPLETION_TTL.max(self.left(&held.job))
+                COMPLETION_TTL.max(self.remaining_lifetime(&active.job))
             }
         }
     }

@@ -13,14 +13,14 @@ use queue::{Directory, Record};
 use runtime::Tasks;
 use signing::{AuthorReader, KeyError, Plan, Sealer, Signer};
 
-/// Domains whose keys are kept ready: some 5 KB each.
-const READY: u64 = 10_000;
+/// How many domains have their decrypted keys cached. Each takes about 5 KB.
+const MAX_CACHED_SIGNERS: u64 = 10_000;
 
 /// The keys of a domain as they were at some revision, or why they cannot be used.
-type Opened = Result<Arc<Signer>, String>;
+type SignerResult = Result<Arc<Signer>, String>;
 
-/// The domain that a message is from, as the directory has it.
-pub(crate) struct Covering {
+/// The directory entry of the sending domain that covers a message's From domain.
+pub(crate) struct CoveringDomain {
     key: String,
     pub(crate) record: Record<DirectoryRecord>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Signatures {
     directory: Directory<DirectoryRecord>,
     sealer: Option<Arc<Sealer>>,
     author: AuthorReader,
-    ready: Cache<(String, u64), Opened>,
+    signers: Cache<(String, u64), SignerResult>,
     tasks: Tasks,
 }
 
@@ -44,26 +44,31 @@ impl Signatures {
             directory,
             sealer,
             author: AuthorReader::default(),
-            ready: Cache::new(READY),
+            signers: Cache::new(MAX_CACHED_SIGNERS),
             tasks,
         }
     }
 
-    /// Tells at once where the mail of domains that were added will wait.
+    /// Logs an error at startup if the secret cannot decrypt the DKIM keys of sending domains.
     pub(crate) fn check_secret(&self) {
         let records = self.directory.list(&domain_prefix(None));
-        let known: Vec<Arc<DirectoryRecord>> = records
+        let readable: Vec<Arc<DirectoryRecord>> = records
             .into_iter()
             .filter_map(|(_, record)| record.value.ok())
             .collect();
-        let domains = known.iter().filter_map(|record| record.domain());
+        let domains = readable.iter().filter_map(|record| record.domain());
         if let Err(error) = signing::check_secret(domains, self.sealer.as_deref()) {
             tracing::error!(%error, "mail of sending domains waits: set domains.secret_file to the secret of their DKIM keys");
         }
     }
 
-    /// The domain that a message of `tenant` is from, if that was added. The error says why the message has to wait.
-    pub(crate) fn find(&self, tenant: &Tenant, content: &[u8]) -> Result<Option<Covering>, String> {
+    /// The sending domain for a message of `tenant`, if the tenant has added one. The error says
+    /// why the message has to wait.
+    pub(crate) fn find(
+        &self,
+        tenant: &Tenant,
+        content: &[u8],
+    ) -> Result<Option<CoveringDomain>, String> {
         if !self.directory.has_any(&domain_prefix(Some(tenant))) {
             return Ok(None);
         }
@@ -71,17 +76,18 @@ impl Signatures {
         let author = author.ok_or("the domain of its From field cannot be read")?;
         let get = |key: &str| self.directory.get(key);
         let found = covering_domain(tenant, &author, get, is_verified);
-        Ok(found.map(|(key, record)| Covering { key, record }))
+        Ok(found.map(|(key, record)| CoveringDomain { key, record }))
     }
 
-    /// Begins to sign a message from a domain. It is made of `head` and then `content`. The error says why it has to wait.
+    /// Starts signing the message, which is `head` followed by `content`. The error says why it has
+    /// to wait.
     pub(crate) async fn begin(
         &self,
-        domain: Option<Covering>,
+        domain: Option<CoveringDomain>,
         head: &Bytes,
         content: &Bytes,
     ) -> Result<Signature, String> {
-        let Some(Covering { key, record }) = domain else {
+        let Some(CoveringDomain { key, record }) = domain else {
             return Ok(Signature::none());
         };
         if Sabotage::UnsignedMail.is_on() {
@@ -89,7 +95,7 @@ impl Signatures {
         }
         let signer = self.signer(key, record).await?;
         let plan = Plan::of(head, content);
-        let longest = signer.longest(&plan);
+        let max_size = signer.longest(&plan);
         let (head, content) = (head.clone(), content.clone());
         let signing = self.tasks.compute("sign", move || {
             let signed = signer.sign(&plan, &head, &content);
@@ -98,15 +104,15 @@ impl Signatures {
         let failed = || Err("the message could not be signed".to_owned());
         let signed = signing.map(move |signed| signed.ok().flatten().unwrap_or_else(failed));
         Ok(Signature {
-            longest,
+            max_size,
             signed: signed.boxed().shared(),
         })
     }
 
-    /// The domain's keys, opened once for each change.
-    async fn signer(&self, key: String, record: Record<DirectoryRecord>) -> Opened {
+    /// The domain's signer, cached for each revision of its record.
+    async fn signer(&self, key: String, record: Record<DirectoryRecord>) -> SignerResult {
         let version = (key, record.revision);
-        if let Some(opened) = self.ready.get(&version) {
+        if let Some(opened) = self.signers.get(&version) {
             return opened;
         }
         let opened = match record.value {
@@ -120,16 +126,16 @@ impl Signatures {
                 "mail of this domain waits: it cannot be signed"
             );
         }
-        self.ready.insert(version, opened.clone());
+        self.signers.insert(version, opened.clone());
         opened
     }
 
-    async fn open(&self, record: Arc<DirectoryRecord>) -> Opened {
+    async fn open(&self, record: Arc<DirectoryRecord>) -> SignerResult {
         let sealer = self.sealer.clone();
         let opening = self.tasks.compute("open DKIM keys", move || {
             let domain = record
                 .domain()
-                .ok_or("its record in the directory is none of a domain")?;
+                .ok_or("its record in the directory is not a domain record")?;
             open(domain, sealer.as_deref())
         });
         let opened = opening.await.ok().flatten();
@@ -144,7 +150,7 @@ fn is_verified(record: &Record<DirectoryRecord>) -> bool {
         .is_ok_and(|record| record.is_verified_domain())
 }
 
-fn open(domain: &SendingDomain, sealer: Option<&Sealer>) -> Opened {
+fn open(domain: &SendingDomain, sealer: Option<&Sealer>) -> SignerResult {
     let opened = Signer::open(domain, sealer);
     opened.map(Arc::new).map_err(|error| remedy(&error))
 }
@@ -162,20 +168,20 @@ fn remedy(error: &KeyError) -> String {
     format!("{error}; {remedy}")
 }
 
-/// The signatures of one message, on their way.
+/// The signatures of one message. They are computed in the background.
 #[derive(Clone, Debug)]
 pub(crate) struct Signature {
-    /// The most octets they may take.
-    pub(crate) longest: usize,
+    /// Their maximum size in bytes.
+    pub(crate) max_size: usize,
     signed: Shared<BoxFuture<'static, Result<Bytes, String>>>,
 }
 
 impl Signature {
-    /// That of a message that is not signed.
+    /// The empty signature of an unsigned message.
     fn none() -> Self {
         let signed = std::future::ready(Ok(Bytes::new()));
         Self {
-            longest: 0,
+            max_size: 0,
             signed: signed.boxed().shared(),
         }
     }

@@ -13,11 +13,11 @@ use throttle::Waiter;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::active_job::ActiveJob;
 use crate::config::{Limits, Transport};
 use crate::fair_queue::FairQueue;
-use crate::in_hand::InHand;
-use crate::postponing::{Postponing, Soonest};
-use crate::sessions::{Obstacle, SessionState, Sessions};
+use crate::postponing::{MinDelays, Postponing};
+use crate::sessions::{ConnectLimit, SessionState, Sessions};
 use crate::window::Stay;
 
 /// One set of mail exchangers.
@@ -32,14 +32,14 @@ pub(crate) struct Site {
 
 #[derive(Default)]
 struct State {
-    waiting: FairQueue<InHand>,
+    waiting: FairQueue<ActiveJob>,
     postponing: Postponing,
-    /// How many sessions are about to take one of them.
+    /// How many sessions have a [`Turn`].
     turns: usize,
-    /// Jobs that were ever taken to be sent.
+    /// The total number of jobs taken for sending, less those that were then not sent.
     taken: u64,
     /// How many waiting jobs the site keeps while it is slow.
-    keep: usize,
+    share: usize,
     sessions: Sessions,
 }
 
@@ -52,7 +52,7 @@ impl Site {
             limits,
             transport,
             state: Mutex::new(State {
-                keep: usize::MAX,
+                share: usize::MAX,
                 ..State::default()
             }),
             arrived: Notify::new(),
@@ -64,27 +64,27 @@ impl Site {
     }
 
     /// Queues a job.
-    pub(crate) fn push_back(&self, held: InHand) {
-        self.lock().waiting.push(held, Instant::now());
+    pub(crate) fn push_back(&self, active: ActiveJob) {
+        self.lock().waiting.push(active, Instant::now());
         self.arrived.notify_one();
     }
 
     /// Puts a job back to the front: it was taken and nothing was sent.
-    pub(crate) fn put_back(&self, held: InHand) {
+    pub(crate) fn put_back(&self, active: ActiveJob) {
         let mut state = self.lock();
-        state.waiting.push_front(held, Instant::now());
+        state.waiting.push_front(active, Instant::now());
         state.taken -= 1;
         drop(state);
         self.arrived.notify_one();
     }
 
-    /// A job that was taken is not sent here: it says nothing of how fast this site is.
+    /// Excludes a job from the send rate: it was taken, but not sent.
     pub(crate) fn not_sent(&self) {
         self.lock().taken -= 1;
     }
 
-    /// A turn to take a job, waiting up to `patience` for one that nobody else has a turn for.
-    pub(crate) async fn next_turn(&self, patience: Duration) -> Option<Turn<'_>> {
+    /// Waits up to `timeout` for a turn.
+    pub(crate) async fn next_turn(&self, timeout: Duration) -> Option<Turn<'_>> {
         let arrival = async {
             loop {
                 let arrived = self.arrived.notified();
@@ -94,10 +94,10 @@ impl Site {
                 arrived.await;
             }
         };
-        tokio::time::timeout(patience, arrival).await.ok()
+        tokio::time::timeout(timeout, arrival).await.ok()
     }
 
-    /// The same, if such a job is waiting.
+    /// A turn, if there are more waiting jobs than turns.
     pub(crate) fn turn(&self) -> Option<Turn<'_>> {
         let mut state = self.lock();
         let is_free = state.waiting.len() > state.turns;
@@ -115,67 +115,74 @@ impl Site {
         self.waiting() > 0
     }
 
-    /// Every waiting job.
-    pub(crate) fn take_all(&self) -> Vec<InHand> {
+    /// Removes and returns all waiting jobs.
+    pub(crate) fn take_all(&self) -> Vec<ActiveJob> {
         self.lock().waiting.take(|_| true)
     }
 
-    /// Every waiting job that is `wanted`.
-    pub(crate) fn take(&self, wanted: impl Fn(&InHand) -> bool) -> Vec<InHand> {
-        self.lock().waiting.take(wanted)
+    /// Removes and returns the waiting jobs that match `filter`.
+    pub(crate) fn take(&self, filter: impl Fn(&ActiveJob) -> bool) -> Vec<ActiveJob> {
+        self.lock().waiting.take(filter)
     }
 
-    /// Every waiting job that came from its provider's own lane.
-    pub(crate) fn take_own(&self) -> Vec<InHand> {
-        self.take(|held| held.occupancy.stay() == Stay::Unbounded)
+    /// Removes and returns the waiting jobs that came from their provider's own lane.
+    pub(crate) fn take_provider_lane_jobs(&self) -> Vec<ActiveJob> {
+        self.take(|active| active.occupancy.stay() == Stay::Unbounded)
     }
 
-    /// Measures the site's pace: around how long jobs are to be postponed, if it does not keep up and has any that may be. To be called once a
-    /// second.
+    /// Measures the send rate. Returns the base delay if the site is slow, unless it has only jobs
+    /// that cannot be postponed. Call it once a second.
     pub(crate) fn measure_delay(&self) -> Option<Duration> {
         let mut state = self.lock();
         let (taken, oldest, now) = (state.taken, state.waiting.oldest(), Instant::now());
         state.postponing.measure(taken, now);
         let waiting = state.waiting.len();
-        let needed = state.postponing.needed(oldest, waiting, now);
+        let needed = state.postponing.update_delay(oldest, waiting, now);
         let has_none_to_postpone = waiting > 0 && state.waiting.postponable() == 0;
         needed.filter(|_| !has_none_to_postpone)
     }
 
-    /// Around how long jobs are to be postponed that arrive now, if the site did not keep up when that was measured last.
+    /// The base delay for new jobs, if the site is known to be slow.
     pub(crate) fn known_delay(&self) -> Option<Duration> {
-        self.lock().postponing.known(Instant::now())
+        self.lock().postponing.known_delay(Instant::now())
     }
 
-    /// Keeps from now on what it sends `within` that time, or until others are back that are on their way; at least `least` and at most
-    /// `most` jobs of the size of those that wait; no more than take `octets`, and one.
-    pub(crate) fn keep(&self, least: usize, most: usize, octets: u64, within: Duration) {
+    /// Sets how many jobs the site keeps: as many as it sends `within` that time, or until
+    /// postponed jobs return. The number is limited to `min..=max`, and then to the jobs of average
+    /// size that fit into `bytes`. One job always fits.
+    pub(crate) fn set_share(&self, min: usize, max: usize, bytes: u64, within: Duration) {
         let mut state = self.lock();
-        let wanted = state
+        let capacity = state
             .postponing
-            .sends_until_others_return(within, Instant::now());
-        let size = state.waiting.room().checked_div(state.waiting.len() as u64);
-        let fit = size.and_then(|size| octets.checked_div(size));
+            .capacity_until_return(within, Instant::now());
+        let size = state
+            .waiting
+            .memory()
+            .checked_div(state.waiting.len() as u64);
+        let fit = size.and_then(|size| bytes.checked_div(size));
         let fit = fit.map_or(usize::MAX, |fit| fit.max(1) as usize);
-        state.keep = wanted.max(least).min(most).min(fit);
+        state.share = capacity.max(min).min(max).min(fit);
     }
 
-    /// Whether it sends all that waits `within` that time. Not where others are to come back already: more comes than it sends.
+    /// Whether the site will send all waiting jobs `within` that time. Always false while it has
+    /// postponed jobs, because it then gets more than it sends.
     pub(crate) fn catches_up(&self, within: Duration) -> bool {
         let (state, now) = (self.lock(), Instant::now());
-        !state.postponing.expects_any(now)
-            && state.waiting.len() <= state.postponing.sends_until_others_return(within, now)
+        !state.postponing.has_pending_returns(now)
+            && state.waiting.len() <= state.postponing.capacity_until_return(within, now)
     }
 
-    /// What waits above what the site keeps, each with how long it is to be postponed.
-    pub(crate) fn shed(&self, base: Duration, soonest: Soonest) -> Vec<(InHand, Duration)> {
+    /// Removes the jobs above the site's share, and returns each with its delay.
+    pub(crate) fn shed(&self, base: Duration, min_delays: MinDelays) -> Vec<(ActiveJob, Duration)> {
         let (mut state, now) = (self.lock(), Instant::now());
-        let (keep, soonest) = (state.keep, soonest.of(&state.postponing));
-        let shed = state.waiting.shed(keep);
-        // The one that came first comes back first.
-        let timed = shed.into_iter().map(|held| {
-            let time = state.postponing.time(held.job.class, base, soonest, now);
-            (held, time)
+        let (share, min_delay) = (state.share, min_delays.of(&state.postponing));
+        let shed = state.waiting.shed(share);
+        // The oldest job returns first.
+        let timed = shed.into_iter().map(|active| {
+            let time = state
+                .postponing
+                .next_delay(active.job.class, base, min_delay, now);
+            (active, time)
         });
         timed.collect()
     }
@@ -185,10 +192,10 @@ impl Site {
         self.lock().sessions.has_others()
     }
 
-    /// Counts the caller's session as one in `state`, for as long as the answer lives.
-    pub(crate) fn count_session(&self, state: SessionState) -> Counted<'_> {
-        self.lock().sessions.count_in(state, Instant::now());
-        Counted { site: self, state }
+    /// Counts the caller's session in `state` until the guard is dropped.
+    pub(crate) fn count_session(&self, state: SessionState) -> SessionStateGuard<'_> {
+        self.lock().sessions.enter(state, Instant::now());
+        SessionStateGuard { site: self, state }
     }
 
     /// A connection could not be made.
@@ -196,52 +203,52 @@ impl Site {
         self.lock().sessions.not_connected(Instant::now());
     }
 
-    /// A new connection has shown that mail can be sent over it: others may be tried.
+    /// Closes the circuit breaker, because a new connection works.
     pub(crate) fn resume_connecting(&self) {
         self.lock().sessions.resume_connecting();
     }
 
-    /// A new connection could not be made, and there is no other, or ended with its first message, which was not taken: none is tried for a
-    /// while.
+    /// Opens the circuit breaker: the only session could not connect, or a connection ended without
+    /// accepting its first message.
     pub(crate) fn pause_connecting(&self) {
         self.lock().sessions.pause_connecting(Instant::now());
     }
 
-    /// Counts one more session in, if the waiting jobs are worth it.
-    pub(crate) fn claim_session(&self) -> bool {
+    /// Adds a session if the waiting jobs need one. On `true`, the caller must start it.
+    pub(crate) fn try_add_session(&self) -> bool {
         let mut state = self.lock();
-        let (waiting, most) = (state.waiting.len(), self.limits.connections);
-        state.sessions.claim(waiting, most, Instant::now())
+        let (waiting, max) = (state.waiting.len(), self.limits.connections);
+        state.sessions.try_add(waiting, max, Instant::now())
     }
 
-    /// Counts a session out that has ended.
+    /// Removes a session that has ended.
     pub(crate) fn count_ended_session(&self) {
         self.lock().sessions.count_ended();
     }
 
-    /// Notes that it took a message.
-    pub(crate) fn note_taken(&self) {
-        self.lock().sessions.note_taken(Instant::now());
+    /// Records a delivered message.
+    pub(crate) fn record_delivery(&self) {
+        self.lock().sessions.record_delivery(Instant::now());
     }
 
-    /// Whether it took one lately.
-    pub(crate) fn has_taken_lately(&self) -> bool {
-        self.lock().sessions.has_taken_lately(Instant::now())
+    /// Whether a message was delivered recently.
+    pub(crate) fn has_delivered_recently(&self) -> bool {
+        self.lock().sessions.has_delivered_recently(Instant::now())
     }
 
-    /// Whether no message took long lately: what stands behind one then has its turn soon.
+    /// Whether no session stalled recently. A pipelined message is then unlikely to wait long.
     pub(crate) fn is_prompt(&self) -> bool {
         self.lock().sessions.are_prompt()
     }
 
-    /// Shows every waiting job to `look`.
-    pub(crate) fn inspect(&self, look: impl FnMut(&InHand)) {
-        self.lock().waiting.iter().for_each(look);
+    /// Calls `visit` for each waiting job.
+    pub(crate) fn inspect(&self, visit: impl FnMut(&ActiveJob)) {
+        self.lock().waiting.iter().for_each(visit);
     }
 
-    /// How many jobs it sends in a second, of late.
-    pub(crate) fn pace(&self) -> f64 {
-        self.lock().postponing.jobs_a_second()
+    /// The recent send rate.
+    pub(crate) fn jobs_per_second(&self) -> f64 {
+        self.lock().postponing.jobs_per_second()
     }
 
     /// How many connections it has.
@@ -249,17 +256,18 @@ impl Site {
         self.lock().sessions.connections()
     }
 
-    /// What keeps it from opening more.
-    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+    /// What prevents more connections.
+    pub(crate) fn connect_limit(&self) -> Option<ConnectLimit> {
         let sessions = &self.lock().sessions;
-        sessions.obstacle(self.limits.connections, Instant::now())
+        sessions.connect_limit(self.limits.connections, Instant::now())
     }
 
-    /// Whether nothing is left of it: no job, no connection, and nothing that those to come must know.
+    /// Whether the site can be removed: it has no jobs, no sessions, and no state that later jobs
+    /// need.
     pub(crate) fn is_unused(&self) -> bool {
         let (state, now) = (self.lock(), Instant::now());
-        let is_idle = state.waiting.len() == 0 && state.sessions.can_be_forgotten(now);
-        is_idle && !state.postponing.expects_any(now)
+        let is_idle = state.waiting.len() == 0 && state.sessions.is_unused(now);
+        is_idle && !state.postponing.has_pending_returns(now)
     }
 }
 
@@ -269,19 +277,19 @@ impl Waiter for Site {
     }
 }
 
-/// The right to take one waiting job. Which one is decided when it is taken, and so after the wait for a token: what comes
-/// meanwhile and goes first has not to wait for what was there before.
+/// The right to take one waiting job. The job is selected only after the wait for a token. So a job
+/// with higher priority that arrives during the wait goes first.
 pub(crate) struct Turn<'site> {
     site: &'site Site,
 }
 
 impl Turn<'_> {
-    /// The next job; none where all that waited were taken away.
-    pub(crate) fn take(self) -> Option<InHand> {
+    /// The next job. `None` if all waiting jobs were removed in the meantime.
+    pub(crate) fn take(self) -> Option<ActiveJob> {
         let mut state = self.site.lock();
-        let held = state.waiting.pop()?;
+        let active = state.waiting.pop()?;
         state.taken += 1;
-        Some(held)
+        Some(active)
     }
 }
 
@@ -289,23 +297,23 @@ impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut state = self.site.lock();
         state.turns -= 1;
-        let is_left = state.waiting.len() > state.turns;
+        let has_free_job = state.waiting.len() > state.turns;
         drop(state);
-        if is_left {
+        if has_free_job {
             self.site.arrived.notify_one();
         }
     }
 }
 
-/// That a session is counted as one in `state`, until this is dropped.
+/// Counts a session in `state` until this is dropped.
 #[must_use]
-pub(crate) struct Counted<'site> {
+pub(crate) struct SessionStateGuard<'site> {
     site: &'site Site,
     state: SessionState,
 }
 
-impl Drop for Counted<'_> {
+impl Drop for SessionStateGuard<'_> {
     fn drop(&mut self) {
-        self.site.lock().sessions.count_out(self.state);
+        self.site.lock().sessions.leave(self.state);
     }
 }

@@ -14,13 +14,13 @@ use crate::inspection::limit;
 use crate::metrics::{CONNECTIONS, WAITING};
 use crate::sites::Sites;
 
-/// How often the sites are looked at.
-const EVERY: Duration = Duration::from_secs(5);
+/// How often the sites are sampled.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// By provider, as metrics call it.
+/// Counts by the provider's metric label.
 #[derive(Debug, Default)]
 struct SiteCounts {
-    /// Waiting jobs, by what limits them, too.
+    /// Waiting jobs, by provider and by the limit that delays them.
     waiting: BTreeMap<(String, &'static str), usize>,
     connections: BTreeMap<String, u32>,
 }
@@ -44,25 +44,25 @@ fn name(limit: Limit) -> &'static str {
         Limit::Rate => "rate",
         Limit::Connections => "connections",
         Limit::CircuitBreaker => "circuit_breaker",
-        // A worker cannot tell these.
+        // A worker cannot detect these limits.
         Limit::Unspecified | Limit::Provider | Limit::NoWorker | Limit::Suspended | Limit::Time => {
             "none"
         }
     }
 }
 
-/// Looks at the sites every few seconds until `shutdown`.
+/// Samples the sites every few seconds until `shutdown`.
 pub(crate) async fn follow(metrics: Metrics, sites: Sites, shutdown: Shutdown) {
     let last = Arc::new(Mutex::new(SiteCounts::default()));
-    let known = Arc::clone(&last);
+    let snapshot = Arc::clone(&last);
     metrics.observe(&WAITING, move |waiting| {
-        for ((provider, limit), jobs) in &lock(&known).waiting {
+        for ((provider, limit), jobs) in &lock(&snapshot).waiting {
             waiting.set(*jobs as f64, &[provider, limit]);
         }
     });
-    let known = Arc::clone(&last);
+    let snapshot = Arc::clone(&last);
     metrics.observe(&CONNECTIONS, move |connections| {
-        for (provider, count) in &lock(&known).connections {
+        for (provider, count) in &lock(&snapshot).connections {
             connections.set(f64::from(*count), &[provider]);
         }
     });
@@ -70,7 +70,7 @@ pub(crate) async fn follow(metrics: Metrics, sites: Sites, shutdown: Shutdown) {
         let counts = SiteCounts::of(&sites);
         *lock(&last) = counts;
         tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
             () = shutdown.requested() => {}
         }
     }

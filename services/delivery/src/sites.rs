@@ -11,15 +11,15 @@ use routing::Route;
 use runtime::Tasks;
 use throttle::Reason;
 
+use crate::active_job::ActiveJob;
 use crate::config::{Config, LimitTable, Transport, TransportTable};
-use crate::in_hand::InHand;
 use crate::judge::Judge;
 use crate::metrics::Tally;
-use crate::misnamed::Misnamed;
-use crate::postponing::Soonest;
+use crate::misnamed::MisnamedProviders;
+use crate::postponing::MinDelays;
 use crate::sender::Sender;
 use crate::session;
-use crate::session_loop::converse;
+use crate::session_loop;
 use crate::sessions::SessionState;
 use crate::site::Site;
 use crate::window::{Stay, Window};
@@ -34,8 +34,8 @@ const PASSING_SHARE: usize = 4;
 const SPARE_SHARE: usize = 8;
 /// A slow site keeps at least 1/`SITE_SHARE` of the whole window, unless there are many slow sites.
 const SITE_SHARE: usize = 40;
-/// If as many jobs as 1/`CROWD` of the whole window wait for a site, further jobs for it may go to the slow window at once.
-const CROWD: usize = 400;
+/// If as many jobs as 1/`BACKLOG_SHARE` of the whole window wait for a site, further jobs for it may go to the slow window at once.
+const BACKLOG_SHARE: usize = 400;
 
 /// Mail to the same hosts that is sent the same way shares a site.
 type ByKey = HashMap<(routing::Site, Transport), Arc<Site>>;
@@ -46,12 +46,12 @@ pub(crate) struct Sites {
     by_key: Arc<Mutex<ByKey>>,
     limits: Arc<LimitTable>,
     transport: Arc<TransportTable>,
-    misnamed: Arc<Misnamed>,
+    misnamed: Arc<MisnamedProviders>,
     /// The most jobs that the worker has in progress.
     window: usize,
-    /// The most jobs, and the most octets, that all slow sites keep together.
-    kept: usize,
-    kept_octets: u64,
+    /// The most jobs, and the most bytes, that all slow sites keep together.
+    max_kept_jobs: usize,
+    max_kept_bytes: u64,
     /// The slow window.
     slow: Window,
     sender: Arc<Sender>,
@@ -60,17 +60,17 @@ pub(crate) struct Sites {
 
 impl Sites {
     pub(crate) fn new(config: &Config, sender: Arc<Sender>, tasks: Tasks) -> Self {
-        let slow_octets = config.window_bytes.0 / SLOW_SHARE as u64;
+        let slow_bytes = config.window_bytes.0 / SLOW_SHARE as u64;
         let slow_jobs = config.window / SLOW_SHARE;
         Self {
             by_key: Arc::default(),
             limits: Arc::new(config.limits.clone()),
             transport: Arc::new(config.transport.clone()),
-            misnamed: Arc::new(Misnamed::among(config.named_providers())),
+            misnamed: Arc::new(MisnamedProviders::among(config.named_providers())),
             window: config.window,
-            kept: slow_jobs - slow_jobs / PASSING_SHARE,
-            kept_octets: slow_octets - slow_octets / PASSING_SHARE as u64,
-            slow: Window::new(slow_jobs, slow_octets, Stay::Bounded),
+            max_kept_jobs: slow_jobs - slow_jobs / PASSING_SHARE,
+            max_kept_bytes: slow_bytes - slow_bytes / PASSING_SHARE as u64,
+            slow: Window::new(slow_jobs, slow_bytes, Stay::Bounded),
             sender,
             tasks,
         }
@@ -83,31 +83,31 @@ impl Sites {
 
     /// Queues a job for the site of `route`, and opens one more connection if the site needs it. At shutdown the job goes
     /// back to the queue.
-    pub(crate) fn push(&self, route: Arc<Route>, held: InHand) {
+    pub(crate) fn push(&self, route: Arc<Route>, active: ActiveJob) {
         self.misnamed
-            .look_at(held.job.destination(), route.provider());
+            .check(active.job.destination(), route.provider());
         let mut by_key = self.lock();
         if self.tasks.shutdown().is_requested() {
-            self.tasks.spawn("give back", held.give_back());
+            self.tasks.spawn("give back", active.give_back());
             return;
         }
-        let transport = self.transport.of(route.provider(), &held.job);
+        let transport = self.transport.of(route.provider(), &active.job);
         let site = by_key
             .entry((route.site().clone(), transport))
             .or_insert_with(|| Arc::new(self.site(route, transport)));
         let delay = site.known_delay();
         if delay.is_some() {
-            held.occupancy.move_to(&self.slow);
-        } else if is_crowd(site.waiting(), self.window, || {
-            !held.overflowed && self.has_room()
+            active.occupancy.move_to(&self.slow);
+        } else if is_backlog(site.waiting(), self.window, || {
+            !active.overflowed && self.has_room()
         }) {
-            held.occupancy.try_move_to(&self.slow);
+            active.occupancy.try_move_to(&self.slow);
         }
-        site.push_back(held);
+        site.push_back(active);
         if let Some(base) = delay {
             self.postpone_above_share(site, base);
         }
-        if site.claim_session() {
+        if site.try_add_session() {
             self.open_session(Arc::clone(site));
         }
     }
@@ -122,48 +122,52 @@ impl Sites {
     }
 
     /// Whether mail of `site` waits for a token or for a connection. All workers share these.
-    pub(crate) fn lacks(&self, site: &Site) -> Option<Reason> {
-        self.sender.throttle.lacks(&site.path)
+    pub(crate) fn bottleneck(&self, site: &Site) -> Option<Reason> {
+        self.sender.throttle.bottleneck(&site.path)
     }
 
     /// Whether one more job fits into the slow window beside all that slow sites may keep.
     fn has_room(&self) -> bool {
-        self.slow.has_more_than(self.kept, self.kept_octets)
+        self.slow
+            .has_more_than(self.max_kept_jobs, self.max_kept_bytes)
     }
 
     /// How many jobs a slow site keeps at least, unless there are many slow sites or its jobs are large.
-    fn share(&self) -> usize {
+    fn min_share(&self) -> usize {
         self.window / SITE_SHARE
     }
 
     /// Ends or postpones the waiting jobs that operators have cancelled or suspended since they came.
-    pub(crate) fn obey_orders(&self) {
+    pub(crate) fn apply_orders(&self) {
         let orders = self.sender.screen.orders.current();
         if orders.is_empty() {
             return;
         }
         for site in self.all() {
             let provider = &site.path.provider;
-            for held in site.take(|held| orders.cancel(&held.job)) {
-                let cancelled = Judge::cancelled(&held.job, self.sender.clock.now());
-                self.sender.settle(held, Box::new(cancelled));
+            for active in site.take(|active| orders.cancels(&active.job)) {
+                let cancelled = Judge::cancelled(&active.job, self.sender.clock.now());
+                self.sender.settle(active, Box::new(cancelled));
             }
-            for held in site.take(|held| orders.suspend(&held.job, provider).is_some()) {
-                let time = orders.suspend(&held.job, provider).unwrap_or_default();
+            for active in site.take(|active| orders.suspended_for(&active.job, provider).is_some())
+            {
+                let time = orders
+                    .suspended_for(&active.job, provider)
+                    .unwrap_or_default();
                 let settler = Arc::clone(&self.sender.settler);
-                let postponing = async move { settler.postpone(held, time).await };
+                let postponing = async move { settler.postpone(active, time).await };
                 self.tasks.spawn("postpone", postponing);
             }
         }
     }
 
-    pub(crate) fn forget_unused(&self) {
+    pub(crate) fn remove_unused(&self) {
         self.lock().retain(|_, site| !site.is_unused());
     }
 
     /// Opens a session for each site that needs one more, for example because its pause after a failure is over.
     pub(crate) fn open_sessions(&self) {
-        for site in self.lock().values().filter(|site| site.claim_session()) {
+        for site in self.lock().values().filter(|site| site.try_add_session()) {
             self.open_session(Arc::clone(site));
         }
     }
@@ -174,11 +178,20 @@ impl Sites {
     /// the streams to other sites. If there are more slow sites than jobs that may be kept, some keep none.
     pub(crate) fn postpone_backlogs(&self) {
         let slow = self.measure_delays();
-        let part = self.kept / slow.len().max(1);
-        let octets = self.kept_octets / slow.len().max(1) as u64;
+        let part = self.max_kept_jobs / slow.len().max(1);
+        let bytes = self.max_kept_bytes / slow.len().max(1) as u64;
         for (number, (site, base)) in slow.into_iter().enumerate() {
-            let part = if number < self.kept { part.max(1) } else { 0 };
-            site.keep(self.share().min(part), part, octets, self.soon());
+            let part = if number < self.max_kept_jobs {
+                part.max(1)
+            } else {
+                0
+            };
+            site.set_share(
+                self.min_share().min(part),
+                part,
+                bytes,
+                self.catch_up_time(),
+            );
             let postponed = self.postpone_above_share(&site, base);
             if postponed > 0 {
                 tracing::info!(provider = %site.path.provider, jobs = postponed, ?base, "site is slow, jobs postponed");
@@ -198,44 +211,45 @@ impl Sites {
     /// Postpones the jobs that a slow site does not keep, and returns how many these were. Postpones none if the site would
     /// send all of its jobs before the first one came back, and other sites have enough room (ADR 11).
     fn postpone_above_share(&self, site: &Site, base: Duration) -> usize {
-        let (jobs, octets) = (
-            self.kept / SPARE_SHARE,
-            self.kept_octets / SPARE_SHARE as u64,
+        let (jobs, bytes) = (
+            self.max_kept_jobs / SPARE_SHARE,
+            self.max_kept_bytes / SPARE_SHARE as u64,
         );
-        if self.slow.has_more_than(jobs, octets) && site.catches_up(self.soon()) {
+        if self.slow.has_more_than(jobs, bytes) && site.catches_up(self.catch_up_time()) {
             return 0;
         }
-        let shed = site.shed(base, self.soonest());
+        let shed = site.shed(base, self.min_delays());
         let postponed = shed.len();
-        for (held, time) in shed {
+        for (active, time) in shed {
             let settler = Arc::clone(&self.sender.settler);
             self.tasks.spawn(
                 "postpone",
-                async move { settler.postpone(held, time).await },
+                async move { settler.postpone(active, time).await },
             );
         }
         postponed
     }
 
-    fn soonest(&self) -> Soonest {
-        self.sender.settler.soonest
+    fn min_delays(&self) -> MinDelays {
+        self.sender.settler.min_delays
     }
 
-    /// What a site can send within this time is not worth postponing while others have room.
-    fn soon(&self) -> Duration {
-        self.soonest().silent
+    /// A site that can send its backlog within this time postpones nothing, as long as other sites
+    /// have room.
+    fn catch_up_time(&self) -> Duration {
+        self.min_delays().silent
     }
 
     /// Returns the waiting jobs of slow sites that came from their providers' own lanes. Called when lanes move: the next
     /// owner of such a lane fills a new window with jobs for the same provider, and the old jobs would add to these.
-    pub(crate) fn give_back_own(&self) {
+    pub(crate) fn give_back_provider_lane_jobs(&self) {
         for site in self
             .lock()
             .values()
             .filter(|site| site.known_delay().is_some())
         {
-            for held in site.take_own() {
-                self.tasks.spawn("give back", held.give_back());
+            for active in site.take_provider_lane_jobs() {
+                self.tasks.spawn("give back", active.give_back());
             }
         }
     }
@@ -248,8 +262,8 @@ impl Sites {
     }
 
     fn give_back(&self, site: &Site) {
-        for held in site.take_all() {
-            self.tasks.spawn("give back", held.give_back());
+        for active in site.take_all() {
+            self.tasks.spawn("give back", active.give_back());
         }
     }
 
@@ -281,10 +295,10 @@ impl Sites {
             return;
         };
         let _connected = site.count_session(SessionState::Connected);
-        while site.claim_session() {
+        while site.try_add_session() {
             self.open_session(Arc::clone(site));
         }
-        converse(&self.sender, site, opened).await;
+        session_loop::run(&self.sender, site, opened).await;
     }
 
     /// Opens another session if jobs are left, or removes the site if it is unused.
@@ -293,7 +307,7 @@ impl Sites {
         site.count_ended_session();
         if self.tasks.shutdown().is_requested() {
             self.give_back(site);
-        } else if site.claim_session() {
+        } else if site.try_add_session() {
             self.open_session(Arc::clone(site));
         } else if site.is_unused() {
             by_key.remove(&(site.route.site().clone(), site.transport));
@@ -311,23 +325,23 @@ impl Sites {
 /// It takes seconds until a silent site is found to be slow, and a site that is only a little too slow is never found. The
 /// jobs of such a site would fill the window of their stream. So beyond the first few, jobs go to the slow window: a limited
 /// number for each site, and more if `has_room` says that slow sites do not need the room (ADR 11).
-fn is_crowd(waiting: usize, window: usize, has_room: impl FnOnce() -> bool) -> bool {
-    let crowd = (window / CROWD).max(1);
-    waiting >= crowd && (waiting < crowd + window / SITE_SHARE || has_room())
+fn is_backlog(waiting: usize, window: usize, has_room: impl FnOnce() -> bool) -> bool {
+    let threshold = (window / BACKLOG_SHARE).max(1);
+    waiting >= threshold && (waiting < threshold + window / SITE_SHARE || has_room())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_crowd;
+    use super::is_backlog;
 
     #[test]
     fn a_site_keeps_more_jobs_where_there_is_room() {
         for has_room in [false, true] {
-            let is_crowd = |waiting| is_crowd(waiting, 10_000, || has_room);
-            let crowds = [24, 25, 274, 275, 5000].map(is_crowd);
-            assert_eq!(crowds, [false, true, true, has_room, has_room]);
+            let is_backlog = |waiting| is_backlog(waiting, 10_000, || has_room);
+            let backlogs = [24, 25, 274, 275, 5000].map(is_backlog);
+            assert_eq!(backlogs, [false, true, true, has_room, has_room]);
         }
-        assert!(!is_crowd(0, 100, || true));
-        assert!(is_crowd(1, 100, || false));
+        assert!(!is_backlog(0, 100, || true));
+        assert!(is_backlog(1, 100, || false));
     }
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use model::{Event, EventKind, Timestamp};
 use telemetry::{KeyValue, Parent, PastSpan, SpanContext, SpanKind, Traces};
 
-use crate::in_hand::InHand;
+use crate::active_job::ActiveJob;
 
-/// An attempt that begins later than this after the message was accepted has a trace of its own, with a link to the message's: those who
-/// store traces close them after minutes.
-const ONE_TRACE: Duration = Duration::from_secs(600);
+/// An attempt that begins later than this after the message was accepted gets its own trace, with a
+/// link to the message's trace. Trace backends close a trace after some minutes.
+const MAX_TRACE_AGE: Duration = Duration::from_secs(600);
 
-/// When what happened to a job in this worker.
+/// The times of a job's steps in this worker.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Times {
     /// It was stored, or came due.
@@ -22,14 +22,14 @@ pub(crate) struct Times {
     pub(crate) pulled: Timestamp,
     /// It had its turn, and a token.
     pub(crate) taken: Option<Timestamp>,
-    /// A connection was made for it, from and until.
+    /// The start and end of connecting, if it was the first job on its connection.
     pub(crate) connecting: Option<(Timestamp, Timestamp)>,
-    /// It began to be sent.
+    /// Sending began.
     pub(crate) sending: Option<Timestamp>,
 }
 
 impl Times {
-    /// Of a job that was just pulled.
+    /// The times of a job that was just pulled.
     pub(crate) fn new(stored: Timestamp, pulled: Timestamp) -> Self {
         Self {
             stored: stored.min(pulled),
@@ -41,15 +41,15 @@ impl Times {
     }
 }
 
-/// Writes down what led to `event`, if the job is traced.
-pub(crate) fn record(traces: &Traces, held: &InHand, event: &Event) {
-    let Some(carried) = traces.carried(&held.job.traceparent) else {
+/// Records the spans of the attempt that led to `event`, if the job is traced.
+pub(crate) fn record(traces: &Traces, active: &ActiveJob, event: &Event) {
+    let Some(carried) = traces.carried(&active.job.traceparent) else {
         return;
     };
-    let (times, until) = (held.times, event.occurred_at);
-    let message = parent(carried, held.job.accepted_at, times.pulled);
+    let (times, until) = (active.times, event.occurred_at);
+    let message = parent(carried, active.job.accepted_at, times.pulled);
     let from = times.stored;
-    let attempt = traces.record(&message, attempt(held, event, from));
+    let attempt = traces.record(&message, attempt(active, event, from));
     let part = |name, kind, from, until, attributes| {
         let span = PastSpan {
             name,
@@ -75,27 +75,33 @@ pub(crate) fn record(traces: &Traces, held: &InHand, event: &Event) {
         part("connect", SpanKind::Client, from, until, vec![]);
     }
     if let Some(from) = times.sending {
-        part("smtp", SpanKind::Client, from, until, dialogue(event));
+        part(
+            "smtp",
+            SpanKind::Client,
+            from,
+            until,
+            smtp_attributes(event),
+        );
     }
 }
 
-/// What an attempt that began at `pulled` belongs to, of a message that carries the context `carried`.
+/// The parent for an attempt that began at `pulled`. `carried` is the message's trace context.
 fn parent(carried: SpanContext, accepted_at: Timestamp, pulled: Timestamp) -> Parent {
     let age = pulled.duration_since(accepted_at).unsigned_abs();
-    match age > ONE_TRACE {
+    match age > MAX_TRACE_AGE {
         true => Parent::Linked(carried),
         false => Parent::remote(carried),
     }
 }
 
-fn attempt(held: &InHand, event: &Event, from: Timestamp) -> PastSpan {
+fn attempt(active: &ActiveJob, event: &Event, from: Timestamp) -> PastSpan {
     let text = |name, value: &str| KeyValue::new(name, value.to_owned());
     let mut attributes = vec![
         text("postrider.job", &event.job_id.to_string()),
         text("postrider.message", &event.message_id.to_string()),
         text("postrider.tenant", event.tenant.as_str()),
         text("postrider.class", event.class.as_str()),
-        text("postrider.domain", held.job.destination().as_str()),
+        text("postrider.domain", active.job.destination().as_str()),
         text("postrider.outcome", event.kind.as_str()),
         KeyValue::new("postrider.attempt", i64::from(event.attempt)),
     ];
@@ -111,8 +117,8 @@ fn attempt(held: &InHand, event: &Event, from: Timestamp) -> PastSpan {
     }
 }
 
-/// What is known of a dialogue. Replies may hold addresses, so their codes alone are told.
-fn dialogue(event: &Event) -> Vec<KeyValue> {
+/// The attributes of the SMTP span. A reply may contain addresses, so only its codes are recorded.
+fn smtp_attributes(event: &Event) -> Vec<KeyValue> {
     let mut attributes = Vec::new();
     if let Some(hop) = &event.hop {
         attributes.push(KeyValue::new("server.address", hop.mx_host.clone()));
@@ -135,14 +141,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_of_later_is_linked_to_the_trace_of_its_message() {
+    fn a_late_attempt_is_linked_to_the_trace_of_its_message() {
         let message = SpanContext::empty_context();
         let accepted_at = Timestamp::UNIX_EPOCH;
         let is_linked = |after: Duration| {
             let parent = parent(message.clone(), accepted_at, accepted_at + after);
             matches!(parent, Parent::Linked(_))
         };
-        assert!(!is_linked(ONE_TRACE));
-        assert!(is_linked(ONE_TRACE + Duration::from_secs(1)));
+        assert!(!is_linked(MAX_TRACE_AGE));
+        assert!(is_linked(MAX_TRACE_AGE + Duration::from_secs(1)));
     }
 }

@@ -8,47 +8,53 @@ use model::{BounceClass, Domain, Event, EventKind, Job, Provider, Tenant, Timest
 use moka::sync::Cache;
 use tokio::time::Instant;
 
-/// A minute in parts, of which the oldest is forgotten when a new one begins.
-const PARTS: usize = 12;
-const PART: Duration = Duration::from_secs(5);
+/// The last minute is a ring of buckets. A new bucket replaces the oldest.
+const BUCKETS: usize = 12;
+const BUCKET: Duration = Duration::from_secs(5);
 const MINUTE: Duration = Duration::from_secs(60);
 /// How long the last attempt for a domain is remembered: longer than the pauses between attempts.
-const MEMORY: Duration = Duration::from_secs(12 * 3600);
-/// The most domains of which something is known.
-const DOMAINS: u64 = 50_000;
+const RETENTION: Duration = Duration::from_secs(12 * 3600);
+/// The capacity of each cache.
+const MAX_ENTRIES: u64 = 50_000;
 
-/// What a worker did lately.
+/// The recent results of a worker.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     since: Instant,
     minutes: Cache<(Tenant, Domain), Arc<Mutex<Minute>>>,
     attempts: Cache<Domain, Arc<Mutex<LastAttempts>>>,
-    put_back: Cache<(Tenant, Domain), Arc<Mutex<Later>>>,
+    scheduled: Cache<(Tenant, Domain), Arc<Mutex<DueCounts>>>,
 }
 
-/// How many jobs come back, by the part of a minute in which they do, counted from the start.
-type Later = BTreeMap<u64, u64>;
+/// The number of scheduled jobs, by the bucket in which they are due.
+type DueCounts = BTreeMap<u64, u64>;
 
 impl Default for Traffic {
     fn default() -> Self {
-        let minutes = Cache::builder().max_capacity(DOMAINS).time_to_idle(MINUTE);
-        let attempts = Cache::builder().max_capacity(DOMAINS).time_to_idle(MEMORY);
-        let put_back = Cache::builder().max_capacity(DOMAINS).time_to_idle(MEMORY);
+        let minutes = Cache::builder()
+            .max_capacity(MAX_ENTRIES)
+            .time_to_idle(MINUTE);
+        let attempts = Cache::builder()
+            .max_capacity(MAX_ENTRIES)
+            .time_to_idle(RETENTION);
+        let scheduled = Cache::builder()
+            .max_capacity(MAX_ENTRIES)
+            .time_to_idle(RETENTION);
         Self {
             since: Instant::now(),
             minutes: minutes.build(),
             attempts: attempts.build(),
-            put_back: put_back.build(),
+            scheduled: scheduled.build(),
         }
     }
 }
 
-/// How often something happened.
+/// Numbers of attempts, by result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     /// Mails that were delivered.
     pub(crate) sent: u64,
-    /// Attempts that failed for now.
+    /// Attempts that failed temporarily.
     pub(crate) deferred: u64,
 }
 
@@ -59,11 +65,11 @@ pub(crate) struct LastAttempts {
     pub(crate) failure: Option<Failure>,
 }
 
-/// An attempt that failed for now.
+/// An attempt that failed temporarily.
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
     pub(crate) at: Timestamp,
-    /// Who was to receive, where it came so far.
+    /// The provider, if the attempt got as far as an exchanger.
     pub(crate) provider: Option<Provider>,
     /// The reply, or what happened.
     pub(crate) text: String,
@@ -72,8 +78,8 @@ pub(crate) struct Failure {
 }
 
 impl Traffic {
-    /// Takes note of how an attempt ended.
-    pub(crate) fn note(&self, event: &Event) {
+    /// Records a delivery or a deferral. Ignores other events.
+    pub(crate) fn record_attempt(&self, event: &Event) {
         let counts = match event.kind {
             EventKind::Delivered => Counts {
                 sent: 1,
@@ -88,7 +94,7 @@ impl Traffic {
         let domain = event.recipient.domain();
         let key = (event.tenant.clone(), domain.clone());
         let minute = self.minutes.get_with(key, Arc::default);
-        lock(&minute).add(self.part(), counts);
+        lock(&minute).add(self.bucket(), counts);
         let last = self.attempts.get_with_by_ref(domain, Arc::default);
         let mut last = lock(&last);
         match event.kind {
@@ -99,33 +105,33 @@ impl Traffic {
 
     /// What happened in the last minute, by tenant and domain.
     pub(crate) fn last_minute(&self) -> Vec<((Tenant, Domain), Counts)> {
-        let part = self.part();
+        let bucket = self.bucket();
         let all = self.minutes.iter();
-        all.map(|(key, minute)| ((*key).clone(), lock(&minute).sum(part)))
+        all.map(|(key, minute)| ((*key).clone(), lock(&minute).sum(bucket)))
             .collect()
     }
 
-    /// Takes note of a job that was put back into the queue for so long.
-    pub(crate) fn put_back(&self, job: &Job, time: Duration) {
+    /// Records a job that was deferred or postponed for `time`.
+    pub(crate) fn record_scheduled(&self, job: &Job, time: Duration) {
         let key = (job.tenant.clone(), job.destination().clone());
-        let later = self.put_back.get_with(key, Arc::default);
-        let mut later = lock(&later);
-        forget_returned(&mut later, self.part());
-        *later.entry(self.part_in(time)).or_default() += 1;
+        let due = self.scheduled.get_with(key, Arc::default);
+        let mut due = lock(&due);
+        remove_returned(&mut due, self.bucket());
+        *due.entry(self.bucket_in(time)).or_default() += 1;
     }
 
-    /// Takes note of a job that had been put back, and was cancelled at `now`, before its time. One that its sender has planned for later
-    /// was never put back.
-    pub(crate) fn cancelled(&self, job: &Job, now: Timestamp) {
+    /// Stops counting a scheduled job that was cancelled at `now`, before it was due. A job that
+    /// its sender planned for later was never counted.
+    pub(crate) fn record_cancelled(&self, job: &Job, now: Timestamp) {
         if job.send_at.is_some_and(|send_at| send_at > now) {
             return;
         }
         let key = (job.tenant.clone(), job.destination().clone());
-        let Some(later) = self.put_back.get(&key) else {
+        let Some(due) = self.scheduled.get(&key) else {
             return;
         };
-        let mut later = lock(&later);
-        if let Some(mut last) = later.last_entry() {
+        let mut due = lock(&due);
+        if let Some(mut last) = due.last_entry() {
             *last.get_mut() -= 1;
             if *last.get() == 0 {
                 last.remove();
@@ -133,13 +139,13 @@ impl Traffic {
         }
     }
 
-    /// How many jobs were put back and have not come back yet, by tenant and domain.
+    /// How many deferred or postponed jobs are not due yet, by tenant and domain.
     pub(crate) fn scheduled(&self) -> Vec<((Tenant, Domain), u64)> {
-        let part = self.part();
-        let all = self.put_back.iter().map(|(key, later)| {
-            let mut later = lock(&later);
-            forget_returned(&mut later, part);
-            ((*key).clone(), later.values().sum::<u64>())
+        let bucket = self.bucket();
+        let all = self.scheduled.iter().map(|(key, due)| {
+            let mut due = lock(&due);
+            remove_returned(&mut due, bucket);
+            ((*key).clone(), due.values().sum::<u64>())
         });
         all.filter(|(_, jobs)| *jobs > 0).collect()
     }
@@ -150,13 +156,13 @@ impl Traffic {
         Some(lock(&last).clone())
     }
 
-    /// The part of a minute that it is now, counted from the start.
-    fn part(&self) -> u64 {
-        self.part_in(Duration::ZERO)
+    /// The number of the current bucket, counted from the worker's start.
+    fn bucket(&self) -> u64 {
+        self.bucket_in(Duration::ZERO)
     }
 
-    fn part_in(&self, time: Duration) -> u64 {
-        (self.since.elapsed() + time).as_secs() / PART.as_secs()
+    fn bucket_in(&self, time: Duration) -> u64 {
+        (self.since.elapsed() + time).as_secs() / BUCKET.as_secs()
     }
 }
 
@@ -177,10 +183,10 @@ impl Failure {
     }
 }
 
-/// Forgets the jobs that have come back before `part`.
-fn forget_returned(later: &mut Later, part: u64) {
-    while let Some(first) = later.first_entry()
-        && *first.key() < part
+/// Removes the jobs that were due before `bucket`.
+fn remove_returned(due: &mut DueCounts, bucket: u64) {
+    while let Some(first) = due.first_entry()
+        && *first.key() < bucket
     {
         first.remove();
     }
@@ -193,35 +199,35 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 /// Counts of the last minute.
 #[derive(Debug, Default)]
 struct Minute {
-    parts: [Counts; PARTS],
-    /// The newest part, counted from the start.
+    buckets: [Counts; BUCKETS],
+    /// The number of the newest bucket.
     newest: u64,
 }
 
 impl Minute {
-    fn add(&mut self, part: u64, counts: Counts) {
-        self.pass_to(part);
-        let now = &mut self.parts[part as usize % PARTS];
+    fn add(&mut self, bucket: u64, counts: Counts) {
+        self.advance_to(bucket);
+        let now = &mut self.buckets[bucket as usize % BUCKETS];
         now.sent += counts.sent;
         now.deferred += counts.deferred;
     }
 
-    fn sum(&mut self, part: u64) -> Counts {
-        self.pass_to(part);
-        let sum = |count: fn(&Counts) -> u64| self.parts.iter().map(count).sum();
+    fn sum(&mut self, bucket: u64) -> Counts {
+        self.advance_to(bucket);
+        let sum = |count: fn(&Counts) -> u64| self.buckets.iter().map(count).sum();
         Counts {
-            sent: sum(|part| part.sent),
-            deferred: sum(|part| part.deferred),
+            sent: sum(|bucket| bucket.sent),
+            deferred: sum(|bucket| bucket.deferred),
         }
     }
 
-    /// Forgets the parts that are over a minute old.
-    fn pass_to(&mut self, part: u64) {
-        let begun = part.saturating_sub(self.newest).min(PARTS as u64);
+    /// Clears the buckets that are over a minute old.
+    fn advance_to(&mut self, bucket: u64) {
+        let begun = bucket.saturating_sub(self.newest).min(BUCKETS as u64);
         for new in 0..begun {
-            self.parts[(part - new) as usize % PARTS] = Counts::default();
+            self.buckets[(bucket - new) as usize % BUCKETS] = Counts::default();
         }
-        self.newest = self.newest.max(part);
+        self.newest = self.newest.max(bucket);
     }
 }
 
@@ -230,44 +236,48 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_that_was_put_back_counts_until_it_returns() {
+    async fn a_scheduled_job_counts_until_it_returns() {
         let (traffic, job) = (Traffic::default(), crate::judge::tests::job());
         for seconds in [60, 60, 3600] {
-            traffic.put_back(&job, Duration::from_secs(seconds));
+            traffic.record_scheduled(&job, Duration::from_secs(seconds));
         }
         let key = (job.tenant.clone(), job.destination().clone());
         assert_eq!(traffic.scheduled(), [(key.clone(), 3)]);
-        tokio::time::advance(MINUTE + PART).await;
+        tokio::time::advance(MINUTE + BUCKET).await;
         assert_eq!(traffic.scheduled(), [(key.clone(), 1)]);
         tokio::time::advance(60 * MINUTE).await;
         assert!(traffic.scheduled().is_empty());
         for _ in 0..2 {
-            traffic.put_back(&job, MINUTE);
+            traffic.record_scheduled(&job, MINUTE);
         }
         let now = job.accepted_at;
         let planned = Job {
             send_at: now.checked_add(MINUTE).ok(),
             ..job.clone()
         };
-        traffic.cancelled(&planned, now);
-        assert_eq!(traffic.scheduled(), [(key.clone(), 2)], "it never was here");
-        traffic.cancelled(&job, now);
+        traffic.record_cancelled(&planned, now);
+        assert_eq!(
+            traffic.scheduled(),
+            [(key.clone(), 2)],
+            "it was never counted"
+        );
+        traffic.record_cancelled(&job, now);
         assert_eq!(traffic.scheduled(), [(key, 1)]);
-        traffic.cancelled(&job, now);
-        traffic.cancelled(&job, now);
+        traffic.record_cancelled(&job, now);
+        traffic.record_cancelled(&job, now);
         assert!(traffic.scheduled().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn jobs_that_have_returned_take_no_memory_although_nobody_asks() {
+    async fn returned_jobs_are_removed_without_a_query() {
         let (traffic, job) = (Traffic::default(), crate::judge::tests::job());
         for _ in 0..100 {
-            traffic.put_back(&job, MINUTE);
+            traffic.record_scheduled(&job, MINUTE);
             tokio::time::advance(MINUTE).await;
         }
         let key = (job.tenant.clone(), job.destination().clone());
-        let later = traffic.put_back.get(&key).unwrap();
-        assert!(lock(&later).len() <= 2);
+        let due = traffic.scheduled.get(&key).unwrap();
+        assert!(lock(&due).len() <= 2);
     }
 
     #[test]

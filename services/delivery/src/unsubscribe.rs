@@ -3,7 +3,7 @@
 use model::{Class, DomainState, Job, SendingDomain};
 use verp::{Keys, Token};
 
-/// The fields for a message with this token, whose page is below `url`; empty for mail that is not bulk.
+/// The fields for a message with this token. The link is below `url`. Empty unless the job is bulk.
 pub(crate) fn fields(
     url: &str,
     token: &Token,
@@ -15,7 +15,7 @@ pub(crate) fn fields(
         return String::new();
     }
     let token = token.mint_with_list(&job.labels.list, keys);
-    // Only then is it known that mail for its return paths arrives.
+    // Only a verified domain is known to receive mail at its return path host.
     let by_mail = match domain.state {
         DomainState::Verified => {
             let host = domain.return_path();

@@ -1,7 +1,7 @@
 //! Limits the jobs of one stream that a worker has in progress, by number and by bytes.
 //!
 //! A job can stay for a long time, because its exchanger does not answer or its provider is at its limit. It must not
-//! block the jobs behind it in the stream. So after [`PATIENCE`] it moves to the slow window, which all streams share,
+//! block the jobs behind it in the stream. So after [`SLOW_AFTER`] it moves to the slow window, which all streams share,
 //! if there is room. A job that has to wait behind many others of its site moves there at once.
 //!
 //! In a lane that belongs to one provider, jobs stay in the window and are never postponed. The jobs behind them go to
@@ -15,13 +15,13 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// The unit in which octets are counted.
+/// The unit in which bytes are counted.
 const KIB: usize = 1024;
 
 /// How long a job stays in its stream's window before it moves to the slow window.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(5);
 
-/// What happens to a job that stays in its window for longer than [`PATIENCE`].
+/// What happens to a job that stays in its window for longer than [`SLOW_AFTER`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stay {
     /// It moves to the slow window, or is postponed.
@@ -30,7 +30,8 @@ pub(crate) enum Stay {
     Unbounded,
 }
 
-/// Seats for jobs, and room for their octets: of one stream, or, in the slow window, of all streams. Cheap to clone.
+/// Permits for jobs, and room for their bytes. Each stream has a window, and all streams share the
+/// slow window. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Window {
     stay: Stay,
@@ -47,9 +48,9 @@ pub(crate) struct Window {
 type ByAge = VecDeque<(Instant, Weak<Mutex<OccupiedRoom>>)>;
 
 impl Window {
-    /// A window for at most `jobs` jobs, with at most `octets` octets in total. A larger job fits if it is alone.
-    pub(crate) fn new(jobs: usize, octets: u64, stay: Stay) -> Self {
-        let kib_limit = usize::try_from(octets).unwrap_or(usize::MAX) / KIB;
+    /// A window for at most `jobs` jobs and `bytes` bytes. A larger job fits if it is alone.
+    pub(crate) fn new(jobs: usize, bytes: u64, stay: Stay) -> Self {
+        let kib_limit = usize::try_from(bytes).unwrap_or(usize::MAX) / KIB;
         let kib_limit = kib_limit.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         let jobs_limit = jobs.max(1);
         Self {
@@ -68,38 +69,38 @@ impl Window {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    /// Moves jobs to `slow` as long as there is room, the oldest first: those that have been here for [`PATIENCE`], and
+    /// Moves jobs to `slow` as long as there is room, the oldest first: those that have been here for [`SLOW_AFTER`], and
     /// those that were to move before and found no room.
-    pub(crate) fn relieve(&self, slow: &Self) {
+    pub(crate) fn move_slow_jobs(&self, slow: &Self) {
         let now = Instant::now();
         lock(&self.by_age).retain(|(since, occupied)| {
             occupied.upgrade().is_some_and(|occupied| {
-                let is_new = now.saturating_duration_since(*since) < PATIENCE;
-                let stays = is_new && !lock(&occupied).is_to_move;
+                let is_new = now.saturating_duration_since(*since) < SLOW_AFTER;
+                let stays = is_new && !lock(&occupied).should_move;
                 stays || !move_to(slow, &occupied)
             })
         });
     }
 
-    /// Whether more than `jobs` seats and more than `octets` octets are free.
-    pub(crate) fn has_more_than(&self, jobs: usize, octets: u64) -> bool {
-        let kib = usize::try_from(octets).unwrap_or(usize::MAX) / KIB;
+    /// Whether more than `jobs` permits and more than `bytes` bytes are free.
+    pub(crate) fn has_more_than(&self, jobs: usize, bytes: u64) -> bool {
+        let kib = usize::try_from(bytes).unwrap_or(usize::MAX) / KIB;
         self.jobs.available_permits() > jobs && self.kib.available_permits() > kib
     }
 
     fn try_occupy(&self, kib: usize) -> Option<OccupiedRoom> {
         let try_acquire = |semaphore: &Arc<Semaphore>, count| {
             Arc::clone(semaphore)
-                .try_acquire_many_owned(permits(count))
+                .try_acquire_many_owned(to_u32(count))
                 .ok()
         };
-        let seat = try_acquire(&self.jobs, 1)?;
+        let permit = try_acquire(&self.jobs, 1)?;
         let room = try_acquire(&self.kib, kib.min(self.kib_limit))?;
         Some(OccupiedRoom {
             kib,
-            is_to_move: false,
+            should_move: false,
             has_moved: true,
-            _seat: Some(seat),
+            _permit: Some(permit),
             _room: Some(room),
         })
     }
@@ -107,14 +108,14 @@ impl Window {
     fn occupy(
         &self,
         kib: usize,
-        seat: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
         room: Option<OwnedSemaphorePermit>,
     ) -> Occupancy {
         let occupied = Arc::new(Mutex::new(OccupiedRoom {
             kib,
-            is_to_move: false,
+            should_move: false,
             has_moved: false,
-            _seat: seat,
+            _permit: permit,
             _room: room,
         }));
         if self.stay == Stay::Bounded {
@@ -122,67 +123,69 @@ impl Window {
             lock(&self.by_age).push_back(newest);
         }
         Occupancy {
-            octets: (kib * KIB) as u64,
+            bytes: (kib * KIB) as u64,
             occupied,
             stay: self.stay,
-            is_left: Arc::clone(&self.is_closed),
+            lane_may_have_moved: Arc::clone(&self.is_closed),
         }
     }
 
-    /// Takes all free seats, but at most `most`. Waits until a seat and some room are free.
-    pub(crate) async fn seats(&self, most: usize) -> Seats {
+    /// Takes all free permits, up to `max`. Waits until a permit and some room are free.
+    pub(crate) async fn permits(&self, max: usize) -> Permits {
         drop(acquire(&self.kib, 1).await);
-        let mut seats = acquire(&self.jobs, 1).await;
-        let more = self.jobs.available_permits().min(most.saturating_sub(1));
-        if let Ok(more) = Arc::clone(&self.jobs).try_acquire_many_owned(permits(more)) {
-            seats.merge(more);
+        let mut permits = acquire(&self.jobs, 1).await;
+        let more = self.jobs.available_permits().min(max.saturating_sub(1));
+        if let Ok(more) = Arc::clone(&self.jobs).try_acquire_many_owned(to_u32(more)) {
+            permits.merge(more);
         }
-        Seats {
-            seats,
+        Permits {
+            permits,
             window: self.clone(),
         }
     }
 }
 
-/// Seats for jobs that are still to be pulled.
+/// Permits for jobs that are still to be pulled.
 #[derive(Debug)]
-pub(crate) struct Seats {
-    seats: OwnedSemaphorePermit,
+pub(crate) struct Permits {
+    permits: OwnedSemaphorePermit,
     window: Window,
 }
 
-impl Seats {
+impl Permits {
     pub(crate) fn count(&self) -> usize {
-        self.seats.num_permits()
+        self.permits.num_permits()
     }
 
-    /// How many octets are free now.
-    pub(crate) fn octets(&self) -> usize {
+    /// How many bytes are free in the window now.
+    pub(crate) fn free_bytes(&self) -> usize {
         self.window.kib.available_permits() * KIB
     }
 
-    /// Gives a job of `octets` a seat and room. Waits for the room, and for a seat if more jobs came than seats were
-    /// taken.
-    pub(crate) async fn occupy(&mut self, octets: usize) -> Occupancy {
-        let kib = kib_of(octets).min(self.window.kib_limit);
-        let (seat, room) = self.reserve(1, kib).await;
-        self.window.occupy(kib, Some(seat), Some(room))
+    /// Gives a job of size `bytes` a permit and room. Waits for the room, and for a permit if more
+    /// jobs came than permits were taken.
+    pub(crate) async fn occupy(&mut self, bytes: usize) -> Occupancy {
+        let kib = kib_of(bytes).min(self.window.kib_limit);
+        let (permit, room) = self.reserve(1, kib).await;
+        self.window.occupy(kib, Some(permit), Some(room))
     }
 
-    /// The same for jobs that came in one message. None of them can end before all are admitted. So that they never wait
-    /// for each other, they take at most half of the window's seats, and the last ones get none.
-    pub(crate) async fn occupy_together(&mut self, octets: &[usize]) -> Vec<Occupancy> {
-        let kibs = octets.iter().map(|octets| kib_of(*octets));
-        let (mut seats, mut room) = self.reserve(octets.len(), kibs.clone().sum()).await;
+    /// Like [`Self::occupy`], for the jobs of one batch. None of them can end before all are
+    /// admitted, so they must not wait for each other. They take at most half of the window's
+    /// permits, and the remaining jobs get none.
+    pub(crate) async fn occupy_together(&mut self, bytes: &[usize]) -> Vec<Occupancy> {
+        let kibs = bytes.iter().map(|bytes| kib_of(*bytes));
+        let (mut permits, mut room) = self.reserve(bytes.len(), kibs.clone().sum()).await;
         let window = &self.window;
         let occupancies = kibs.map(|kib| {
             let kib = kib.min(window.kib_limit);
-            window.occupy(kib, part(&mut seats, 1), part(&mut room, kib))
+            window.occupy(kib, part(&mut permits, 1), part(&mut room, kib))
         });
         occupancies.collect()
     }
 
-    /// Waits for `jobs` seats and `kib` of room. Takes at most half of the window's seats, and at most all of its room.
+    /// Waits for `jobs` permits and `kib` of room. Takes at most half of the window's permits, and
+    /// at most all of its room.
     async fn reserve(
         &mut self,
         jobs: usize,
@@ -190,19 +193,19 @@ impl Seats {
     ) -> (OwnedSemaphorePermit, OwnedSemaphorePermit) {
         let window = &self.window;
         let needed = jobs.min(window.jobs_limit.div_ceil(2));
-        let there = needed.min(self.count());
-        let mut seats = acquire(&window.jobs, needed - there).await;
+        let available = needed.min(self.count());
+        let mut permits = acquire(&window.jobs, needed - available).await;
         let room = acquire(&window.kib, kib.min(window.kib_limit)).await;
-        if let Some(own) = self.seats.split(there) {
-            seats.merge(own);
+        if let Some(taken) = self.permits.split(available) {
+            permits.merge(taken);
         }
-        (seats, room)
+        (permits, room)
     }
 }
 
 /// The room that a job takes, in KiB.
-fn kib_of(octets: usize) -> usize {
-    octets.div_ceil(KIB).max(1)
+fn kib_of(bytes: usize) -> usize {
+    bytes.div_ceil(KIB).max(1)
 }
 
 /// Splits `count` permits off, or all if there are fewer.
@@ -210,25 +213,25 @@ fn part(permits: &mut OwnedSemaphorePermit, count: usize) -> Option<OwnedSemapho
     permits.split(count.min(permits.num_permits()))
 }
 
-/// The seat and the room of a job in a window. Dropping this frees them.
+/// The permit and the room of a job in a window. Dropping this frees them.
 #[derive(Debug)]
 pub(crate) struct Occupancy {
-    octets: u64,
+    bytes: u64,
     occupied: Arc<Mutex<OccupiedRoom>>,
     stay: Stay,
-    is_left: Arc<AtomicBool>,
+    lane_may_have_moved: Arc<AtomicBool>,
 }
 
 impl Occupancy {
     /// How much room the job takes.
-    pub(crate) fn octets(&self) -> u64 {
-        self.octets
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
-    /// Whether another worker may own the job's lane by now. If the client repeated its call, that worker gets the second
-    /// copy of the job.
-    pub(crate) fn is_left(&self) -> bool {
-        self.is_left.load(Ordering::Relaxed)
+    /// Whether another worker may own the job's lane by now. If the client repeated its call, that
+    /// worker gets the duplicate.
+    pub(crate) fn lane_may_have_moved(&self) -> bool {
+        self.lane_may_have_moved.load(Ordering::Relaxed)
     }
 
     /// What happens to the job if it stays for long.
@@ -243,9 +246,10 @@ impl Occupancy {
         }
     }
 
-    /// The same. If there is no room now, the job moves when [`Window::relieve`] finds some.
+    /// Like [`Self::try_move_to`]. If there is no room now, [`Window::move_slow_jobs`] moves the
+    /// job later.
     pub(crate) fn move_to(&self, slow: &Window) {
-        lock(&self.occupied).is_to_move = true;
+        lock(&self.occupied).should_move = true;
         self.try_move_to(slow);
     }
 }
@@ -266,10 +270,10 @@ fn move_to(slow: &Window, occupied: &Mutex<OccupiedRoom>) -> bool {
 struct OccupiedRoom {
     kib: usize,
     /// Whether the job moves to the slow window as soon as there is room.
-    is_to_move: bool,
+    should_move: bool,
     /// Whether the job is in the slow window.
     has_moved: bool,
-    _seat: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
     _room: Option<OwnedSemaphorePermit>,
 }
 
@@ -279,7 +283,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 async fn acquire(semaphore: &Arc<Semaphore>, count: usize) -> OwnedSemaphorePermit {
     match Arc::clone(semaphore)
-        .acquire_many_owned(permits(count))
+        .acquire_many_owned(to_u32(count))
         .await
     {
         Ok(permits) => permits,
@@ -288,7 +292,7 @@ async fn acquire(semaphore: &Arc<Semaphore>, count: usize) -> OwnedSemaphorePerm
     }
 }
 
-fn permits(count: usize) -> u32 {
+fn to_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
@@ -298,101 +302,107 @@ mod tests {
 
     use super::*;
 
-    fn of(jobs: usize, octets: u64) -> Window {
-        Window::new(jobs, octets, Stay::Bounded)
+    fn bounded(jobs: usize, bytes: u64) -> Window {
+        Window::new(jobs, bytes, Stay::Bounded)
     }
 
-    fn own(jobs: usize, octets: u64) -> Window {
-        Window::new(jobs, octets, Stay::Unbounded)
+    fn unbounded(jobs: usize, bytes: u64) -> Window {
+        Window::new(jobs, bytes, Stay::Unbounded)
     }
 
     #[tokio::test]
     async fn a_window_is_bounded_by_jobs() {
-        let window = of(3, 1 << 30);
-        let mut seats = window.seats(250).await;
-        assert_eq!(seats.count(), 3);
-        let occupancy = seats.occupy(10).await;
-        drop(seats);
-        assert_eq!(window.seats(250).await.count(), 2);
+        let window = bounded(3, 1 << 30);
+        let mut permits = window.permits(250).await;
+        assert_eq!(permits.count(), 3);
+        let occupancy = permits.occupy(10).await;
+        drop(permits);
+        assert_eq!(window.permits(250).await.count(), 2);
         drop(occupancy);
-        assert_eq!(window.seats(250).await.count(), 3);
+        assert_eq!(window.permits(250).await.count(), 3);
     }
 
     #[tokio::test]
     async fn large_batches_take_half_of_a_small_window() {
-        let window = of(5, 1 << 30);
-        let mut seats = window.seats(1).await;
-        let occupancies = seats.occupy_together(&[10; 64]).await;
+        let window = bounded(5, 1 << 30);
+        let mut permits = window.permits(1).await;
+        let occupancies = permits.occupy_together(&[10; 64]).await;
         assert_eq!(occupancies.len(), 64, "there is room for each");
-        drop(seats);
-        let mut others = window.seats(250).await;
+        drop(permits);
+        let mut others = window.permits(250).await;
         assert_eq!(others.count(), 2);
         let together = others.occupy_together(&[10; 64]).now_or_never();
-        assert!(together.is_none(), "there are two seats, and no third");
+        assert!(
+            together.is_none(),
+            "there are two permits, and three are needed"
+        );
         drop(occupancies);
         assert!(others.occupy_together(&[10; 64]).now_or_never().is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn long_stays_make_room_in_the_window() {
-        let (window, slow) = (of(3, 1 << 30), of(2, 1 << 30));
-        let mut seats = window.seats(250).await;
+    async fn old_jobs_move_to_the_slow_window() {
+        let (window, slow) = (bounded(3, 1 << 30), bounded(2, 1 << 30));
+        let mut permits = window.permits(250).await;
         let mut occupancies = Vec::new();
         for _ in 0..3 {
-            occupancies.push(seats.occupy(10).await);
+            occupancies.push(permits.occupy(10).await);
         }
-        drop(seats);
-        window.relieve(&slow);
-        assert!(window.seats(1).now_or_never().is_none(), "not for long yet");
-        tokio::time::advance(PATIENCE).await;
-        window.relieve(&slow);
-        assert_eq!(window.seats(250).await.count(), 2, "two of three moved");
+        drop(permits);
+        window.move_slow_jobs(&slow);
+        assert!(
+            window.permits(1).now_or_never().is_none(),
+            "not for long yet"
+        );
+        tokio::time::advance(SLOW_AFTER).await;
+        window.move_slow_jobs(&slow);
+        assert_eq!(window.permits(250).await.count(), 2, "two of three moved");
         drop(occupancies);
-        window.relieve(&slow);
-        assert_eq!(window.seats(250).await.count(), 3);
-        assert_eq!(slow.seats(250).await.count(), 2);
+        window.move_slow_jobs(&slow);
+        assert_eq!(window.permits(250).await.count(), 3);
+        assert_eq!(slow.permits(250).await.count(), 2);
     }
 
     #[tokio::test(start_paused = true)]
     async fn waiting_jobs_move_once() {
-        let (window, slow) = (of(3, 1 << 30), of(2, 1 << 30));
-        let occupancy = window.seats(1).await.occupy(10).await;
+        let (window, slow) = (bounded(3, 1 << 30), bounded(2, 1 << 30));
+        let occupancy = window.permits(1).await.occupy(10).await;
         occupancy.move_to(&slow);
-        tokio::time::advance(PATIENCE).await;
-        window.relieve(&slow);
-        assert_eq!(window.seats(250).await.count(), 3);
-        assert_eq!(slow.seats(250).await.count(), 1);
+        tokio::time::advance(SLOW_AFTER).await;
+        window.move_slow_jobs(&slow);
+        assert_eq!(window.permits(250).await.count(), 3);
+        assert_eq!(slow.permits(250).await.count(), 1);
         drop(occupancy);
-        assert_eq!(slow.seats(250).await.count(), 2);
+        assert_eq!(slow.permits(250).await.count(), 2);
     }
 
     #[tokio::test]
     async fn waiting_jobs_move_when_there_is_room() {
-        let (window, slow) = (of(3, 1 << 30), of(1, 1 << 30));
-        let mut seats = window.seats(250).await;
-        let (first, second) = (seats.occupy(10).await, seats.occupy(10).await);
-        let third = seats.occupy(10).await;
-        drop(seats);
+        let (window, slow) = (bounded(3, 1 << 30), bounded(1, 1 << 30));
+        let mut permits = window.permits(250).await;
+        let (first, second) = (permits.occupy(10).await, permits.occupy(10).await);
+        let third = permits.occupy(10).await;
+        drop(permits);
         first.move_to(&slow);
         second.try_move_to(&slow);
         third.move_to(&slow);
-        window.relieve(&slow);
-        assert_eq!(window.seats(250).await.count(), 1);
+        window.move_slow_jobs(&slow);
+        assert_eq!(window.permits(250).await.count(), 1);
         drop(first);
-        window.relieve(&slow);
-        assert_eq!(window.seats(250).await.count(), 2, "the third has moved");
+        window.move_slow_jobs(&slow);
+        assert_eq!(window.permits(250).await.count(), 2, "the third has moved");
         drop(third);
-        window.relieve(&slow);
-        assert_eq!(window.seats(250).await.count(), 2, "the second is new");
+        window.move_slow_jobs(&slow);
+        assert_eq!(window.permits(250).await.count(), 2, "the second is new");
         drop(second);
-        assert_eq!(slow.seats(250).await.count(), 1);
+        assert_eq!(slow.permits(250).await.count(), 1);
     }
 
     #[tokio::test]
-    async fn room_is_seats_and_octets() {
-        let window = of(2, 4096);
+    async fn free_capacity_counts_jobs_and_bytes() {
+        let window = bounded(2, 4096);
         assert!(window.has_more_than(1, 3072));
-        let occupancy = window.seats(1).await.occupy(2000).await;
+        let occupancy = window.permits(1).await.occupy(2000).await;
         assert!(window.has_more_than(0, 1024));
         assert!(!window.has_more_than(1, 0));
         assert!(!window.has_more_than(0, 2048));
@@ -401,30 +411,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_of_an_own_lane_stays_in_its_window() {
-        let (window, slow) = (own(2, 1 << 30), of(3, 1 << 30));
-        let occupancy = window.seats(1).await.occupy(10).await;
+    async fn a_job_of_a_provider_lane_stays_in_its_window() {
+        let (window, slow) = (unbounded(2, 1 << 30), bounded(3, 1 << 30));
+        let occupancy = window.permits(1).await.occupy(10).await;
         occupancy.move_to(&slow);
-        tokio::time::advance(PATIENCE).await;
-        window.relieve(&slow);
-        assert_eq!(window.seats(250).await.count(), 1);
-        assert_eq!(slow.seats(250).await.count(), 3);
+        tokio::time::advance(SLOW_AFTER).await;
+        window.move_slow_jobs(&slow);
+        assert_eq!(window.permits(250).await.count(), 1);
+        assert_eq!(slow.permits(250).await.count(), 3);
     }
 
     #[tokio::test]
-    async fn a_window_is_bounded_by_octets_and_takes_one_job_of_any_size() {
-        let window = of(100, 64 * 1024);
-        let mut seats = window.seats(250).await;
-        let large = seats.occupy(10 << 20).await;
+    async fn a_window_is_bounded_by_bytes_and_takes_one_job_of_any_size() {
+        let window = bounded(100, 64 * 1024);
+        let mut permits = window.permits(250).await;
+        let large = permits.occupy(10 << 20).await;
         assert!(
-            seats.occupy(1).now_or_never().is_none(),
+            permits.occupy(1).now_or_never().is_none(),
             "no room beside the large one"
         );
         assert!(
-            window.seats(250).now_or_never().is_none(),
+            window.permits(250).now_or_never().is_none(),
             "nothing is pulled without room"
         );
         drop(large);
-        assert!(seats.occupy(1).now_or_never().is_some());
+        assert!(permits.occupy(1).now_or_never().is_some());
     }
 }

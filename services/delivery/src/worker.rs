@@ -22,12 +22,12 @@ use throttle::Throttle;
 use tokio::sync::Semaphore;
 use verp::Keys;
 
-use crate::background::{Background, Known};
+use crate::background::{Background, QueueState};
 use crate::bodies::Bodies;
 use crate::config::{Config, Timeouts, ehlo_name};
 use crate::connect::Connector;
 use crate::duplicates::Duplicates;
-use crate::failures::FailureNotes;
+use crate::failures::FailureRecorder;
 use crate::files::Files;
 use crate::hosts::Hosts;
 use crate::inspection::Inspection;
@@ -38,23 +38,23 @@ use crate::orders::Orders;
 use crate::outgoing::Hook;
 use crate::owned_lanes::OwnedLanes;
 use crate::poison::PoisonGuard;
-use crate::postponing::Soonest;
-use crate::refusals::Refusals;
+use crate::postponing::MinDelays;
+use crate::refusal_warnings::RefusalWarnings;
 use crate::screen::Screen;
 use crate::send_locks::SendLocks;
 use crate::sender::Sender;
-use crate::settle::{LAST_WRITES, OVERFLOWED_AT_ONCE, Settler};
+use crate::settle::{MAX_OVERFLOW_WRITES, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::signatures::Signatures;
 use crate::site_counts;
 use crate::sites::Sites;
 
-/// What delivery works with.
+/// The dependencies of delivery.
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
-    /// Markers.
+    /// Completion records, send locks and poison-message guards.
     pub history: History,
-    /// Limits that hold over all workers.
+    /// Limits that apply to all workers together.
     pub throttle: Throttle,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
@@ -70,7 +70,7 @@ pub struct Deps {
     pub hook: Option<Arc<dyn Hook>>,
     /// Reports whether the worker can send.
     pub health: ServiceHealth,
-    /// What it measures.
+    /// The worker's metrics.
     pub metrics: Metrics,
     /// Continues the traces of its jobs.
     pub traces: Traces,
@@ -84,7 +84,8 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Prepares a worker: resolver, TLS, names. `host_name` is the machine's, for EHLO where none is configured.
+    /// Prepares a worker: resolver, TLS, names. `host_name` is the machine's name, and the default
+    /// for EHLO.
     pub fn prepare(config: Config, deps: Deps, host_name: &str) -> anyhow::Result<Self> {
         let connector = connector(&config, &deps.clock, host_name)?;
         Ok(Self {
@@ -104,49 +105,49 @@ impl Delivery {
         let (queue, history) = (deps.queue.clone(), deps.history.clone());
         let (health, measured) = (deps.health.clone(), deps.metrics.clone());
         let tasks = Tasks::new(shutdown.child());
-        let (background, known) = Background::start(&queue, tasks.shutdown());
+        let (background, queue_state) = Background::start(&queue, tasks.shutdown());
         let (leases, members) = (&background.leases, &background.members);
-        known.loaded(tasks.shutdown()).await;
-        leases.came_up(members.since().await);
+        queue_state.loaded(tasks.shutdown()).await;
+        leases.record_start(members.queue_started_by().await);
 
-        let intake = assemble(&config, deps, connector, known, &tasks).await?;
-        let (sites, in_hand) = (intake.sites.clone(), intake.duplicates.clone());
+        let intake = assemble(&config, deps, connector, queue_state, &tasks).await?;
+        let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
         tasks.spawn(
             "postpone",
-            tend_sites(sites.clone(), tasks.shutdown().clone()),
+            maintain_sites(sites.clone(), tasks.shutdown().clone()),
         );
-        answer_questions(&queue, &intake, members, &tasks);
+        serve_inspection(&queue, &intake, members, &tasks);
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
         tracing::info!(
-            worker = members.own(),
+            worker = members.own_id(),
             window = config.window,
             "delivery working"
         );
 
-        // Implied by `shutdown`, and requested too when a task fails that nothing works without.
+        // Resolves on `shutdown`, and also when a vital task fails.
         tasks.shutdown().requested().await;
-        tracing::info!(in_hand = in_hand.count(), "delivery draining");
+        tracing::info!(in_progress = in_progress.count(), "delivery draining");
         drain(sites, &tasks, config.drain_deadline).await;
         background.finish().await;
-        history.catch_up(LAST_WRITES).await;
+        history.catch_up(REDIS_FLUSH_TIMEOUT).await;
         let failure = tasks.failure().or(background.tasks.failure());
         failure.map_or(Ok(()), Err)
     }
 }
 
-/// Answers what ingest asks about the mail of this worker, until its tasks end.
-fn answer_questions(queue: &Queue, intake: &Intake, members: &Arc<Members>, tasks: &Tasks) {
+/// Answers ingest's requests about this worker's jobs, until shutdown.
+fn serve_inspection(queue: &Queue, intake: &Intake, members: &Arc<Members>, tasks: &Tasks) {
     let (inspection, queue) = (Inspection::of(intake), queue.clone());
     let (members, until) = (Arc::clone(members), tasks.shutdown().clone());
-    tasks.spawn("answer questions", async move {
+    tasks.spawn("serve inspection", async move {
         inspection.answer(queue, members, until).await;
     });
 }
 
-/// Gives back the jobs that wait, and finishes those in progress, by `deadline`. Takes the sites, because the event recorder ends only once nobody
-/// has them.
+/// Returns the waiting jobs to the queue, and finishes the others within `deadline`. Consumes
+/// `sites`, because the event recorder ends only after all its users are dropped.
 async fn drain(sites: Sites, tasks: &Tasks, deadline: Duration) {
     sites.give_back_waiting();
     drop(sites);
@@ -155,10 +156,10 @@ async fn drain(sites: Sites, tasks: &Tasks, deadline: Duration) {
     }
 }
 
-/// Tells operators how the worker is, until its tasks end.
+/// Reports site metrics and readiness until shutdown.
 fn observe(queue: &Queue, sites: Sites, health: ServiceHealth, metrics: Metrics, tasks: &Tasks) {
     let queue = queue.clone();
-    let look = move || {
+    let check = move || {
         let problem = "no nats-server is connected, so no jobs come in";
         Readiness::while_so(queue.is_connected(), problem)
     };
@@ -166,16 +167,16 @@ fn observe(queue: &Queue, sites: Sites, health: ServiceHealth, metrics: Metrics,
     tasks.spawn("measure sites", site_counts::follow(metrics, sites, until));
     let until = tasks.shutdown().clone();
     tasks.spawn("report readiness", async move {
-        health.follow(look, until).await;
+        health.follow(check, until).await;
     });
 }
 
-/// Puts the parts together, from the last step of a job's way to the first.
+/// Builds the pipeline, from its last step to its first.
 async fn assemble(
     config: &Config,
     deps: Deps,
     connector: Connector,
-    known: Known,
+    queue_state: QueueState,
     tasks: &Tasks,
 ) -> anyhow::Result<Arc<Intake>> {
     let Deps {
@@ -198,27 +199,27 @@ async fn assemble(
     let settler = Arc::new(Settler {
         publisher: publisher.clone(),
         blobs: blobs.clone(),
-        events: known.events,
-        failures: FailureNotes::new(&queue, &blobs, &connector.options.hello),
+        events: queue_state.events,
+        failures: FailureRecorder::new(&queue, &blobs, &connector.options.hello),
         history: history.clone(),
         clock: Arc::clone(&clock),
-        soonest: soonest(queue.ack_wait()),
-        overflow_turns: Semaphore::new(OVERFLOWED_AT_ONCE),
+        min_delays: min_delays(queue.ack_wait()),
+        overflow_permits: Semaphore::new(MAX_OVERFLOW_WRITES),
         tally: Tally::new(&metrics, config.named_providers(), config.source.clone()),
         traces,
         traffic: Arc::default(),
         shutdown: tasks.shutdown().clone(),
     });
     let screen = Screen {
-        cancellations: known.cancellations,
+        cancellations: queue_state.cancellations,
         suppressions,
-        orders: Orders::new(known.orders, Arc::clone(&clock)),
+        orders: Orders::new(queue_state.orders, Arc::clone(&clock)),
         clock: Arc::clone(&clock),
     };
-    let signatures = Signatures::new(known.directory, sealer, tasks.clone());
+    let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());
     signatures.check_secret();
     let (routing, duplicates) = (Arc::clone(&connector.routing), Duplicates::default());
-    metrics::observe(&metrics, &throttle, &duplicates, known.untaken);
+    metrics::observe(&metrics, &throttle, &duplicates, queue_state.untaken);
     let sender = Arc::new(Sender {
         connector,
         throttle,
@@ -232,7 +233,7 @@ async fn assemble(
         return_path_keys,
         unsubscribe_url,
         judge: Arc::clone(&judge),
-        refusals: Refusals::default(),
+        refusal_warnings: RefusalWarnings::default(),
         settler: Arc::clone(&settler),
         clock: Arc::clone(&clock),
         idle: config.timeouts.idle,
@@ -250,7 +251,7 @@ async fn assemble(
         screen,
         clock,
         connections: queue.connections(),
-        redis_is_away: AtomicBool::default(),
+        redis_is_down: AtomicBool::default(),
     }))
 }
 
@@ -262,23 +263,23 @@ fn judge(config: &Config) -> anyhow::Result<Judge> {
     })
 }
 
-/// When a job that was not attempted comes back at the soonest.
-fn soonest(ack_wait: Duration) -> Soonest {
-    Soonest {
+/// The minimum delays of jobs that were not attempted.
+fn min_delays(ack_wait: Duration) -> MinDelays {
+    MinDelays {
         sending: ack_wait / 3,
         silent: ack_wait * 2,
     }
 }
 
-/// Looks after the sites every second, until `shutdown`.
-async fn tend_sites(sites: Sites, shutdown: Shutdown) {
-    let mut turns = tokio::time::interval(Duration::from_secs(1));
+/// Runs the periodic work of the sites every second, until `shutdown`.
+async fn maintain_sites(sites: Sites, shutdown: Shutdown) {
+    let mut interval = tokio::time::interval(Duration::from_secs(1));
     while !shutdown.is_requested() {
         tokio::select! {
             () = shutdown.requested() => return,
-            _ = turns.tick() => {
-                sites.obey_orders();
-                sites.forget_unused();
+            _ = interval.tick() => {
+                sites.apply_orders();
+                sites.remove_unused();
                 sites.open_sessions();
                 sites.postpone_backlogs();
             }
@@ -286,7 +287,7 @@ async fn tend_sites(sites: Sites, shutdown: Shutdown) {
     }
 }
 
-/// Makes connections as the configuration has it. Fails where it names what is not there.
+/// Builds the connector. Fails if a configured name, file or source address cannot be used.
 pub(crate) fn connector(
     config: &Config,
     clock: &Arc<dyn Clock>,

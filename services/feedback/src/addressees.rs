@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_else_is_a_stranger() {
+    fn only_return_paths_and_role_addresses_accept_mail() {
         let addressees = addressees();
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         let find = |address: &str| addressees.find(&address.parse().unwrap(), now);

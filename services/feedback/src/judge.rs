@@ -119,7 +119,7 @@ impl Judge {
         // Mail that was forwarded comes back from another address. That one may be dead, and the recipient's own is not.
         let elsewhere = || recipients.iter().find(|told| told.action == Action::Failed);
         let Some(told) = own.or_else(elsewhere) else {
-            return Conclusion::Nothing("tells of no failure");
+            return Conclusion::Nothing("reports no failure");
         };
         match told.action {
             Action::Failed => {}
@@ -153,8 +153,8 @@ impl Judge {
 
 fn complaint(token: Token, complaint: &Complaint) -> Conclusion {
     match complaint.feedback_type.as_str() {
-        "not-spam" => Conclusion::Nothing("the recipient says that it is no spam"),
-        "auth-failure" | "dmarc" => Conclusion::Unread("tells of a message that failed DMARC"),
+        "not-spam" => Conclusion::Nothing("the recipient marked it as not spam"),
+        "auth-failure" | "dmarc" => Conclusion::Unread("reports a message that failed DMARC"),
         other => Conclusion::Event(Box::new(finding(token, EventKind::Complained, other))),
     }
 }

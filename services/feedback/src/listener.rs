@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use model::origin;
+use model::client_network;
 use runtime::Tasks;
 use smtp::server::{Settings, serve};
 use tokio::net::{TcpListener, TcpStream};
@@ -50,7 +50,7 @@ pub(crate) async fn listen(
         let session = Session {
             inbox: Arc::clone(&inbox),
             client,
-            visit: visitors.enter(origin(client), max_connections / SHARE),
+            visit: visitors.enter(client_network(client), max_connections / SHARE),
         };
         let served = converse(stream, session, Arc::clone(&settings), tasks.clone());
         tasks.spawn("smtp session", async move {
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_with_an_ipv4_address_is_known_by_it() {
+    fn an_ipv4_mapped_address_becomes_ipv4() {
         let client = "[::ffff:192.0.2.1]:2525".parse().unwrap();
         assert_eq!(address_of(client).to_string(), "192.0.2.1");
     }

@@ -91,7 +91,7 @@ impl Reader {
             Err(error) => Err(error),
         };
         if let Err(error) = done {
-            tracing::warn!(%error, "report not settled, it is read again");
+            tracing::warn!(%error, "report not settled, it will be redelivered");
         }
     }
 
@@ -113,7 +113,7 @@ impl Reader {
                 Err(why) => self.keep(report, why).await,
             },
             Conclusion::Nothing(why) => {
-                tracing::debug!(report = report.id, why, "nothing follows from this report");
+                tracing::debug!(report = report.id, why, "report causes no event");
                 self.tally.nothing();
                 Ok(())
             }
@@ -177,7 +177,11 @@ impl Reader {
         };
         let kept = kept.encode_to_vec().into();
         self.reports.keep_unread(&id, kept).await?;
-        tracing::info!(report = id, why, "report kept unread");
+        tracing::info!(
+            report = id,
+            why,
+            "report kept unread, for an operator to review"
+        );
         self.tally.unread();
         Ok(())
     }

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_unsubscribes_again_a_minute_later_is_reported_again() {
+    fn a_second_unsubscribe_a_minute_later_is_a_new_report() {
         let host: Domain = "mx.example.com".parse().unwrap();
         let id_at = |second| {
             let now = Timestamp::from_second(second).unwrap();

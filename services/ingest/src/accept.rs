@@ -25,22 +25,23 @@ use crate::lane_chooser::LaneChooser;
 use crate::memory::Memory;
 use crate::origin::Origin;
 use crate::published::{Published, answer, refusal, refused_by_all};
-use crate::quotas::Meter;
+use crate::quotas::QuotaMeter;
 use crate::readiness::Readiness;
 use crate::refusal::{Reason, Refusal};
 use crate::suppressions;
 
 /// A larger content is stored once in the object store, and not in every job.
 const INLINE_LIMIT: usize = 256 << 10;
-/// The octets of a request that takes long to check and build: others are not to wait for that.
-const LONG: usize = 64 << 10;
+/// A request of this many bytes or more is checked and built on a blocking thread, so that it does
+/// not delay other calls.
+const LARGE_REQUEST: usize = 64 << 10;
 /// Publishes of one message in flight at once.
 const IN_FLIGHT: usize = 64;
-/// Recipients of one message whose jobs are traced, if it is.
+/// In a traced message, only the jobs of this many recipients are traced.
 const TRACED_RECIPIENTS: usize = 10;
-/// How long an answer waits for room for its event. Longer than a disk stands still, and shorter than callers wait, who would send a
-/// message again that is accepted.
-const EVENT_PATIENCE: Duration = Duration::from_secs(5);
+/// How long an answer waits for space in the event buffer. This is longer than a disk stall, and
+/// shorter than the timeouts of clients, which would send an accepted message again.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Accepts messages; one for the whole service.
 pub(crate) struct Acceptor {
@@ -52,19 +53,20 @@ pub(crate) struct Acceptor {
     pub(crate) copy_memory: CopyMemory,
     pub(crate) events: EventRecorder,
     pub(crate) failures: Failures,
-    /// Whether an event waited for room in vain, and none has found any since.
+    /// Whether the last wait for space in the event buffer timed out.
     pub(crate) events_are_stuck: AtomicBool,
     pub(crate) history: History,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) readiness: Readiness,
     pub(crate) alignment: Alignment,
-    pub(crate) quotas: Meter,
+    pub(crate) quotas: QuotaMeter,
     pub(crate) suppressions: Suppressions,
     pub(crate) traces: Traces,
 }
 
 impl Acceptor {
-    /// Makes a message durable and answers its ids, or refuses it with nothing queued.
+    /// Stores a message durably and returns its ids. After a refusal nothing is queued, unless the
+    /// reason is [`Reason::QueueUnacknowledged`].
     pub(crate) async fn accept(
         &self,
         tenant: &Tenant,
@@ -73,7 +75,7 @@ impl Acceptor {
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
         let (mut draft, earlier) = self.check(tenant, request, &origin).await?;
-        if earlier == Earlier::Accepted {
+        if earlier == EarlierCall::Accepted {
             return Ok(self.replay(&draft).await);
         }
         let (warning, charge) = match &origin {
@@ -86,10 +88,10 @@ impl Acceptor {
         draft.tells_sender = self.tells_sender(&draft, &origin);
         let draft = Arc::new(draft);
         let stored = self.store(&draft, earlier).await;
-        self.quotas.settle(charge, &stored).await;
+        self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
         self.note_refused(&draft, &origin, &recipients).await;
-        self.remember(&draft, &recipients).await;
+        self.complete_key(&draft, &recipients).await;
         let message_id = draft.id.to_string();
         Ok(SubmitResponse {
             message_id,
@@ -99,7 +101,8 @@ impl Acceptor {
         })
     }
 
-    /// Refuses a message from a domain that its tenant may not send from. Answers a warning where receivers may refuse it.
+    /// Refuses a message from a domain that its tenant may not use. Returns a warning if receivers
+    /// may refuse the message.
     fn check_domains(&self, draft: &Draft) -> Result<Option<String>, Refusal> {
         let (alignment, tenant) = (&self.alignment, &draft.tenant);
         let warning = alignment.check(tenant, &draft.author)?;
@@ -109,22 +112,23 @@ impl Acceptor {
         Ok(warning)
     }
 
-    /// The checked request, and what became of it before.
+    /// Checks the request, and looks for an earlier call with its idempotency key.
     async fn check(
         &self,
         tenant: &Tenant,
         request: SubmitRequest,
         origin: &Origin,
-    ) -> Result<(Draft, Earlier), Refusal> {
+    ) -> Result<(Draft, EarlierCall), Refusal> {
         let now = self.clock.now();
         let today = day(now);
         let (draft, repeated) = self.draft(tenant, request, now, today, origin).await?;
         let (Some(repeated), Some(key)) = (repeated, &draft.idempotency) else {
-            return Ok((draft, Earlier::None));
+            return Ok((draft, EarlierCall::None));
         };
-        match self.earlier(tenant, key).await? {
+        match self.claim_key(tenant, key).await? {
             (earlier, day) if day == today => Ok((draft, earlier)),
-            // Its ids, one of which stands in its content, are of the day on which it came first.
+            // The ids derive from the day of the key's first use, and the content can contain the
+            // message id. So the draft must be built again.
             (earlier, day) => {
                 let (draft, _) = self.draft(tenant, repeated, now, day, origin).await?;
                 Ok((draft, earlier))
@@ -132,7 +136,8 @@ impl Acceptor {
         }
     }
 
-    /// Checks a request and builds its content; answers the request as well where it has an idempotency key.
+    /// Checks a request and builds its content. Also returns the request if it has an idempotency
+    /// key.
     async fn draft(
         &self,
         tenant: &Tenant,
@@ -141,48 +146,53 @@ impl Acceptor {
         day: u32,
         origin: &Origin,
     ) -> Result<(Draft, Option<SubmitRequest>), Refusal> {
-        let is_long = request.encoded_len() >= LONG;
+        let is_large = request.encoded_len() >= LARGE_REQUEST;
         let (own, config, origin) = (tenant.clone(), Arc::clone(&self.config), origin.clone());
         let check = move || {
             let keyed = (!request.idempotency_key.is_empty()).then(|| request.clone());
             let draft = Draft::check(request, &own, &config, now, day, &origin)?;
             Ok((draft, keyed))
         };
-        match is_long {
+        match is_large {
             true => self.memory.compute(tenant, check).await?,
             false => check(),
         }
     }
 
-    /// What became of the same request before, under the same idempotency key, and on which day that was first used.
+    /// Claims the idempotency key. Returns the state of any earlier call, and the day of the key's
+    /// first use.
     ///
-    /// Where Redis does not answer, the request is carried out: its ids derive from the key, so that the queue itself
-    /// stores a repetition within five minutes of one day once.
-    async fn earlier(&self, tenant: &Tenant, key: &Idempotency) -> Result<(Earlier, u32), Refusal> {
+    /// If Redis does not answer, the request proceeds. Its ids derive from the key, so the queue
+    /// still deduplicates it for five minutes, within one UTC day.
+    async fn claim_key(
+        &self,
+        tenant: &Tenant,
+        key: &Idempotency,
+    ) -> Result<(EarlierCall, u32), Refusal> {
         match self.history.claim(tenant, &key.text, &key.used).await {
-            Ok(Claim::Done(day)) => Ok((Earlier::Accepted, day)),
-            Ok(Claim::Fresh) => Ok((Earlier::None, key.used.day)),
-            Ok(Claim::Unfinished(day)) => Ok((Earlier::Unknown, day)),
-            Ok(Claim::Taken) => Err(Refusal::new(
+            Ok(Claim::Done(day)) => Ok((EarlierCall::Accepted, day)),
+            Ok(Claim::Fresh) => Ok((EarlierCall::None, key.used.day)),
+            Ok(Claim::Unfinished(day)) => Ok((EarlierCall::Unknown, day)),
+            Ok(Claim::Conflict) => Err(Refusal::new(
                 Reason::IdempotencyKeyReused,
-                "idempotency_key: was used for another request within 24 hours; repeat the stored request unchanged, or use a new \
+                "idempotency_key: was used for another request within 24 hours; repeat the first request unchanged, or use a new \
                  key for another message",
             )),
             Err(error) => {
-                tracing::debug!(%error, "idempotency key not looked up");
-                Ok((Earlier::Unknown, key.used.day))
+                tracing::debug!(%error, "idempotency key lookup failed, relying on the queue's deduplication");
+                Ok((EarlierCall::Unknown, key.used.day))
             }
         }
     }
 
-    /// Puts the content where its jobs will find it: packed into them, or into the object store before them.
+    /// Packs small content for the jobs to carry. Writes large content to the object store.
     async fn store_content(&self, draft: &Draft) -> Result<StoredContent, QueueError> {
         if draft.content.len() <= INLINE_LIMIT {
-            let (octets, packing) = Packing::pack(&draft.content);
-            let body = Body::Inline(octets);
+            let (bytes, packing) = Packing::pack(&draft.content);
+            let body = Body::Inline(bytes);
             return Ok(StoredContent { body, packing });
         }
-        // Unique, because a name that is stored again loses what a reader may be in the middle of.
+        // The name is unique, because overwriting an object would break a read in progress.
         let unique = MessageId::fresh();
         let name = format!("{}/{}/{unique}", draft.expires_at.as_second(), draft.id);
         Box::pin(self.blobs.put(&name, &draft.content)).await?;
@@ -192,23 +202,23 @@ impl Acceptor {
         })
     }
 
-    /// Makes a job for each recipient durable; an error only if none was stored.
+    /// Stores the content and a job for each recipient. Fails if every job fails.
     async fn store(
         &self,
         draft: &Arc<Draft>,
-        earlier: Earlier,
+        earlier: EarlierCall,
     ) -> Result<Vec<SubmittedRecipient>, Refusal> {
         let content = self.store_content(draft).await;
         let content = content.map_err(|error| refusal(&error))?;
         self.publish(draft, &content, earlier).await
     }
 
-    /// Publishes a job for each recipient; an error only if none was stored.
+    /// Publishes a job for each recipient that is not suppressed. Fails if every job fails.
     async fn publish(
         &self,
         draft: &Arc<Draft>,
         content: &StoredContent,
-        earlier: Earlier,
+        earlier: EarlierCall,
     ) -> Result<Vec<SubmittedRecipient>, Refusal> {
         let copies = self.copy_memory.for_message();
         let storing = self.traces.part("store", SpanKind::Producer);
@@ -239,8 +249,10 @@ impl Acceptor {
             .collect())
     }
 
-    /// A job for each recipient, made when it is asked for: all of a message to many take more than the message. Those of a
-    /// large one are made before, where that holds up nobody: each has a checksum over all of it.
+    /// Builds a job for each recipient.
+    ///
+    /// Jobs with inline content are built lazily, to save memory. Jobs of a large message are built
+    /// in advance on a blocking thread, because each needs a checksum of the whole content.
     async fn jobs<'a>(
         &self,
         draft: &'a Arc<Draft>,
@@ -263,10 +275,11 @@ impl Acceptor {
     async fn publish_job(
         &self,
         job: &Job,
-        earlier: Earlier,
+        earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
-        let is_stored = earlier == Earlier::Unknown && self.is_known(&job.tenant, job.id).await;
+        let is_stored =
+            earlier == EarlierCall::Unknown && self.has_history(&job.tenant, job.id).await;
         if !is_stored {
             self.make_durable(job, earlier, copies).await?;
         }
@@ -274,8 +287,8 @@ impl Acceptor {
             next_attempt_at: job.send_at,
             ..Event::of(job, EventKind::Accepted, 0, job.accepted_at)
         };
-        // The job is safe, whatever becomes of its event, which is recorded in its own time. Of one that is known, it may be missing: who
-        // heard nothing from the queue recorded none.
+        // The job is durable even if its event is lost. The event is also recorded for a job that
+        // an earlier call stored: that call recorded none if it missed the queue's acknowledgement.
         self.record(&accepted).await;
         Ok(())
     }
@@ -284,75 +297,79 @@ impl Acceptor {
     async fn make_durable(
         &self,
         job: &Job,
-        earlier: Earlier,
+        earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
         match job.send_at {
             Some(at) => {
                 let (publisher, to) = (&self.publisher, job.destination());
                 let lane = self.lanes.own_lane(job);
-                let _room = copies
-                    .room(size(job), lane.stream(job.class, Stage::Deferred))
+                let _permit = copies
+                    .acquire(size(job), lane.stream(job.class, Stage::Deferred))
                     .await;
                 let payload = api::encode_job(job).into();
-                let sharing = match earlier {
-                    Earlier::Unknown => Batching::Single,
-                    Earlier::None | Earlier::Accepted => Batching::Allowed,
+                let batching = match earlier {
+                    EarlierCall::Unknown => Batching::Single,
+                    EarlierCall::None | EarlierCall::Accepted => Batching::Allowed,
                 };
-                let stored = publisher.schedule(job.class, to, job.id, at, payload, sharing);
-                Box::pin(stored).await.map_err(QueueError::of_waiting)
+                let stored = publisher.schedule(job.class, to, job.id, at, payload, batching);
+                Box::pin(stored)
+                    .await
+                    .map_err(QueueError::for_scheduled_job)
             }
             None => self.make_ready(job, earlier, copies).await,
         }
     }
 
-    /// Hands an event in, and waits for room where events come faster than they are stored: once, and not again until there was some.
+    /// Passes an event to the recorder, and waits if its buffer is full. After a timeout, events
+    /// are dropped without waiting until the buffer has space again.
     async fn record(&self, event: &Event) {
-        let patience = match self.events_are_stuck.load(Ordering::Relaxed) {
+        let timeout = match self.events_are_stuck.load(Ordering::Relaxed) {
             true => Duration::ZERO,
-            false => EVENT_PATIENCE,
+            false => EVENT_TIMEOUT,
         };
         let recording = self.events.record(api::encode_event(event));
-        let recorded = tokio::time::timeout(patience, recording).await;
+        let recorded = tokio::time::timeout(timeout, recording).await;
         let is_stuck = recorded.is_err();
         self.events_are_stuck.store(is_stuck, Ordering::Relaxed);
         let problem = match recorded {
             Ok(Ok(_)) => return,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "the queue stores no events".to_owned(),
+            Err(_) => "timed out, the event buffer is full".to_owned(),
         };
-        tracing::warn!(job = %event.job_id, problem, "event of an accepted job not recorded");
+        tracing::warn!(job = %event.job_id, problem, "event of an accepted job not recorded, the job is still sent");
     }
 
-    /// Puts the job into its lane. What a lane has no room for goes to the overflow.
+    /// Publishes the job to its lane, or to an overflow lane if that is full.
     async fn make_ready(
         &self,
         job: &Job,
-        earlier: Earlier,
+        earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
         let lane = match earlier {
-            Earlier::Unknown => self.lanes.own_lane(job),
-            Earlier::None | Earlier::Accepted => self.lanes.choose(job),
+            EarlierCall::Unknown => self.lanes.own_lane(job),
+            EarlierCall::None | EarlierCall::Accepted => self.lanes.choose(job),
         };
-        let _room = copies
-            .room(size(job), lane.stream(job.class, Stage::Ready))
+        let _permit = copies
+            .acquire(size(job), lane.stream(job.class, Stage::Ready))
             .await;
         if Sabotage::AnswerBeforeStored.is_on() {
-            self.make_ready_unseen(job);
+            self.make_ready_detached(job);
             return Ok(());
         }
         let (class, to) = (job.class, job.destination());
         let (publisher, payload) = (&self.publisher, Bytes::from(api::encode_job(job)));
         let ready = |lane| publisher.ready(lane, class, to, job.id, payload.clone());
-        // An earlier call may have put the job into an overflow lane, so that the queue has it twice. Before workers send a repeated job, or one
-        // from an overflow lane, they look for its completion record.
+        // An earlier call may have put the job into an overflow lane, so this can create a
+        // duplicate. Workers check the completion record before they send a repeated job or one
+        // from an overflow lane.
         let stored = match earlier {
-            Earlier::Unknown => {
+            EarlierCall::Unknown => {
                 let again = publisher.ready_again(lane, class, to, job.id, payload.clone());
                 again.await
             }
-            Earlier::None | Earlier::Accepted => ready(lane).await,
+            EarlierCall::None | EarlierCall::Accepted => ready(lane).await,
         };
         match stored {
             Err(QueueError::Full(_)) if !lane.is_overflow() => {
@@ -362,26 +379,27 @@ impl Acceptor {
         }
     }
 
-    /// Puts the job into its lane some time later, without a look at what becomes of that.
-    #[allow(clippy::disallowed_methods, reason = "sabotage: nobody waits for it")]
-    fn make_ready_unseen(&self, job: &Job) {
+    /// Sabotage: publishes the job in the background and ignores the result.
+    #[allow(clippy::disallowed_methods, reason = "sabotage: a detached task")]
+    fn make_ready_detached(&self, job: &Job) {
         let (publisher, lane) = (self.publisher.clone(), self.lanes.choose(job).clone());
         let (class, to, id) = (job.class, job.destination().clone(), job.id);
         let payload = api::encode_job(job).into();
         tokio::spawn(async move { publisher.ready(&lane, class, &to, id, payload).await });
     }
 
-    /// Whether an earlier call stored this very job: its events tell, after the queue has forgotten its id.
-    pub(crate) async fn is_known(&self, tenant: &Tenant, job: JobId) -> bool {
+    /// Whether the job has a history, which shows that an earlier call stored it. This still works
+    /// after the queue's deduplication window.
+    pub(crate) async fn has_history(&self, tenant: &Tenant, job: JobId) -> bool {
         matches!(self.history.job(tenant, job).await, Ok(Some(_)))
     }
 
-    /// The first answer again: every id in it derives from the idempotency key.
+    /// Rebuilds the answer of the first call. All its ids derive from the idempotency key.
     async fn replay(&self, draft: &Draft) -> SubmitResponse {
         let mut recipients = Vec::with_capacity(draft.recipients.len());
         for recipient in &draft.recipients {
             let (mail, job) = (draft.mail(recipient), draft.job_id(recipient));
-            let suppressed = self.suppressed(&mail, job, Earlier::Accepted).await;
+            let suppressed = self.suppressed(&mail, job, EarlierCall::Accepted).await;
             recipients.push(match suppressed {
                 Some(found) => suppressions::refused(recipient, found),
                 None => SubmittedRecipient {
@@ -399,12 +417,12 @@ impl Acceptor {
         }
     }
 
-    /// Notes under the idempotency key that everything was stored.
-    async fn remember(&self, draft: &Draft, recipients: &[SubmittedRecipient]) {
+    /// Marks the idempotency key as complete, if every job was stored.
+    async fn complete_key(&self, draft: &Draft, recipients: &[SubmittedRecipient]) {
         let Some(key) = &draft.idempotency else {
             return;
         };
-        // Whoever is suppressed now may be mailed later: the same call has to store that job then.
+        // A repeated call must still store the refused jobs. Even a suppression may end.
         if recipients.iter().any(|recipient| recipient.error.is_some()) {
             return;
         }
@@ -418,7 +436,7 @@ impl Acceptor {
     }
 }
 
-/// The same jobs, the first of which carry on the trace of their message, if it has one.
+/// Adds the message's trace context, if any, to the first [`TRACED_RECIPIENTS`] jobs.
 fn traced(
     jobs: impl Iterator<Item = Job>,
     storing: Option<&OpenSpan>,
@@ -433,9 +451,9 @@ fn traced(
     })
 }
 
-/// What is known of an earlier call with the same idempotency key.
+/// The state of an earlier call with the same idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Earlier {
+pub(crate) enum EarlierCall {
     /// There was none.
     None,
     /// There may have been one, which may have stored some of the jobs.

@@ -69,7 +69,7 @@ impl Alignment {
     /// one pass for another.
     fn is_another_tenants(&self, tenant: &Tenant, name: &Domain) -> bool {
         let verified = self.verified.get();
-        let owner = name.and_above().find_map(|name| verified.get(&name));
+        let owner = name.ancestors().find_map(|name| verified.get(&name));
         owner.is_some_and(|owner| owner != tenant)
     }
 

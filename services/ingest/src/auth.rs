@@ -204,7 +204,7 @@ impl Keys {
     async fn write_uses(&self) {
         let used = std::mem::take(&mut *self.used.lock().unwrap_or_else(PoisonError::into_inner));
         let used: Vec<[u8; 32]> = used.into_iter().collect();
-        if let Err(error) = self.history.note_uses(&used, self.clock.now()).await {
+        if let Err(error) = self.history.record_uses(&used, self.clock.now()).await {
             tracing::debug!(%error, "last uses of API keys not written, trying again later");
             used.into_iter().for_each(|digest| self.note(digest));
         }
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_key_opens_nothing_even_where_it_is_configured() {
+    fn an_empty_key_is_refused_even_if_configured() {
         for header in ["Bearer ", "Bearer", "Bearer  ", "", "Bearer short"] {
             assert_eq!(digest_in(header), None, "{header:?}");
         }

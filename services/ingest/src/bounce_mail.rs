@@ -16,7 +16,7 @@ use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
 use classify::Classifier;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use history::{History, Telling};
+use history::{BounceMailClaim, History};
 use model::{Address, DirectoryRecord, Failure, Reply, Tenant, tenant_key};
 use queue::{Directory, Failures, PulledFailure, QueueError, StoredFailure};
 use runtime::Shutdown;
@@ -83,12 +83,12 @@ impl Bouncer {
             Ok(None) => failure.settle().await,
             Ok(Some(later)) => failure.give_back_after(later).await,
             Err(error) => {
-                tracing::info!(%message, %error, "sender not told of a failure yet, trying again");
+                tracing::info!(%message, %error, "bounce mail not queued yet, trying again");
                 failure.give_back_after(RETRY).await
             }
         };
         if let Err(error) = done {
-            tracing::debug!(%message, %error, "failure not settled, it comes again");
+            tracing::debug!(%message, %error, "failure not settled, it will be redelivered");
         }
     }
 
@@ -101,10 +101,10 @@ impl Bouncer {
         let Some(last) = stored.last() else {
             return Ok(None);
         };
-        let telling = self.history.tell(message, last.number).await;
+        let telling = self.history.claim_bounce_mail(message, last.number).await;
         let telling = telling.unwrap_or_else(|error| {
-            tracing::debug!(%error, "not known whether a sender was told within the hour");
-            Telling {
+            tracing::debug!(%error, "hourly limit of bounce mail not checked, sending anyway");
+            BounceMailClaim {
                 until: last.number,
                 next_in: Duration::ZERO,
             }
@@ -124,7 +124,7 @@ impl Bouncer {
         {
             self.submit(&told, last, sender).await?;
         }
-        self.failures.forget(message, telling.until).await?;
+        self.failures.remove(message, telling.until).await?;
         Ok(None)
     }
 
@@ -147,7 +147,7 @@ impl Bouncer {
         match handed_in.await {
             Ok(_) => Ok(()),
             Err(refusal) if Reply::from(refusal.clone()).is_permanent() => {
-                tracing::warn!(message = %event.message_id, %refusal, "sender not told of a failure");
+                tracing::warn!(message = %event.message_id, %refusal, "bounce mail refused permanently, dropping it");
                 Ok(())
             }
             Err(refusal) => Err(refusal),
@@ -164,7 +164,7 @@ impl Bouncer {
 fn decoded(stored: &StoredFailure) -> Option<Failure> {
     let failure = api::decode_failure(stored.payload.clone());
     let unreadable = |error: &api::DecodeError| {
-        tracing::error!(%error, "failure is not readable, its sender is not told");
+        tracing::error!(%error, "failure is not readable, its sender gets no bounce mail");
     };
     failure.inspect_err(unreadable).ok()
 }

@@ -73,7 +73,7 @@ pub(crate) fn check_size(
     violations.add(
         field,
         format!(
-            "the message has {size} octets, more than this server's {limit} (ingest.max_message_size); \
+            "the message has {size} bytes, more than this server's {limit} (ingest.max_message_size); \
              send a link instead of the attachment, or raise the limit"
         ),
     );
@@ -88,7 +88,7 @@ mod tests {
     use crate::config::RawConfig;
 
     #[test]
-    fn too_many_of_anything_is_named() {
+    fn a_field_over_its_entry_limit_is_named() {
         let parts = MessageParts {
             to: vec![String::new(); 900_000],
             cc: vec![String::new(); 5001],

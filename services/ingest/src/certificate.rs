@@ -80,7 +80,7 @@ impl Certificate {
                     let error = format!("{error:#}");
                     tracing::warn!(
                         error,
-                        "new certificate cannot be used, keeping the one before"
+                        "new certificate cannot be used, keeping the previous one"
                     );
                 }
             }

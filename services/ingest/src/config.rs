@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_cannot_work_are_refused_with_what_would() {
+    fn unusable_values_are_refused_with_a_remedy() {
         let raw = RawConfig {
             max_message_size: "0".into(),
             default_lifetime: "1ms".into(),

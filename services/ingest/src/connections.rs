@@ -59,7 +59,7 @@ pub(crate) struct Peer {
     number: u64,
     /// Whose it is, once a call had an API key.
     tenant: OnceLock<Tenant>,
-    in_hand: AtomicUsize,
+    in_progress: AtomicUsize,
     begun: AtomicU64,
     public_calls: Arc<Semaphore>,
     /// What it cost for nothing, since when.
@@ -74,7 +74,7 @@ pub(crate) struct Call(Arc<Peer>);
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.0.in_hand.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_progress.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -83,7 +83,7 @@ impl Peer {
         Self {
             number,
             tenant: OnceLock::new(),
-            in_hand: AtomicUsize::new(0),
+            in_progress: AtomicUsize::new(0),
             begun: AtomicU64::new(0),
             public_calls: Arc::new(Semaphore::new(PUBLIC_CALLS)),
             wasted: Mutex::new((Instant::now(), 0)),
@@ -95,7 +95,7 @@ impl Peer {
     /// Counts a call until the answer is dropped.
     pub(crate) fn call(self: &Arc<Self>) -> Call {
         self.begun.fetch_add(1, Ordering::Relaxed);
-        self.in_hand.fetch_add(1, Ordering::Relaxed);
+        self.in_progress.fetch_add(1, Ordering::Relaxed);
         Call(Arc::clone(self))
     }
 
@@ -131,7 +131,7 @@ impl Peer {
     }
 
     fn is_idle(&self) -> bool {
-        self.in_hand.load(Ordering::Relaxed) == 0
+        self.in_progress.load(Ordering::Relaxed) == 0
     }
 
     /// Resolves once there was no call for a while.
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_without_a_key_makes_room_first() {
+    fn unauthenticated_connections_are_evicted_first() {
         let connections = Connections::new(3);
         let idle = enter(&connections, 0, "acme");
         let (first, second) = (connections.enter(1).unwrap(), connections.enter(2).unwrap());
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_only_costs_is_left_alone_for_a_while() {
+    async fn a_connection_with_many_refused_or_public_calls_is_paused() {
         let peer = Peer::new(0);
         peer.belongs_to(&"acme".parse().unwrap());
         for _ in 0..FOR_NOTHING {

@@ -7,30 +7,31 @@ use model::{Class, Job};
 use queue::LaneMap;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
-/// The most KiB on their way into one stream at once: what it stores in some eight commits. And the fewest: a large copy.
-const MOST: usize = 8 << 10;
-const FEWEST: usize = 512;
-/// What a job takes beside its content and its labels.
-const JOB: usize = 512;
+/// The bounds of one stream's budget. A stream stores the maximum in about eight commits. The
+/// minimum fits a large copy.
+const MAX_KIB_PER_STREAM: usize = 8 << 10;
+const MIN_KIB_PER_STREAM: usize = 512;
+/// The bytes of a job without its content and tags.
+const JOB_OVERHEAD: usize = 512;
 
-/// Memory for copies on their way into the queue, the same for each stream. One that stores nothing holds up no other.
+/// Limits the memory of publishes in flight. Each stream has its own equal budget, so a stuck
+/// stream does not use up that of the others.
 pub(crate) struct CopyMemory {
-    /// KiB for each.
-    each: u32,
+    kib_per_stream: u32,
     streams: std::sync::Mutex<HashMap<String, Arc<Semaphore>>>,
 }
 
 impl CopyMemory {
-    /// Shares `octets` out among the streams of all lanes.
-    pub(crate) fn new(octets: usize, lanes: &LaneMap) -> Self {
+    /// Divides `bytes` among the streams of all lanes.
+    pub(crate) fn new(bytes: usize, lanes: &LaneMap) -> Self {
         let streams = lanes.lanes().map(|lane| lane.stages().len()).sum::<usize>();
-        let each = (octets >> 10) / (streams * Class::ALL.len()).max(1);
-        Self::of(each.clamp(FEWEST, MOST))
+        let kib_per_stream = (bytes >> 10) / (streams * Class::ALL.len()).max(1);
+        Self::with_kib_per_stream(kib_per_stream.clamp(MIN_KIB_PER_STREAM, MAX_KIB_PER_STREAM))
     }
 
-    fn of(kib: usize) -> Self {
+    fn with_kib_per_stream(kib: usize) -> Self {
         Self {
-            each: u32::try_from(kib).unwrap_or(u32::MAX),
+            kib_per_stream: u32::try_from(kib).unwrap_or(u32::MAX),
             streams: std::sync::Mutex::default(),
         }
     }
@@ -38,49 +39,54 @@ impl CopyMemory {
     pub(crate) fn for_message(&self) -> Copies<'_> {
         Copies {
             memory: self,
-            line: Mutex::new(()),
+            wait_queue: Mutex::new(()),
         }
     }
 
-    fn into(&self, stream: String) -> Arc<Semaphore> {
+    fn semaphore(&self, stream: String) -> Arc<Semaphore> {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = streams
+        let semaphore = streams
             .entry(stream)
-            .or_insert_with(|| Arc::new(Semaphore::new(self.each as usize)));
-        Arc::clone(room)
+            .or_insert_with(|| Arc::new(Semaphore::new(self.kib_per_stream as usize)));
+        Arc::clone(semaphore)
     }
 }
 
-/// The copies of one message. One of them at a time stands in line for room, and so in front of others' messages.
+/// The copies of one message. Only one at a time waits for memory, so a message with many
+/// recipients does not starve other messages.
 pub(crate) struct Copies<'a> {
     memory: &'a CopyMemory,
-    line: Mutex<()>,
+    wait_queue: Mutex<()>,
 }
 
 impl Copies<'_> {
-    /// Room for `octets` on their way into `stream`, once there is some.
-    pub(crate) async fn room(&self, octets: usize, stream: String) -> Option<OwnedSemaphorePermit> {
-        let each = self.memory.each;
-        let kib = u32::try_from(octets >> 10).unwrap_or(each);
-        let _turn = self.line.lock().await;
+    /// Waits for a permit to publish `bytes` to `stream`.
+    pub(crate) async fn acquire(
+        &self,
+        bytes: usize,
+        stream: String,
+    ) -> Option<OwnedSemaphorePermit> {
+        let kib_per_stream = self.memory.kib_per_stream;
+        let kib = u32::try_from(bytes >> 10).unwrap_or(kib_per_stream);
+        let _turn = self.wait_queue.lock().await;
         // Fails only if the semaphore were closed.
-        let taking = self
+        let acquiring = self
             .memory
-            .into(stream)
-            .acquire_many_owned(kib.clamp(1, each));
-        taking.await.ok()
+            .semaphore(stream)
+            .acquire_many_owned(kib.clamp(1, kib_per_stream));
+        acquiring.await.ok()
     }
 }
 
-/// The octets that a copy of `job` takes.
+/// The estimated size of the encoded `job`, in bytes.
 pub(crate) fn size(job: &Job) -> usize {
     let tags = job.labels.tags.iter();
     let tags: usize = tags.map(|(name, value)| name.len() + value.len()).sum();
     let content = match &job.body {
-        model::Body::Inline(octets) => octets.len(),
+        model::Body::Inline(bytes) => bytes.len(),
         model::Body::Blob(_) => 0,
     };
-    JOB + tags + content
+    JOB_OVERHEAD + tags + content
 }
 
 #[cfg(test)]
@@ -93,11 +99,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stuck_stream_delays_no_other() {
-        let (memory, large) = (CopyMemory::of(8 << 10), 8 << 20);
+        let (memory, large) = (CopyMemory::with_kib_per_stream(8 << 10), 8 << 20);
         let (mailing, other) = (memory.for_message(), memory.for_message());
         let take = async |copies: &Copies<'_>, stream: &str| {
-            let taking = copies.room(large, stream.to_owned());
-            timeout(Duration::from_secs(60), taking).await
+            let acquiring = copies.acquire(large, stream.to_owned());
+            timeout(Duration::from_secs(60), acquiring).await
         };
         let stuck = take(&mailing, "T-default-h0").await;
         assert!(take(&mailing, "T-default-h0").await.is_err());

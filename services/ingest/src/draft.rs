@@ -21,15 +21,15 @@ use crate::recipients::{RequestedRecipients, recipients};
 use crate::refusal::Refusal;
 use crate::violations::{Violations, quoted, read_time};
 
-/// The most octets of a campaign's or list's name.
+/// The maximum length of a campaign or list name, in bytes.
 const LABEL_LIMIT: usize = 128;
 const TAG_NAME_LIMIT: usize = 64;
 const TAG_VALUE_LIMIT: usize = 256;
 
-/// What asks for the null reverse-path (RFC 5321 section 4.5.5).
+/// This sender selects the null reverse-path (RFC 5321 section 4.5.5).
 const NULL_SENDER: &str = "<>";
 
-/// A request in which nothing is wrong but some recipients.
+/// A valid request. Some of its recipients may have been refused.
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) id: MessageId,
@@ -40,17 +40,17 @@ pub(crate) struct Draft {
     pub(crate) sender: Option<Address>,
     /// The domain in From.
     pub(crate) author: Domain,
-    /// Each of them once.
+    /// The valid recipients, without duplicates.
     pub(crate) recipients: Vec<Address>,
-    /// What the answer says of each recipient in the request.
+    /// Maps each recipient in the request to its answer.
     pub(crate) requested: RequestedRecipients,
     pub(crate) labels: Labels,
     /// REQUIRETLS (RFC 8689).
     pub(crate) require_tls: bool,
-    /// Whether the sender is told of failures by mail.
+    /// Whether the sender gets bounce mail.
     pub(crate) tells_sender: bool,
     pub(crate) accepted_at: Timestamp,
-    /// Not before; `None` is at once.
+    /// The earliest time to send. `None`: at once.
     pub(crate) send_at: Option<Timestamp>,
     pub(crate) expires_at: Timestamp,
     /// Canonical MIME.
@@ -59,7 +59,7 @@ pub(crate) struct Draft {
     pub(crate) individual_to: bool,
 }
 
-/// The content as its jobs have it: within them, or by its name in the object store.
+/// The content in a job: inline, or a name in the object store.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredContent {
     pub(crate) body: Body,
@@ -67,8 +67,9 @@ pub(crate) struct StoredContent {
 }
 
 impl Draft {
-    /// Checks `request`, whose key, if it has one, was first used on `key_day`, and says in it how it came; the error names every
-    /// field that is wrong.
+    /// Checks `request` and builds its content, with a Received field if `origin` has one.
+    /// `key_day` is the day of the idempotency key's first use. The error names every invalid
+    /// field.
     pub(crate) fn check(
         request: SubmitRequest,
         tenant: &Tenant,
@@ -129,8 +130,8 @@ impl Draft {
         violations.finish(draft())
     }
 
-    /// The id of a recipient's job. The first is known from the message's (ADR 12). The others are the same on every call under
-    /// an idempotency key, and fresh without one.
+    /// The id of a recipient's job. The first derives from the message id (ADR 12). The others
+    /// derive from the idempotency key, or are fresh if there is none.
     pub(crate) fn job_id(&self, recipient: &Address) -> JobId {
         match &self.idempotency {
             _ if self.recipients.first() == Some(recipient) => self.id.first_job_id(),
@@ -139,7 +140,7 @@ impl Draft {
         }
     }
 
-    /// What decides whether one of the recipients may be mailed.
+    /// The input of the suppression check for one recipient.
     pub(crate) fn mail(&self, recipient: &Address) -> Mail<'_> {
         Mail {
             tenant: &self.tenant,
@@ -188,7 +189,7 @@ fn class(number: i32, violations: &mut Violations) -> Option<Class> {
     if class.is_none() {
         violations.add(
             "class",
-            format!("{number} is no class; use CLASS_TRANSACTIONAL (1) or CLASS_BULK (2)"),
+            format!("{number} is not a class; use CLASS_TRANSACTIONAL (1) or CLASS_BULK (2)"),
         );
     }
     class
@@ -215,7 +216,7 @@ fn labels(
             || value.len() > TAG_VALUE_LIMIT
         {
             let limits = format!(
-                "names have 1 to {TAG_NAME_LIMIT} octets and values at most {TAG_VALUE_LIMIT}, \
+                "names have 1 to {TAG_NAME_LIMIT} bytes and values at most {TAG_VALUE_LIMIT}, \
                  without control characters"
             );
             violations.add(format!("tags[{name:.64}]"), limits);
@@ -225,7 +226,7 @@ fn labels(
         if value.len() > LABEL_LIMIT || value.chars().any(char::is_control) {
             violations.add(
                 field,
-                format!("must be at most {LABEL_LIMIT} octets without control characters"),
+                format!("must be at most {LABEL_LIMIT} bytes without control characters"),
             );
         }
     }
@@ -252,7 +253,7 @@ fn lifetime(seconds: u32, config: &Config, violations: &mut Violations) -> Durat
     }
 }
 
-/// When to send; `None` where that is now or past.
+/// When to send. `None`: at once.
 fn send_at(
     asked: Option<prost_types::Timestamp>,
     config: &Config,
@@ -271,7 +272,7 @@ fn send_at(
     (at > now).then_some(at)
 }
 
-/// The message itself, from either form, before it is addressed to anybody in particular.
+/// The content, raw or composed from parts, without the fields for a single recipient.
 #[derive(Debug)]
 pub(crate) struct CheckedContent {
     /// Canonical MIME.
@@ -310,7 +311,8 @@ fn content(
                 .any(|field| field.name.eq_ignore_ascii_case("precedence"));
             let mut composed = compose(&parts, id, dated.time(), violations)?;
             if class == Some(Class::Bulk) && !is_marked {
-                // Nobody's absence is to be answered to a newsletter (RFC 3834), and receivers can tell it from a receipt.
+                // This prevents out-of-office replies (RFC 3834), and lets receivers distinguish
+                // bulk from transactional mail.
                 composed.bytes.splice(..0, *b"Precedence: bulk\r\n");
             }
             ("parts", composed)

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::raw::{end_of_header, fields, is, value, with_crlf, without_mark};
 use crate::violations::Violations;
 
-/// The most characters of a key.
+/// The maximum length of a key.
 const KEY_LIMIT: usize = 256;
 
 /// A valid idempotency key and the request it was given for.
@@ -65,14 +65,15 @@ impl Idempotency {
         JobId::derived(&[tenant, key, request, day, recipient.as_bytes()])
     }
 
-    /// What tells a message from all others (ADR 12).
+    /// The values that identify a message (ADR 12).
     fn parts<'a>(&'a self, tenant: &'a Tenant, day: &'a [u8]) -> [&'a [u8]; 4] {
         let (key, request) = (self.text.as_bytes(), &self.used.fingerprint[..]);
         [tenant.as_str().as_bytes(), key, request, day]
     }
 }
 
-/// A hash over the subject and the body. A program that repeats a message writes these again, and makes a new date, id and boundary.
+/// Hashes the subject and the body. A client that retries repeats these, but may generate a new
+/// date, message id and boundary.
 fn digest(raw: &[u8]) -> u128 {
     let content = with_crlf(without_mark(raw));
     let (header, body) = content.split_at(end_of_header(&content));
@@ -80,7 +81,7 @@ fn digest(raw: &[u8]) -> u128 {
     let mut hash = Xxh3::new();
     hash.update(subject.unwrap_or_default());
     match fields(header).any(is_multipart) {
-        true => without_part_marks(body).for_each(|line| hash.update(line)),
+        true => stable_lines(body).for_each(|line| hash.update(line)),
         false => hash.update(body),
     }
     hash.digest128()
@@ -90,25 +91,27 @@ fn is_multipart(field: &[u8]) -> bool {
     is(field, "Content-Type") && starts_with(value(field).trim_ascii_start(), b"multipart/")
 }
 
-/// The lines of `body` but for those with a boundary or the id of a part. A line of text that looks the same is not missed.
-fn without_part_marks(body: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// The lines of `body`, without those that have a boundary or a Content-ID. Text lines that look
+/// like these are skipped too.
+fn stable_lines(body: &[u8]) -> impl Iterator<Item = &[u8]> {
     let boundary = Finder::new(b"boundary=");
-    let is_mark = move |line: &&[u8]| {
+    let is_generated = move |line: &&[u8]| {
         line.starts_with(b"--")
             || starts_with(line, b"Content-ID:")
             || boundary.find(line).is_some()
     };
-    let lines = body.split_inclusive(|octet| *octet == b'\n');
-    lines.filter(move |line| !is_mark(line))
+    let lines = body.split_inclusive(|byte| *byte == b'\n');
+    lines.filter(move |line| !is_generated(line))
 }
 
-/// Whether `text` begins with `start`, in capitals or not.
+/// Whether `text` begins with `start`, ignoring ASCII case.
 fn starts_with(text: &[u8], start: &[u8]) -> bool {
     let begin = text.get(..start.len());
     begin.is_some_and(|begin| begin.eq_ignore_ascii_case(start))
 }
 
-/// SHA-256 over the request, with a digest in place of a raw message. The tags are put in order first: their encoding has none.
+/// SHA-256 of the request, with a digest in place of a raw message. The tags are sorted, because
+/// protobuf encodes maps in any order.
 fn fingerprint(request: &SubmitRequest) -> [u8; 32] {
     let mut untagged = request.clone();
     if let Some(Content::Raw(content)) = &request.content {
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raw_message_that_is_written_anew_is_the_same() {
+    fn a_new_date_or_boundary_keeps_the_fingerprint() {
         for line_end in ["\r\n", "\n"] {
             let of = |date: &str, subject: &str, boundary: &str, text: &str| {
                 let content = format!(
@@ -167,13 +170,13 @@ mod tests {
             let first = of("1", "Your order", "a", "Thank you.");
             assert_eq!(first, of("2", "Your order", "b", "Thank you."));
             assert_ne!(first, of("1", "Your bill", "a", "Thank you."));
-            // Or nobody would learn that the parcel is on its way.
+            // Otherwise a different message would be dropped as a duplicate.
             assert_ne!(first, of("1", "Your order", "a", "It is on its way."));
         }
     }
 
     #[test]
-    fn a_key_can_be_used_again_after_its_time() {
+    fn the_same_key_gives_new_ids_for_another_day_or_request() {
         let (tenant, ann) = (
             "acme".parse().unwrap(),
             "ann@gmail.example".parse().unwrap(),
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_could_not_stand_in_another_key_is_refused() {
+    fn a_key_must_be_short_visible_ascii() {
         for bad in ["a b", "a\r\nb", "ü", &"x".repeat(257)] {
             let mut violations = Violations::default();
             let request = SubmitRequest {

@@ -11,20 +11,22 @@ use model::{Class, Domain, Job, Tenant};
 use queue::{Backlog, Backlogs, Lane, LaneMap};
 use tokio::time::Instant;
 
-/// A lane is short with so few ready jobs however slowly they leave it, and long with more than so many.
-const FEW: f64 = 250.0;
-const MANY: f64 = 2000.0;
-/// No lane is faster; one that is emptied at once is not, either.
-const FASTEST: f64 = 10_000.0;
-/// After so many seconds half of the pace is what was measured in them: jobs leave in groups, up to a second apart.
-const HALF: f64 = 1.0;
-/// After so many seconds in which few were there to leave half of the pace above [`FEW`] is forgotten: whoever comes next may
-/// be slower.
-const HALF_FORGOTTEN: f64 = 10.0;
-/// For so many seconds behind the last answer it is known about how many jobs have left since.
-const KNOWN: f64 = 1.0;
-/// What one tenant may have in a long lane for one domain.
-const SHARE: f64 = 500.0;
+/// A lane is long if it has more ready jobs than leave it in a second. That threshold is clamped to
+/// these two values.
+const MIN_LONG_BACKLOG: f64 = 250.0;
+const MAX_SHORT_BACKLOG: f64 = 2000.0;
+/// The cap on a measured rate, in jobs per second.
+const MAX_RATE: f64 = 10_000.0;
+/// The half-life of the rate's moving average, in seconds. Jobs leave in bursts, up to a second
+/// apart.
+const RATE_HALF_LIFE: f64 = 1.0;
+/// While a lane is short, its rate decays to [`MIN_LONG_BACKLOG`] with this half-life, in seconds.
+/// The next destination may be slower.
+const IDLE_HALF_LIFE: f64 = 10.0;
+/// Departures are extrapolated for at most this many seconds after the last report.
+const MAX_EXTRAPOLATION: f64 = 1.0;
+/// The jobs that one tenant may have in a long lane for one domain.
+const TENANT_SHARE: f64 = 500.0;
 
 /// Chooses each job's lane; one for the whole service.
 pub(crate) struct LaneChooser {
@@ -33,36 +35,36 @@ pub(crate) struct LaneChooser {
     loads: Mutex<HashMap<(String, Class), LaneLoad>>,
 }
 
-/// What this process knows of one class of a lane, be it hashed or a provider's own.
+/// This process's estimate of the load of one lane and class.
 struct LaneLoad {
-    /// What the broker said last.
-    known: Option<Backlog>,
-    /// Jobs added here since then.
+    /// The last backlog that nats-server reported.
+    reported: Option<Backlog>,
+    /// Jobs that this process has added since then.
     added: f64,
-    /// Jobs that leave it in a second.
-    pace: f64,
-    /// About how many that were added here are still there, by tenant and domain.
+    /// Jobs that leave the lane per second.
+    rate: f64,
+    /// An estimate of this process's jobs that are still in the lane, by tenant and domain.
     shares: HashMap<(Tenant, Domain), f64>,
 }
 
 impl LaneLoad {
-    /// One of which nothing is known.
+    /// The load before the first report.
     fn new() -> Self {
         Self {
-            known: None,
+            reported: None,
             added: 0.0,
-            pace: FEW,
+            rate: MIN_LONG_BACKLOG,
             shares: HashMap::new(),
         }
     }
 
-    /// Takes in what the broker says of it, unless something later is known.
-    fn learn(&mut self, backlog: Backlog) {
-        let before = self.known;
+    /// Updates the estimates from a reported backlog. Ignores a stale one.
+    fn update(&mut self, backlog: Backlog) {
+        let before = self.reported;
         if before.is_some_and(|before| before.at >= backlog.at) {
             return;
         }
-        self.known = Some(backlog);
+        self.reported = Some(backlog);
         self.added = 0.0;
         let Some(before) = before else {
             return;
@@ -75,31 +77,30 @@ impl LaneLoad {
             .at
             .saturating_duration_since(before.at)
             .as_secs_f64();
-        let pace = (left / seconds).min(FASTEST);
-        if pace > self.pace || before.jobs as f64 >= FEW {
-            self.pace += (pace - self.pace) * (1.0 - 0.5_f64.powf(seconds / HALF));
+        let rate = (left / seconds).min(MAX_RATE);
+        if rate > self.rate || before.jobs as f64 >= MIN_LONG_BACKLOG {
+            self.rate += (rate - self.rate) * (1.0 - 0.5_f64.powf(seconds / RATE_HALF_LIFE));
         } else {
-            // More could have left. That is known for a while.
-            self.pace +=
-                (FEW - self.pace).min(0.0) * (1.0 - 0.5_f64.powf(seconds / HALF_FORGOTTEN));
+            // The lane was short, so the sample understates its capacity. Decay slowly.
+            self.rate += (MIN_LONG_BACKLOG - self.rate).min(0.0)
+                * (1.0 - 0.5_f64.powf(seconds / IDLE_HALF_LIFE));
         }
-        self.keep(jobs / (jobs + left).max(1.0));
+        self.scale_shares(jobs / (jobs + left).max(1.0));
     }
 
-    /// That this part of what was there has stayed.
-    fn keep(&mut self, part: f64) {
+    /// Scales all shares by `factor`, the fraction of jobs that is still in the lane.
+    fn scale_shares(&mut self, factor: f64) {
         self.shares.retain(|_, share| {
-            *share *= part;
+            *share *= factor;
             *share >= 0.5
         });
     }
 
-    /// Counts a job in, unless the lane is long, and the tenant has its share of it. What leaves a lane in a second delays nobody
-    /// for long.
+    /// Admits and counts a job, unless the lane is long and the tenant has used its share.
     fn admits(&mut self, tenant: &Tenant, to: &Domain, now: Instant) -> bool {
-        let is_long = self.jobs(now) > self.pace.clamp(FEW, MANY);
+        let is_long = self.jobs(now) > self.rate.clamp(MIN_LONG_BACKLOG, MAX_SHORT_BACKLOG);
         let share = self.shares.entry((tenant.clone(), to.clone())).or_default();
-        if is_long && *share >= SHARE {
+        if is_long && *share >= TENANT_SHARE {
             return false;
         }
         *share += 1.0;
@@ -107,13 +108,13 @@ impl LaneLoad {
         true
     }
 
-    /// About how many jobs there are.
+    /// Estimates the number of ready jobs.
     fn jobs(&self, now: Instant) -> f64 {
-        let Some(known) = self.known else {
+        let Some(reported) = self.reported else {
             return self.added;
         };
-        let seconds = now.saturating_duration_since(known.at).as_secs_f64();
-        (known.jobs as f64 + self.added - self.pace * seconds.min(KNOWN)).max(0.0)
+        let seconds = now.saturating_duration_since(reported.at).as_secs_f64();
+        (reported.jobs as f64 + self.added - self.rate * seconds.min(MAX_EXTRAPOLATION)).max(0.0)
     }
 }
 
@@ -126,7 +127,7 @@ impl LaneChooser {
         }
     }
 
-    /// The lane that `job` is to wait in. Counts it there, so ask once for each job.
+    /// Chooses the lane for `job` and counts it there. Call it once for each job.
     pub(crate) fn choose(&self, job: &Job) -> &Lane {
         let to = job.destination();
         let lane = self.lanes.lane(to, job.id);
@@ -136,7 +137,7 @@ impl LaneChooser {
             .entry((lane.key().to_owned(), job.class))
             .or_insert_with(LaneLoad::new);
         if let Some(backlog) = backlog {
-            load.learn(backlog);
+            load.update(backlog);
         }
         if load.admits(&job.tenant, to, Instant::now()) {
             lane
@@ -145,12 +146,12 @@ impl LaneChooser {
         }
     }
 
-    /// The lane that `job` is to wait in, however long it is.
+    /// The regular lane of `job`, regardless of its backlog.
     pub(crate) fn own_lane(&self, job: &Job) -> &Lane {
         self.lanes.lane(job.destination(), job.id)
     }
 
-    /// The lane for a job that its own has no room for.
+    /// The overflow lane for `job`.
     pub(crate) fn overflow(&self, job: &Job) -> &Lane {
         self.lanes.overflow(&job.tenant)
     }
@@ -229,7 +230,7 @@ mod tests {
         let lanes = LaneMap::new(&EgressGroup::default(), 1, &[own]);
         let chooser = LaneChooser::new(lanes, Backlogs::default());
         let many = chosen(&chooser, "many", "gmail.example", 5000);
-        let room = SHARE as u64;
+        let room = TENANT_SHARE as u64;
         let expected = [
             ("gmail-0".to_owned(), room),
             ("gmail-1".to_owned(), room),
@@ -242,15 +243,15 @@ mod tests {
         assert_eq!(elsewhere, [("h0".to_owned(), 100)].into());
     }
 
-    /// A lane whose broker is asked twice a second.
-    struct Asked {
+    /// A lane whose backlog is polled twice a second.
+    struct PolledLane {
         load: LaneLoad,
         last: Backlog,
         now: Instant,
     }
 
-    impl Asked {
-        /// It was asked once, and the lane was empty.
+    impl PolledLane {
+        /// A lane that was empty at the first poll.
         fn new() -> Self {
             let now = Instant::now();
             let last = Backlog {
@@ -259,19 +260,19 @@ mod tests {
                 left: 0,
             };
             let mut load = LaneLoad::new();
-            load.learn(last);
+            load.update(last);
             Self { load, last, now }
         }
 
-        /// Half a second later so many wait, and so many more have left.
-        fn learn(&mut self, jobs: u64, left: u64) {
+        /// The next poll: `jobs` wait, and `left` have left since the last one.
+        fn update(&mut self, jobs: u64, left: u64) {
             self.last = Backlog {
                 at: self.last.at + Duration::from_millis(500),
                 jobs,
                 left: self.last.left + left,
             };
             self.now = self.last.at;
-            self.load.learn(self.last);
+            self.load.update(self.last);
         }
 
         /// How many of `count` it admits now.
@@ -283,103 +284,103 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_moves_admits_everything() {
-        let mut asked = Asked::new();
+    fn a_lane_that_keeps_up_admits_every_job() {
+        let mut lane = PolledLane::new();
         for second in 0..100 {
             let mut came = 0;
             for _ in 0..10 {
-                came += asked.admitted("acme", "a.example", 90);
-                asked.now += Duration::from_millis(50);
+                came += lane.admitted("acme", "a.example", 90);
+                lane.now += Duration::from_millis(50);
             }
             assert!(came == 900 || second < 12, "{came} after {second} times");
-            asked.learn(came, came);
+            lane.update(came, came);
         }
     }
 
     #[test]
-    fn a_campaign_has_a_share_of_a_long_line_and_others_have_theirs() {
-        let mut asked = Asked::new();
-        let many = asked.admitted("many", "a.example", 1_000_000);
+    fn each_tenant_and_domain_has_its_own_share_of_a_long_lane() {
+        let mut lane = PolledLane::new();
+        let many = lane.admitted("many", "a.example", 1_000_000);
         assert_eq!(many, 500, "it is long by then");
-        asked.learn(5000, 0);
-        assert_eq!(asked.admitted("many", "a.example", 100), 0);
-        assert_eq!(asked.admitted("few", "a.example", 1000), 500);
-        assert_eq!(asked.admitted("many", "b.example", 100), 100);
+        lane.update(5000, 0);
+        assert_eq!(lane.admitted("many", "a.example", 100), 0);
+        assert_eq!(lane.admitted("few", "a.example", 1000), 500);
+        assert_eq!(lane.admitted("many", "b.example", 100), 100);
     }
 
     #[test]
     fn a_campaign_keeps_to_its_share_of_a_slow_lane() {
-        let mut asked = Asked::new();
-        let mut jobs = asked.admitted("many", "a.example", 2500);
+        let mut lane = PolledLane::new();
+        let mut jobs = lane.admitted("many", "a.example", 2500);
         for second in 0..100 {
             let left = jobs.min(75);
             jobs -= left;
-            asked.learn(jobs, left);
-            jobs += asked.admitted("many", "a.example", 2500);
+            lane.update(jobs, left);
+            jobs += lane.admitted("many", "a.example", 2500);
             assert!((400..=510).contains(&jobs), "{jobs} after {second} times");
         }
     }
 
     #[test]
     fn small_senders_never_overflow() {
-        let mut asked = Asked::new();
+        let mut lane = PolledLane::new();
         for _ in 0..5000 {
-            asked.learn(300, 5);
-            assert_eq!(asked.admitted("few", "a.example", 1), 1);
+            lane.update(300, 5);
+            assert_eq!(lane.admitted("few", "a.example", 1), 1);
         }
     }
 
     #[test]
     fn departed_jobs_are_not_counted() {
-        let mut asked = Asked::new();
-        asked.learn(5000, 1000);
-        asked.load.pace = 2000.0;
+        let mut lane = PolledLane::new();
+        lane.update(5000, 1000);
+        lane.load.rate = 2000.0;
         let jobs = |ms| {
-            let later = asked.last.at + Duration::from_millis(ms);
-            asked.load.jobs(later)
+            let later = lane.last.at + Duration::from_millis(ms);
+            lane.load.jobs(later)
         };
-        let known = [jobs(0), jobs(250), jobs(1000), jobs(5000)];
-        assert_eq!(known, [5000.0, 4500.0, 3000.0, 3000.0]);
+        let estimates = [jobs(0), jobs(250), jobs(1000), jobs(5000)];
+        assert_eq!(estimates, [5000.0, 4500.0, 3000.0, 3000.0]);
     }
 
     #[test]
-    fn the_pace_of_a_line_is_what_leaves_it_in_groups_or_not() {
-        let mut asked = Asked::new();
+    fn the_rate_averages_out_bursts() {
+        let mut lane = PolledLane::new();
         for _ in 0..20 {
-            asked.learn(1000, 200);
+            lane.update(1000, 200);
         }
-        assert!((395.0..405.0).contains(&asked.load.pace));
+        assert!((395.0..405.0).contains(&lane.load.rate));
         for _ in 0..20 {
-            asked.learn(1000, 0);
-            asked.learn(1000, 400);
+            lane.update(1000, 0);
+            lane.update(1000, 400);
         }
-        assert!((300.0..500.0).contains(&asked.load.pace));
+        assert!((300.0..500.0).contains(&lane.load.rate));
     }
 
     #[test]
-    fn a_short_lane_may_be_fast_for_a_while() {
-        let mut asked = Asked::new();
-        asked.learn(10, 1_000_000);
-        let fast = asked.load.pace;
-        assert!((2000.0..FASTEST).contains(&fast));
+    fn the_rate_of_a_short_lane_decays_slowly() {
+        let mut lane = PolledLane::new();
+        lane.update(10, 1_000_000);
+        let fast = lane.load.rate;
+        assert!((2000.0..MAX_RATE).contains(&fast));
         for _ in 0..10 {
-            asked.learn(10, 10);
+            lane.update(10, 10);
         }
-        assert!((0.7 * fast..0.8 * fast).contains(&asked.load.pace));
+        assert!((0.7 * fast..0.8 * fast).contains(&lane.load.rate));
         for _ in 0..1000 {
-            asked.learn(10, 10);
+            lane.update(10, 10);
         }
-        assert!((FEW..FEW + 1.0).contains(&asked.load.pace));
+        assert!((MIN_LONG_BACKLOG..MIN_LONG_BACKLOG + 1.0).contains(&lane.load.rate));
     }
 
     #[test]
-    fn an_answer_from_before_the_last_is_not_taken_in() {
-        let mut asked = Asked::new();
-        asked.learn(500, 0);
-        let earlier = asked.last;
-        asked.learn(400, 100);
-        asked.admitted("acme", "a.example", 7);
-        asked.load.learn(earlier);
-        assert_eq!(asked.load.jobs(asked.last.at), 407.0);
+    fn a_stale_backlog_is_ignored() {
+        let mut lane = PolledLane::new();
+        lane.update(500, 0);
+        let earlier = lane.last;
+        lane.update(400, 100);
+        lane.admitted("acme", "a.example", 7);
+        lane.load.update(earlier);
+        assert_eq!(lane.load.jobs(lane.last.at), 407.0);
     }
 }

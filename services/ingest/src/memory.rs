@@ -12,50 +12,50 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::refusal::{Reason, Refusal};
 
-/// How long a call waits for its share: no longer than most clients wait for an answer.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a call waits for a permit: no longer than most clients wait for an answer.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_HINT: Duration = Duration::from_secs(2);
 
-/// Permits count KiB: there are too few for octets.
+/// Semaphores count KiB, because a `u32` is too small for bytes.
 const UNIT: usize = 1 << 10;
-/// What a call takes however small it is: its task, its headers, its buffers.
-pub(crate) const CALL: usize = 16 << 10;
+/// The fixed bytes of a call: its task, headers and buffers.
+pub(crate) const CALL_OVERHEAD: usize = 16 << 10;
 /// A message is in memory this many times while it is checked, built and stored.
 const COPIES: usize = 4;
-/// What an entry of a repeated field takes at most, beside its text.
-const ENTRY: usize = 256;
-/// The fewest octets that an entry has in valid mail: a short address.
-const DENSEST: usize = 8;
-/// What the answer to `Messages.Get` takes at most until it has been read.
-const ANSWER: usize = 4 << 20;
-/// What a `Messages.Watch` takes: events that were read and not sent yet.
-const WATCH: usize = 1 << 20;
+/// The maximum bytes of a decoded entry of a repeated field, without its text.
+const ENTRY_OVERHEAD: usize = 256;
+/// The smallest entry in valid mail: a short address.
+const MIN_ENTRY_BYTES: usize = 8;
+/// The maximum memory for an answer to `Messages.Get`, until the client has read it.
+const ANSWER_BYTES: usize = 4 << 20;
+/// The memory of a `Messages.Watch`: events that were read and not sent yet.
+const WATCH_BYTES: usize = 1 << 20;
 
-/// The parts of `ingest.memory`, in sixteenths. What is left is for the process itself.
+/// The parts of `ingest.memory`, in sixteenths. The rest is for the process itself.
 const ARRIVING: u64 = 4;
-const IN_HAND: u64 = 6;
+const IN_PROGRESS: u64 = 6;
 const ANSWERS: u64 = 1;
 const WATCHES: u64 = 1;
 const CONNECTIONS: u64 = 2;
 const COPIES_TO_STORE: u64 = 1;
-/// Imports of suppressions that gather addresses at once: each takes up to 32 MiB for that.
+/// Suppression imports that may collect addresses at once. Each uses up to 32 MiB.
 const IMPORTS: u32 = 2;
 
-/// Something of which there is only so much, shared out among tenants.
-pub(crate) struct Supply {
+/// A semaphore with a total limit and a limit for each tenant.
+pub(crate) struct TenantSemaphore {
     all: Arc<Semaphore>,
-    /// The most that one tenant gets.
-    each: u32,
+    /// The maximum units of one tenant.
+    per_tenant: u32,
     tenants: Mutex<HashMap<Tenant, Arc<Semaphore>>>,
 }
 
-/// A part of a [`Supply`], given back when it is dropped.
+/// Units of a [`TenantSemaphore`]. Dropping the permit releases them.
 #[derive(Debug)]
-pub(crate) struct Share([Option<OwnedSemaphorePermit>; 2]);
+pub(crate) struct Permit([Option<OwnedSemaphorePermit>; 2]);
 
-impl Share {
-    /// Gives back all but `units`.
-    fn keep(&mut self, units: u32) {
+impl Permit {
+    /// Releases all but `units`.
+    fn shrink_to(&mut self, units: u32) {
         for permit in self.0.iter_mut().flatten() {
             let excess = permit.num_permits().saturating_sub(units as usize);
             drop(permit.split(excess));
@@ -63,58 +63,59 @@ impl Share {
     }
 }
 
-impl Supply {
+impl TenantSemaphore {
     fn new(all: u32) -> Self {
         Self {
             all: Arc::new(Semaphore::new(all as usize)),
-            each: (all / 2).max(1),
+            per_tenant: (all / 2).max(1),
             tenants: Mutex::default(),
         }
     }
 
-    /// Waits for `units`, or for as many as a tenant may have. First come, first served.
-    async fn take(&self, tenant: &Tenant, units: u32) -> Share {
-        let units = units.clamp(1, self.each);
+    /// Waits for `units`, capped at the tenant's limit. First come, first served.
+    async fn acquire(&self, tenant: &Tenant, units: u32) -> Permit {
+        let units = units.clamp(1, self.per_tenant);
         // Neither fails, unless the semaphore were closed.
-        let own = self.of(tenant).acquire_many_owned(units).await.ok();
+        let own = self.for_tenant(tenant).acquire_many_owned(units).await.ok();
         let all = Arc::clone(&self.all).acquire_many_owned(units).await.ok();
-        Share([own, all])
+        Permit([own, all])
     }
 
-    fn of(&self, tenant: &Tenant) -> Arc<Semaphore> {
+    fn for_tenant(&self, tenant: &Tenant) -> Arc<Semaphore> {
         let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
         let own = tenants
             .entry(tenant.clone())
-            .or_insert_with(|| Arc::new(Semaphore::new(self.each as usize)));
+            .or_insert_with(|| Arc::new(Semaphore::new(self.per_tenant as usize)));
         Arc::clone(own)
     }
 }
 
-/// What `taking` gets, or a refusal where that takes too long for a client that waits for an answer.
-pub(crate) async fn in_time(taking: impl Future<Output = Share>) -> Result<Share, Refusal> {
-    let taken = tokio::time::timeout(PATIENCE, taking).await;
-    taken.map_err(|_| busy())
+/// Waits for a permit. Refuses with [`Reason::Busy`] after [`ACQUIRE_TIMEOUT`].
+pub(crate) async fn or_busy(acquiring: impl Future<Output = Permit>) -> Result<Permit, Refusal> {
+    let acquired = tokio::time::timeout(ACQUIRE_TIMEOUT, acquiring).await;
+    acquired.map_err(|_| busy())
 }
 
-/// The answer where a tenant's calls take all that it may have.
+/// The refusal when no memory is available to a tenant.
 pub(crate) fn busy() -> Refusal {
-    let problem = "the calls in hand of this API key's tenant take all the memory that one may have, and nothing was queued; \
+    let problem = "calls in progress use all the memory that is available to this tenant, and nothing was queued; \
                    try again with fewer at once, or raise ingest.memory";
     Refusal::new(Reason::Busy, problem).retry(RETRY_HINT)
 }
 
-/// The memory that `ingest.memory` allows, by what it is for.
+/// The budget `ingest.memory`, divided by purpose.
 ///
-/// Whoever waits for a part holds none that stands further down in this list, so all get on.
+/// A message acquires `arriving` before `in_progress`, and `threads` last. The fixed order prevents
+/// deadlocks.
 pub(crate) struct Memory {
     budget: ByteSize,
-    arriving: Supply,
-    in_hand: Supply,
-    answers: Supply,
-    watches: Supply,
-    calls: Supply,
-    imports: Supply,
-    threads: Arc<Supply>,
+    arriving: TenantSemaphore,
+    in_progress: TenantSemaphore,
+    answers: TenantSemaphore,
+    watches: TenantSemaphore,
+    calls: TenantSemaphore,
+    imports: TenantSemaphore,
+    threads: Arc<TenantSemaphore>,
 }
 
 impl Memory {
@@ -123,90 +124,100 @@ impl Memory {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             budget,
-            arriving: Supply::new(part(ARRIVING)),
-            in_hand: Supply::new(part(IN_HAND)),
-            answers: Supply::new(part(ANSWERS)),
-            watches: Supply::new(part(WATCHES)),
-            // Those that wait for their share hold little, and that too adds up.
-            calls: Supply::new(part(2) / units(CALL)),
-            imports: Supply::new(IMPORTS),
-            threads: Arc::new(Supply::new(u32::try_from(threads.max(2)).unwrap_or(2))),
+            arriving: TenantSemaphore::new(part(ARRIVING)),
+            in_progress: TenantSemaphore::new(part(IN_PROGRESS)),
+            answers: TenantSemaphore::new(part(ANSWERS)),
+            watches: TenantSemaphore::new(part(WATCHES)),
+            // A waiting call uses little memory, but many of them add up.
+            calls: TenantSemaphore::new(part(2) / units(CALL_OVERHEAD)),
+            imports: TenantSemaphore::new(IMPORTS),
+            threads: Arc::new(TenantSemaphore::new(
+                u32::try_from(threads.max(2)).unwrap_or(2),
+            )),
         }
     }
 
-    /// The most octets of one call's message.
+    /// The maximum size of one gRPC message, in bytes.
     pub(crate) fn largest_call(budget: ByteSize) -> usize {
         share_of(budget, 1)
     }
 
-    /// What all connections together may hold of messages that nobody reads yet.
-    pub(crate) fn of_connections(&self) -> usize {
+    /// The bytes of unread data that all connections together may buffer.
+    pub(crate) fn connection_budget(&self) -> usize {
         share_of(self.budget, CONNECTIONS)
     }
 
-    /// What all copies on their way into the queue may take.
-    pub(crate) fn of_copies(&self) -> usize {
+    /// The bytes for all publishes in flight.
+    pub(crate) fn copy_budget(&self) -> usize {
         share_of(self.budget, COPIES_TO_STORE)
     }
 
-    /// The right to make one call; refuses at once.
-    pub(crate) fn call(&self, tenant: &Tenant) -> Result<Share, Refusal> {
-        let own = self.calls.of(tenant).try_acquire_owned();
+    /// A permit for one call. Refuses without waiting if none is free.
+    pub(crate) fn call(&self, tenant: &Tenant) -> Result<Permit, Refusal> {
+        let own = self.calls.for_tenant(tenant).try_acquire_owned();
         let all = Arc::clone(&self.calls.all).try_acquire_owned();
         match (own, all) {
-            (Ok(own), Ok(all)) => Ok(Share([Some(own), Some(all)])),
+            (Ok(own), Ok(all)) => Ok(Permit([Some(own), Some(all)])),
             _ => Err(busy()),
         }
     }
 
-    /// Room for `octets` of a message while they arrive.
-    pub(crate) async fn arriving(&self, tenant: &Tenant, octets: usize) -> Share {
-        self.arriving.take(tenant, units(octets)).await
+    /// Waits for memory to receive `bytes` of a message.
+    pub(crate) async fn arriving(&self, tenant: &Tenant, bytes: usize) -> Permit {
+        self.arriving.acquire(tenant, units(bytes)).await
     }
 
-    /// Room for a message of `octets` with so many `entries` in repeated fields, until it is answered.
-    pub(crate) async fn in_hand(&self, tenant: &Tenant, octets: usize, entries: usize) -> Share {
-        self.in_hand.take(tenant, weight(octets, entries)).await
+    /// Waits for memory to accept a message of `bytes`, with `entries` in its repeated fields.
+    pub(crate) async fn in_progress(
+        &self,
+        tenant: &Tenant,
+        bytes: usize,
+        entries: usize,
+    ) -> Permit {
+        self.in_progress
+            .acquire(tenant, weight(bytes, entries))
+            .await
     }
 
-    /// The same for one of which nobody knows how many entries it has.
-    pub(crate) async fn in_hand_unseen(&self, tenant: &Tenant, octets: usize) -> Share {
-        self.in_hand(tenant, octets, octets / DENSEST).await
+    /// The same before the entries are counted. Assumes the worst case for valid mail.
+    pub(crate) async fn in_progress_uncounted(&self, tenant: &Tenant, bytes: usize) -> Permit {
+        self.in_progress(tenant, bytes, bytes / MIN_ENTRY_BYTES)
+            .await
     }
 
-    /// Gives back what is too much for a message, once its entries are counted.
-    pub(crate) fn seen(share: &mut Share, octets: usize, entries: usize) {
-        share.keep(weight(octets, entries));
+    /// Shrinks a message's permit after its entries are counted.
+    pub(crate) fn release_excess(permit: &mut Permit, bytes: usize, entries: usize) {
+        permit.shrink_to(weight(bytes, entries));
     }
 
-    /// Room for an answer that may be long.
-    pub(crate) async fn answer(&self, tenant: &Tenant) -> Share {
-        self.answers.take(tenant, units(ANSWER)).await
+    /// Waits for memory for a large answer.
+    pub(crate) async fn answer(&self, tenant: &Tenant) -> Permit {
+        self.answers.acquire(tenant, units(ANSWER_BYTES)).await
     }
 
-    /// Room for somebody who watches.
-    pub(crate) async fn watch(&self, tenant: &Tenant) -> Share {
-        self.watches.take(tenant, units(WATCH)).await
+    /// Waits for memory for one `Messages.Watch`.
+    pub(crate) async fn watch(&self, tenant: &Tenant) -> Permit {
+        self.watches.acquire(tenant, units(WATCH_BYTES)).await
     }
 
-    /// The right to gather addresses that are to be stored together.
-    pub(crate) async fn import(&self, tenant: &Tenant) -> Share {
-        self.imports.take(tenant, 1).await
+    /// Waits for a permit to collect the addresses of a suppression import.
+    pub(crate) async fn import(&self, tenant: &Tenant) -> Permit {
+        self.imports.acquire(tenant, 1).await
     }
 
-    /// Does work that takes long on a thread of its own, away from those that serve all calls.
+    /// Runs slow `work` on a blocking thread, so that it does not delay other calls.
     pub(crate) async fn compute<T: Send + 'static>(
         &self,
         tenant: &Tenant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let thread = self.threads.take(tenant, 1).await;
+        let thread = self.threads.acquire(tenant, 1).await;
         let working = tokio::task::spawn_blocking(move || {
             let _until_done = thread;
             work()
         });
         working.await.map_err(|error| {
-            tracing::error!(%error, "a message could not be handled");
+            tracing::error!(%error, "blocking task failed, refusing the message");
             let problem = "the message could not be handled, and nothing was queued";
             Refusal::new(Reason::Internal, problem)
         })
@@ -217,13 +228,13 @@ fn share_of(budget: ByteSize, sixteenths: u64) -> usize {
     usize::try_from(budget.0 / 16 * sixteenths).unwrap_or(usize::MAX)
 }
 
-fn weight(octets: usize, entries: usize) -> u32 {
-    let text = octets.saturating_mul(COPIES);
-    units(CALL + text.max(entries.saturating_mul(ENTRY)))
+fn weight(bytes: usize, entries: usize) -> u32 {
+    let text = bytes.saturating_mul(COPIES);
+    units(CALL_OVERHEAD + text.max(entries.saturating_mul(ENTRY_OVERHEAD)))
 }
 
-fn units(octets: usize) -> u32 {
-    u32::try_from(octets.div_ceil(UNIT)).unwrap_or(u32::MAX)
+fn units(bytes: usize) -> u32 {
+    u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
@@ -239,21 +250,29 @@ mod tests {
         let memory = Memory::new(ByteSize(512 << 20));
         let (acme, globex) = (tenant("acme"), tenant("globex"));
         let largest = Memory::largest_call(ByteSize(512 << 20));
-        let held = memory.in_hand(&acme, largest, 0).await;
-        let refused = in_time(memory.in_hand(&acme, largest, 0)).await;
+        let permit = memory.in_progress(&acme, largest, 0).await;
+        let refused = or_busy(memory.in_progress(&acme, largest, 0)).await;
         assert_eq!(refused.unwrap_err().reason(), Reason::Busy);
-        assert!(in_time(memory.in_hand(&globex, largest, 0)).await.is_ok());
-        drop(held);
-        assert!(in_time(memory.in_hand(&acme, largest, 0)).await.is_ok());
+        assert!(
+            or_busy(memory.in_progress(&globex, largest, 0))
+                .await
+                .is_ok()
+        );
+        drop(permit);
+        assert!(or_busy(memory.in_progress(&acme, largest, 0)).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn surplus_memory_is_given_back() {
         let memory = Memory::new(ByteSize(512 << 20));
         let acme = tenant("acme");
-        let mut held = memory.in_hand_unseen(&acme, 8 << 20).await;
-        Memory::seen(&mut held, 8 << 20, 10);
-        assert!(in_time(memory.in_hand(&acme, 8 << 20, 10)).await.is_ok());
+        let mut permit = memory.in_progress_uncounted(&acme, 8 << 20).await;
+        Memory::release_excess(&mut permit, 8 << 20, 10);
+        assert!(
+            or_busy(memory.in_progress(&acme, 8 << 20, 10))
+                .await
+                .is_ok()
+        );
     }
 
     #[tokio::test]
@@ -276,7 +295,7 @@ mod tests {
     fn all_parts_fit_into_the_whole() {
         let parts = [
             ARRIVING,
-            IN_HAND,
+            IN_PROGRESS,
             ANSWERS,
             WATCHES,
             CONNECTIONS,

@@ -20,21 +20,22 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use crate::auth::tenant_of;
-use crate::intake::Shares;
-use crate::memory::{Memory, in_time};
+use crate::intake::MessagePermits;
+use crate::memory::{Memory, or_busy};
 use crate::violations::{Violations, status, status_with_retry};
 use crate::watch_filter::WatchFilter;
 
-/// The most octets of an answer: clients read 4 MiB unless they are told to read more.
+/// The maximum bytes of a page. By default, clients read at most 4 MiB.
 pub(crate) const PAGE: usize = 3 << 20;
 /// Timelines read at once: each may have 400 KiB.
 const READ_AT_ONCE: usize = 10;
-/// How long the events of an accepted message take at most to be known, as a rule, and how often it is looked whether they are.
+/// The usual maximum delay until an accepted message has a history, and the interval to poll for
+/// it.
 const LAG: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// The unknown ids that a tenant may cancel within a day, and when to try again after that.
-const UNKNOWN: u64 = 1000;
-const UNKNOWN_AGAIN: Duration = Duration::from_secs(3600);
+const MAX_UNKNOWN_IDS: u64 = 1000;
+const UNKNOWN_IDS_RETRY: Duration = Duration::from_secs(3600);
 
 /// The service `postrider.v1.Messages`.
 pub(crate) struct MessagesService {
@@ -47,7 +48,7 @@ pub(crate) struct MessagesService {
 }
 
 /// A message and those of its jobs that were asked for.
-pub(crate) struct Found {
+pub(crate) struct MessageJobs {
     pub(crate) message: MessageId,
     pub(crate) jobs: Vec<JobId>,
 }
@@ -58,14 +59,14 @@ type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Se
 impl Messages for MessagesService {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         let tenant = tenant_of(&request)?;
-        let shares = request.extensions().get::<Shares>().cloned();
+        let permits = request.extensions().get::<MessagePermits>().cloned();
         let GetRequest { id, page_token } = request.into_inner();
         let Some(found) = self.find(&tenant, message_id(&id)?).await? else {
             let problem = "id: unknown, no longer remembered, or another tenant's";
             return Err(status(Code::NotFound, "MESSAGE_UNKNOWN", problem));
         };
-        let jobs = behind(&found.jobs, &page_token)?;
-        self.make_room(&tenant, shares).await?;
+        let jobs = jobs_after(&found.jobs, &page_token)?;
+        self.acquire_answer_memory(&tenant, permits).await?;
         let (jobs, next_page_token) = page(&self.history, &tenant, jobs).await?;
         Ok(Response::new(GetResponse {
             message_id: found.message.to_string(),
@@ -79,12 +80,12 @@ impl Messages for MessagesService {
         request: Request<CancelRequest>,
     ) -> Result<Response<CancelResponse>, Status> {
         let tenant = tenant_of(&request)?;
-        let shares = request.extensions().get::<Shares>().cloned();
+        let permits = request.extensions().get::<MessagePermits>().cloned();
         let id = message_id(&request.into_inner().id)?;
         let Some(found) = self.find(&tenant, id).await? else {
             return Err(self.cancel_unknown(&tenant, id).await);
         };
-        self.make_room(&tenant, shares).await?;
+        self.acquire_answer_memory(&tenant, permits).await?;
         let (now, mut response) = (Instant::now(), CancelResponse::default());
         let mut unreadable = None;
         if found.message == id {
@@ -93,7 +94,11 @@ impl Messages for MessagesService {
             cancelled.map_err(|error| not_cancelled(&error))?;
         }
         for jobs in found.jobs.chunks(READ_AT_ONCE) {
-            let timelines = self.history.timelines(&tenant, jobs).await.map_err(away)?;
+            let timelines = self
+                .history
+                .timelines(&tenant, jobs)
+                .await
+                .map_err(history_unavailable)?;
             for (job, timeline) in timelines {
                 match cancellable(job, &timeline) {
                     Ok(Some((class, destination))) => {
@@ -128,8 +133,8 @@ impl Messages for MessagesService {
         let (mut filter, since) = WatchFilter::check(request, tenant)?;
         let is_whole = self.reader.reaches_back_to(since).await;
         if !is_whole.map_err(|error| interrupted(&error))? {
-            let problem = "start.after_cursor: some of what was recorded behind it is no longer kept (nats.event_age, \
-                           nats.event_bytes, or a nats-server that lost its data); begin with start.since, which answers what there is";
+            let problem = "start.after_cursor: some events after this cursor are no longer kept (nats.event_age, \
+                           nats.event_bytes, or a nats-server that lost its data); begin with start.since, which returns the remaining events";
             return Err(status(Code::OutOfRange, "CURSOR_TOO_OLD", problem));
         }
         let batches = match until_now {
@@ -145,22 +150,22 @@ impl Messages for MessagesService {
         let ended = async move { shutdown.requested().await };
         let events = events.take_until(Box::pin(ended));
         let shutdown = self.shutdown.clone();
-        let goodbye = async move {
+        let final_status = async move {
             let is_complete = until_now && !shutdown.is_requested();
             (!is_complete).then(|| {
                 let problem = "the server is shutting down; watch another one from the last cursor";
                 Err(status(Code::Unavailable, "SHUTTING_DOWN", problem))
             })
         };
-        let goodbye = stream::once(goodbye).filter_map(future::ready);
-        Ok(Response::new(Box::pin(events.chain(goodbye))))
+        let final_status = stream::once(final_status).filter_map(future::ready);
+        Ok(Response::new(Box::pin(events.chain(final_status))))
     }
 }
 
 impl MessagesService {
-    /// What `id` names, be it a message's or a job's. Waits for what may just have been accepted.
-    async fn find(&self, tenant: &Tenant, id: MessageId) -> Result<Option<Found>, Status> {
-        let until = Instant::now() + may_be_on_its_way(id, self.clock.now());
+    /// Finds a message or a job by its `id`. Waits if it may just have been accepted.
+    async fn find(&self, tenant: &Tenant, id: MessageId) -> Result<Option<MessageJobs>, Status> {
+        let until = Instant::now() + remaining_lag(id, self.clock.now());
         loop {
             let found = look_up(&self.history, tenant, id).await?;
             if found.is_some() || Instant::now() >= until {
@@ -170,30 +175,36 @@ impl MessagesService {
         }
     }
 
-    /// Waits until there is room for an answer that may be long, and keeps it until that has been sent.
-    async fn make_room(&self, tenant: &Tenant, shares: Option<Shares>) -> Result<(), Status> {
-        if let Some(shares) = shares {
-            shares.push(in_time(self.memory.answer(tenant)).await?);
+    /// Waits for memory for a large answer. The call keeps it until the answer has been sent.
+    async fn acquire_answer_memory(
+        &self,
+        tenant: &Tenant,
+        permits: Option<MessagePermits>,
+    ) -> Result<(), Status> {
+        if let Some(permits) = permits {
+            permits.push(or_busy(self.memory.answer(tenant)).await?);
         }
         Ok(())
     }
 
-    /// Redis may have lost the message, so its workers are told all the same: each remembers that for as long as mail may wait,
-    /// and so it is done for a limited number of ids. Answers what the caller is told.
+    /// Stores a cancellation for an id without a history, because Redis may have lost it. Returns
+    /// the status for the client.
+    ///
+    /// The number of such ids is limited: every worker keeps them for as long as mail may wait.
     async fn cancel_unknown(&self, tenant: &Tenant, id: MessageId) -> Status {
         match self.history.count_unknown(tenant).await {
-            Ok(..=UNKNOWN) => {}
+            Ok(..=MAX_UNKNOWN_IDS) => {}
             Ok(_) => {
-                let problem = "id: unknown, no longer remembered, or another tenant's, as were a thousand others that were to be \
+                let problem = "id: unknown, no longer remembered, or another tenant's, and the limit is reached: 1000 unknown ids were \
                                cancelled within 24 hours; if it is yours and waits, it will be sent";
                 return status_with_retry(
                     Code::ResourceExhausted,
                     "TOO_MANY_UNKNOWN",
                     problem,
-                    UNKNOWN_AGAIN,
+                    UNKNOWN_IDS_RETRY,
                 );
             }
-            Err(error) => return away(error),
+            Err(error) => return history_unavailable(error),
         }
         if let Err(error) = self.canceller.cancel_unknown(tenant, id).await {
             return not_cancelled(&error);
@@ -203,38 +214,52 @@ impl MessagesService {
     }
 }
 
-/// What `id` names as far as is known now, be it a message's or a job's.
+/// Finds a message or a job by its `id`, without waiting.
 pub(crate) async fn look_up(
     history: &History,
     tenant: &Tenant,
     id: MessageId,
-) -> Result<Option<Found>, Status> {
-    let jobs = history.jobs(tenant, id).await.map_err(away)?;
-    let is_known = jobs.len() > 1 || history.job(tenant, jobs[0]).await.map_err(away)?.is_some();
+) -> Result<Option<MessageJobs>, Status> {
+    let jobs = history
+        .jobs(tenant, id)
+        .await
+        .map_err(history_unavailable)?;
+    let is_known = jobs.len() > 1
+        || history
+            .job(tenant, jobs[0])
+            .await
+            .map_err(history_unavailable)?
+            .is_some();
     if is_known {
-        return Ok(Some(Found { message: id, jobs }));
+        return Ok(Some(MessageJobs { message: id, jobs }));
     }
     let job = JobId::from_bytes(*id.as_bytes());
-    let timeline = history.job(tenant, job).await.map_err(away)?;
-    Ok(timeline.map(|timeline| Found {
+    let timeline = history
+        .job(tenant, job)
+        .await
+        .map_err(history_unavailable)?;
+    Ok(timeline.map(|timeline| MessageJobs {
         message: timeline.message,
         jobs: vec![job],
     }))
 }
 
-/// Where the first of `jobs` stand, as many as an answer has room for, and the token for the others.
+/// The status of as many `jobs` as fit in a page, and the token of the next page.
 pub(crate) async fn page(
     history: &History,
     tenant: &Tenant,
     jobs: &[JobId],
 ) -> Result<(Vec<JobStatus>, String), Status> {
-    let (mut page, mut octets) = (Vec::<JobStatus>::new(), 0);
+    let (mut page, mut bytes) = (Vec::<JobStatus>::new(), 0);
     for part in jobs.chunks(READ_AT_ONCE) {
-        let timelines = history.timelines(tenant, part).await.map_err(away)?;
+        let timelines = history
+            .timelines(tenant, part)
+            .await
+            .map_err(history_unavailable)?;
         for (job, timeline) in timelines {
             let status = job_status(job, timeline);
-            octets += status.encoded_len();
-            if octets > PAGE
+            bytes += status.encoded_len();
+            if bytes > PAGE
                 && let Some(last) = page.last()
             {
                 let token = last.job_id.clone();
@@ -246,9 +271,9 @@ pub(crate) async fn page(
     Ok((page, String::new()))
 }
 
-/// How long the events of a message may still be on their way, by its id. Those that derive from an idempotency key do not say
-/// when they were made.
-pub(crate) fn may_be_on_its_way(id: MessageId, now: Timestamp) -> Duration {
+/// How much longer the history of `id` may take to appear. An id that derives from an idempotency
+/// key has no timestamp, so it gets the full [`LAG`].
+pub(crate) fn remaining_lag(id: MessageId, now: Timestamp) -> Duration {
     let id = uuid::Uuid::from_bytes(*id.as_bytes());
     match (id.get_version_num(), id.get_timestamp()) {
         (8, _) => LAG,
@@ -262,7 +287,7 @@ pub(crate) fn may_be_on_its_way(id: MessageId, now: Timestamp) -> Duration {
 }
 
 /// The jobs that follow the one that `token` names; all where it is empty.
-fn behind<'a>(jobs: &'a [JobId], token: &str) -> Result<&'a [JobId], Status> {
+fn jobs_after<'a>(jobs: &'a [JobId], token: &str) -> Result<&'a [JobId], Status> {
     if token.is_empty() {
         return Ok(jobs);
     }
@@ -295,7 +320,7 @@ fn not_cancelled(error: &QueueError) -> Status {
     )
 }
 
-fn away(error: history::HistoryError) -> Status {
+fn history_unavailable(error: history::HistoryError) -> Status {
     tracing::warn!(%error, "timeline not read");
     status(
         Code::Unavailable,
@@ -347,14 +372,15 @@ fn cancellable(job: JobId, timeline: &Timeline) -> Result<Option<(Class, Domain)
     Ok((!has_ended).then(|| (first.class, first.recipient.domain().clone())))
 }
 
-/// The event that says where a job stands: that it came back, or its terminal one, or else its latest attempt's.
+/// The event that decides a job's state: a late bounce, or else the terminal event, or else that of
+/// the latest attempt.
 pub(crate) fn decisive(events: &[v1::Event]) -> Option<&v1::Event> {
-    let came_back =
+    let late_bounce =
         |event: &&v1::Event| event.kind() == v1::EventKind::Bounced && !event.report_id.is_empty();
     let mut all = events.iter();
-    let came_back = all.find(came_back);
+    let late_bounce = all.find(late_bounce);
     let terminal = || events.iter().find(|event| api::ends_job(event));
-    came_back
+    late_bounce
         .or_else(terminal)
         .or_else(|| events.iter().max_by_key(|event| event.attempt))
 }
@@ -363,7 +389,7 @@ fn state(decisive: Option<&v1::Event>) -> JobState {
     match decisive.and_then(|event| api::kind_from_wire(event.kind)) {
         None | Some(EventKind::Accepted) => JobState::Queued,
         Some(EventKind::Deferred) => JobState::Deferred,
-        // Only who has the message complains of it.
+        // A complaint or an unsubscribe shows that the message arrived.
         Some(EventKind::Delivered | EventKind::Complained | EventKind::Unsubscribed) => {
             JobState::Delivered
         }
@@ -380,24 +406,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_be_fresh_is_waited_for() {
+    fn a_lookup_waits_only_for_ids_that_may_be_new() {
         let now = "2026-01-01T00:00:00Z".parse::<Timestamp>().unwrap();
         let made = |second: u64| {
             let time = uuid::Timestamp::from_unix(uuid::NoContext, second, 0);
             MessageId::from_bytes(uuid::Uuid::new_v7(time).into_bytes())
         };
         let second = u64::try_from(now.as_second()).unwrap();
-        assert_eq!(may_be_on_its_way(made(second), now), LAG);
-        assert_eq!(may_be_on_its_way(made(second - 60), now), Duration::ZERO);
-        assert_eq!(may_be_on_its_way(MessageId::derived(&[b"key"]), now), LAG);
+        assert_eq!(remaining_lag(made(second), now), LAG);
+        assert_eq!(remaining_lag(made(second - 60), now), Duration::ZERO);
+        assert_eq!(remaining_lag(MessageId::derived(&[b"key"]), now), LAG);
         assert_eq!(
-            may_be_on_its_way(MessageId::from_bytes([0; 16]), now),
+            remaining_lag(MessageId::from_bytes([0; 16]), now),
             Duration::ZERO
         );
     }
 
     #[test]
-    fn a_message_that_came_back_later_is_bounced() {
+    fn a_late_bounce_overrides_delivered() {
         let event = |kind: v1::EventKind, attempt, report_id: &str| v1::Event {
             kind: kind.into(),
             attempt,
@@ -406,13 +432,13 @@ mod tests {
         };
         let delivered = event(v1::EventKind::Delivered, 2, "");
         let complained = event(v1::EventKind::Complained, 0, "r");
-        let came_back = event(v1::EventKind::Bounced, 0, "r");
+        let late_bounce = event(v1::EventKind::Bounced, 0, "r");
         let state = |events: &[&v1::Event]| {
             let events: Vec<v1::Event> = events.iter().copied().cloned().collect();
             state(decisive(&events))
         };
         assert_eq!(state(&[&complained, &delivered]), JobState::Delivered);
-        for events in [[&delivered, &came_back], [&came_back, &delivered]] {
+        for events in [[&delivered, &late_bounce], [&late_bounce, &delivered]] {
             assert_eq!(state(&events), JobState::Bounced);
         }
     }
@@ -454,9 +480,9 @@ mod tests {
     #[test]
     fn pages_follow_one_another() {
         let jobs = [JobId::fresh(), JobId::fresh(), JobId::fresh()];
-        assert_eq!(behind(&jobs, "").unwrap(), jobs);
-        assert_eq!(behind(&jobs, &jobs[0].to_string()).unwrap(), &jobs[1..]);
-        assert!(behind(&jobs, &jobs[2].to_string()).unwrap().is_empty());
-        assert!(behind(&jobs, "2").is_err());
+        assert_eq!(jobs_after(&jobs, "").unwrap(), jobs);
+        assert_eq!(jobs_after(&jobs, &jobs[0].to_string()).unwrap(), &jobs[1..]);
+        assert!(jobs_after(&jobs, &jobs[2].to_string()).unwrap().is_empty());
+        assert!(jobs_after(&jobs, "2").is_err());
     }
 }

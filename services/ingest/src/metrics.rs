@@ -254,7 +254,7 @@ impl QueueState {
         depth(&QUEUE_JOBS, |depth| depth.ready as f64);
         depth(&QUEUE_SCHEDULES, |depth| depth.schedules as f64);
         depth(&QUEUE_OLDEST, |depth| depth.oldest.as_secs_f64());
-        depth(&MISSING_COPIES, |depth| depth.missing_copies as f64);
+        depth(&MISSING_COPIES, |depth| depth.missing_replicas as f64);
         let known = state.clone();
         metrics.observe(&QUEUE_USAGE, move |usage| {
             if let Some(fullest) = known.lock().usage {

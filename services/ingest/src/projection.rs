@@ -10,10 +10,11 @@ use std::time::Duration;
 /// The name all ingest processes share, so that each batch is projected by one of them.
 const READER: &str = "timelines";
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often batches are tried before they are given back, well within the consumer's `ack_wait` of 30 s: a try takes up to a second.
+/// Write attempts before batches return to the stream. Each takes up to a second, plus the pause,
+/// so all fit in the consumer's `ack_wait` of 30 s.
 const TRIES: u32 = 8;
-/// How long what was read is still written at shutdown. What is not comes to another process after `ack_wait`.
-const LAST_BATCHES: Duration = Duration::from_secs(2);
+/// How long writing continues at shutdown. Unwritten batches are redelivered after `ack_wait`.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Projects batches until shutdown.
 pub(crate) async fn run(reader: EventReader, history: History, shutdown: Shutdown) {
@@ -21,7 +22,8 @@ pub(crate) async fn run(reader: EventReader, history: History, shutdown: Shutdow
     follow(reader, READER, shutdown, write).await;
 }
 
-/// Gives batches to `apply` until shutdown. Each goes to one of the processes that read under `name`, again until it is applied.
+/// Passes batches to `apply` until shutdown. All processes with the same `name` share the batches.
+/// A batch is redelivered until `apply` returns `true`.
 pub(crate) async fn follow<F, Applied>(
     reader: EventReader,
     name: &str,
@@ -35,7 +37,7 @@ pub(crate) async fn follow<F, Applied>(
         let projecting = reader.project(name, shutdown.requested(), &apply);
         let overdue = async {
             shutdown.requested().await;
-            tokio::time::sleep(LAST_BATCHES).await;
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
         };
         tokio::select! {
             () = overdue => {}
@@ -50,14 +52,14 @@ pub(crate) async fn follow<F, Applied>(
     }
 }
 
-/// Whether the batches are done with.
+/// Writes the events to their timelines. Returns whether to acknowledge the batches.
 async fn apply(history: &History, batches: Vec<Bytes>) -> bool {
     let events = batches.into_iter().flat_map(events);
     let entries: Vec<TimelineEntry> = events.filter_map(entry).collect();
     for _ in 0..TRIES {
         match history.append(&entries).await {
             Ok(()) => return true,
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 tracing::debug!(%error, "timelines not written yet")
             }
             Err(error) => {
@@ -70,7 +72,7 @@ async fn apply(history: &History, batches: Vec<Bytes>) -> bool {
     false
 }
 
-/// The events of a batch; none of one that cannot be read.
+/// Decodes the events of a batch. An unreadable batch is logged and skipped.
 pub(crate) fn events(batch: Bytes) -> Vec<api::v1::Event> {
     api::decode_batch(batch).unwrap_or_else(|error| {
         tracing::error!(%error, "batch of events is not readable, skipping it");
@@ -78,7 +80,7 @@ pub(crate) fn events(batch: Bytes) -> Vec<api::v1::Event> {
     })
 }
 
-/// What the timeline of the event's job is to remember; nothing of an event about no job, or about one that has no timeline any more.
+/// Converts an event to a timeline entry. Skips events without a job id or a message id.
 fn entry(event: api::v1::Event) -> Option<TimelineEntry> {
     if event.job_id.is_empty() || event.message_id.is_empty() {
         return None;

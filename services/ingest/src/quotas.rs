@@ -21,7 +21,7 @@ use crate::refusal::{Reason, Refusal};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Counts the messages of tenants that have quotas.
-pub(crate) struct Meter {
+pub(crate) struct QuotaMeter {
     directory: Directory<DirectoryRecord>,
     history: History,
     /// How many ingests there are.
@@ -30,7 +30,7 @@ pub(crate) struct Meter {
     clock: Arc<dyn Clock>,
 }
 
-/// What was counted for a message that is about to be stored.
+/// The quota that was charged for a message before it is stored.
 #[derive(Debug)]
 pub(crate) struct Charge {
     tenant: Tenant,
@@ -38,12 +38,12 @@ pub(crate) struct Charge {
     day: u32,
     repeatable: Option<MessageId>,
     quotas: Quotas,
-    /// As one of how many ingests this one has counted it by itself; `None` where Redis did.
-    alone: Option<u32>,
+    /// The number of ingests, if this process counted the charge locally. `None`: Redis counted it.
+    fallback_ingests: Option<u32>,
 }
 
 impl Charge {
-    /// The same as Redis takes it.
+    /// The charge as a request to Redis.
     fn spending(&self) -> Spending<'_> {
         Spending {
             tenant: &self.tenant,
@@ -58,19 +58,19 @@ impl Charge {
     }
 }
 
-/// What this process knows of a tenant's usage on one day.
+/// This process's view of a tenant's usage on one day.
 #[derive(Debug, Default)]
 struct DailyUsage {
     day: u32,
-    /// What all ingests had sent when Redis answered last.
+    /// The count of all ingests, from the last answer of Redis.
     counted: u64,
-    /// What this one has sent since then without Redis.
+    /// The messages that this process has accepted since then without Redis.
     uncounted: u64,
-    /// Until when its share of the quota of a second is used up.
-    busy: Option<Instant>,
+    /// This process's share of `messages_per_second` is used up until this time.
+    busy_until: Option<Instant>,
 }
 
-impl Meter {
+impl QuotaMeter {
     pub(crate) fn new(
         directory: Directory<DirectoryRecord>,
         history: History,
@@ -106,13 +106,13 @@ impl Meter {
             day: day(now),
             repeatable: draft.idempotency.is_some().then_some(draft.id),
             quotas,
-            alone: None,
+            fallback_ingests: None,
         };
         let spent = match self.spend(&charge).await {
             Some(spent) => spent,
             None => {
                 let ingests = (*self.ingests.borrow()).max(1);
-                charge.alone = Some(ingests);
+                charge.fallback_ingests = Some(ingests);
                 let mut usages = self.usages();
                 let usage = DailyUsage::of(&mut usages, &charge);
                 usage.spend(&quotas, count, ingests, Instant::now())
@@ -125,8 +125,8 @@ impl Meter {
         }
     }
 
-    /// Takes back what was counted for recipients that the queue certainly does not have.
-    pub(crate) async fn settle(
+    /// Refunds the quota for recipients that are certainly not queued.
+    pub(crate) async fn refund_refused(
         &self,
         charge: Option<Charge>,
         stored: &Result<Vec<SubmittedRecipient>, Refusal>,
@@ -134,22 +134,22 @@ impl Meter {
         let Some(charge) = charge else {
             return;
         };
-        let lost = match stored {
-            Ok(recipients) => recipients.iter().filter(|one| is_lost(one)).count() as u64,
+        let refused = match stored {
+            Ok(recipients) => recipients.iter().filter(|one| is_refused(one)).count() as u64,
             Err(refusal) if refusal.reason() == Reason::QueueUnacknowledged => 0,
             Err(_) => charge.count,
         };
-        if lost == 0 {
+        if refused == 0 {
             return;
         }
-        if let Some(ingests) = charge.alone {
+        if let Some(ingests) = charge.fallback_ingests {
             let mut usages = self.usages();
             let usage = DailyUsage::of(&mut usages, &charge);
-            return usage.take_back(&charge.quotas, lost, ingests);
+            return usage.take_back(&charge.quotas, refused, ingests);
         }
-        let taken_back = self.history.take_back(&charge.spending(), lost).await;
+        let taken_back = self.history.take_back(&charge.spending(), refused).await;
         if let Err(error) = taken_back {
-            tracing::debug!(%error, tenant = %charge.tenant, lost, "messages that were not accepted count against a quota");
+            tracing::debug!(%error, tenant = %charge.tenant, refused, "quota refund failed, refused messages stay counted");
         }
     }
 
@@ -160,7 +160,7 @@ impl Meter {
         }
     }
 
-    /// What Redis says, if it answers.
+    /// Charges the quota in Redis. `None`: Redis did not answer.
     async fn spend(&self, charge: &Charge) -> Option<Spent> {
         let (known, uncounted) = {
             let mut usages = self.usages();
@@ -181,7 +181,7 @@ impl Meter {
                 Some(spent)
             }
             Err(error) => {
-                tracing::debug!(%error, "quotas not counted by redis, keeping to a share");
+                tracing::debug!(%error, "quotas not counted by redis, using this process's share");
                 usage.uncounted += uncounted;
                 None
             }
@@ -194,20 +194,20 @@ impl Meter {
 }
 
 impl DailyUsage {
-    /// That of the charge's tenant, on the charge's day.
+    /// The usage of the charge's tenant. A new day resets the counts.
     fn of<'a>(usages: &'a mut HashMap<Tenant, Self>, charge: &Charge) -> &'a mut Self {
         let usage = usages.entry(charge.tenant.clone()).or_default();
         if usage.day < charge.day {
             *usage = Self {
                 day: charge.day,
-                busy: usage.busy,
+                busy_until: usage.busy_until,
                 ..Self::default()
             };
         }
         usage
     }
 
-    /// Counts messages without Redis, as one of so many `ingests`: the arithmetic of `spend.lua` with a share of each quota.
+    /// Counts messages without Redis. Works like `spend.lua`, with each quota divided by `ingests`.
     fn spend(&mut self, quotas: &Quotas, count: u64, ingests: u32, now: Instant) -> Spent {
         if let Some(per_day) = quotas.messages_per_day {
             let share = per_day.saturating_sub(self.counted) / u64::from(ingests);
@@ -216,81 +216,85 @@ impl DailyUsage {
             }
         }
         if let Some(cost) = cost(quotas, count, ingests) {
-            let busy = self.busy.map_or(now, |busy| busy.max(now));
-            let wait = (busy - now + cost.min(SECOND)).saturating_sub(SECOND);
+            let busy_until = self
+                .busy_until
+                .map_or(now, |busy_until| busy_until.max(now));
+            let wait = (busy_until - now + cost.min(SECOND)).saturating_sub(SECOND);
             if !wait.is_zero() {
                 return Spent::TooFast(wait);
             }
-            self.busy = Some(busy + cost);
+            self.busy_until = Some(busy_until + cost);
         }
         self.uncounted += count;
         Spent::Granted
     }
 
-    /// Takes back `count` messages that were counted so and not sent.
+    /// Refunds `count` messages that were counted without Redis.
     fn take_back(&mut self, quotas: &Quotas, count: u64, ingests: u32) {
         self.uncounted = self.uncounted.saturating_sub(count);
         let cost = cost(quotas, count, ingests).unwrap_or_default();
-        self.busy = self.busy.and_then(|busy| busy.checked_sub(cost));
+        self.busy_until = self
+            .busy_until
+            .and_then(|busy_until| busy_until.checked_sub(cost));
     }
 }
 
-/// For how long so many messages use up the share of the quota of a second that one of so many `ingests` has.
+/// The time that `count` messages take at this process's share of `messages_per_second`.
 fn cost(quotas: &Quotas, count: u64, ingests: u32) -> Option<Duration> {
     let per_second = quotas.messages_per_second?;
     Some(SECOND.mul_f64(count as f64 * f64::from(ingests) / f64::from(per_second)))
 }
 
-fn is_lost(recipient: &SubmittedRecipient) -> bool {
+fn is_refused(recipient: &SubmittedRecipient) -> bool {
     let error = recipient.error.as_ref();
     error.is_some_and(|error| error.reason != Reason::QueueUnacknowledged.name())
 }
 
-/// Refuses a message that no time makes acceptable.
+/// Refuses a message that exceeds a quota by itself, so that a retry cannot help.
 fn check_message(quotas: &Quotas, recipients: u64, size: u64) -> Result<(), Refusal> {
     let refuse = |problem: String| Err(Refusal::new(Reason::MessageOverQuota, problem));
-    let most = quotas.max_recipients.map(u64::from);
-    if let Some(most) = most.filter(|most| recipients > *most) {
+    let limit = quotas.max_recipients.map(u64::from);
+    if let Some(limit) = limit.filter(|limit| recipients > *limit) {
         return refuse(format!(
-            "recipients: the message has {recipients}, more than the tenant's quota max_recipients of {most}; split it"
+            "recipients: the message has {recipients}, more than the tenant's quota max_recipients of {limit}; split it"
         ));
     }
-    if let Some(most) = quotas.max_message_size.filter(|most| size > most.0) {
+    if let Some(limit) = quotas.max_message_size.filter(|limit| size > limit.0) {
         return refuse(format!(
-            "the message has {size} octets, more than the tenant's quota max_message_size of {most}; send links instead of attachments"
+            "the message has {size} bytes, more than the tenant's quota max_message_size of {limit}; send links instead of attachments"
         ));
     }
-    if let Some(most) = quotas.messages_per_day.filter(|most| recipients > *most) {
+    if let Some(limit) = quotas.messages_per_day.filter(|limit| recipients > *limit) {
         return refuse(format!(
-            "recipients: the message has {recipients}, more than the tenant's quota messages_per_day of {most}; split it"
+            "recipients: the message has {recipients}, more than the tenant's quota messages_per_day of {limit}; split it"
         ));
     }
     Ok(())
 }
 
 fn too_fast(quotas: &Quotas, wait: Duration) -> Refusal {
-    let (most, wait) = (
+    let (limit, wait) = (
         quotas.messages_per_second.unwrap_or_default(),
-        wait.max(SHORTEST),
+        wait.max(MIN_RETRY_HINT),
     );
     let problem = format!(
-        "the tenant's quota messages_per_second of {most} is used up, and nothing was queued; it is free again in {:.1} s",
+        "the tenant's quota messages_per_second of {limit} is used up, and nothing was queued; it is free again in {:.1} s",
         wait.as_secs_f64()
     );
     Refusal::new(Reason::QuotaExceeded, problem).retry(wait)
 }
 
-/// Shorter waits are not worth telling.
-const SHORTEST: Duration = Duration::from_millis(100);
+/// Shorter waits are rounded up to this.
+const MIN_RETRY_HINT: Duration = Duration::from_millis(100);
 
 fn day_is_full(quotas: &Quotas, count: u64, now: Timestamp) -> Refusal {
     const DAY: i64 = 86_400;
-    let most = quotas.messages_per_day.unwrap_or_default();
+    let limit = quotas.messages_per_day.unwrap_or_default();
     let left = DAY - now.as_second().rem_euclid(DAY);
     let wait = Duration::from_secs(left.unsigned_abs());
     let midnight = now.checked_add(wait).unwrap_or(now);
     let problem = format!(
-        "the tenant's quota messages_per_day of {most} has no room for {count} more, and nothing was queued; it is free again at {}",
+        "the tenant's quota messages_per_day of {limit} has no room for {count} more, and nothing was queued; it is free again at {}",
         midnight.strftime("%F 00:00 UTC")
     );
     Refusal::new(Reason::QuotaExceeded, problem).retry(wait)
@@ -308,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_redis_a_share_of_what_is_left_is_granted() {
+    async fn without_redis_each_ingest_gets_a_share_of_the_remaining_quota() {
         let quotas = Quotas {
             messages_per_day: Some(20),
             ..Quotas::default()
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_message_to_many_makes_those_after_it_wait() {
+    async fn a_message_with_many_recipients_delays_later_messages() {
         let quotas = Quotas {
             messages_per_second: Some(10),
             ..Quotas::default()

@@ -362,7 +362,7 @@ pub(crate) fn fuzz(octets: &[u8]) {
             same.bytes == made.bytes && same.from == made.from,
             "not canonical"
         ),
-        Err(why) => panic!("what was made canonical is refused: {why}"),
+        Err(why) => panic!("the canonical message is refused: {why}"),
     }
 }
 

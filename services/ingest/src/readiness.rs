@@ -4,7 +4,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures_util::future::join;
-use queue::{Condition, Publisher, Queue, SetupError};
+use queue::{ClusterStatus, Publisher, Queue, SetupError};
 use runtime::{ServiceHealth, Shutdown};
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
@@ -12,19 +12,20 @@ use tonic_health::server::HealthReporter;
 use crate::metrics::QueueState;
 use crate::refusal::{Reason, Refusal};
 
-/// How often the servers are asked; also at once when the connection was made anew.
-const EVERY: Duration = Duration::from_secs(5);
-/// The part of a server's storage beyond which nothing is accepted. After its disk is full a nats-server needs a
-/// restart, and what is accepted already still needs room to be deferred.
-const FULL: f64 = 0.8;
+/// How often the nats-servers are checked. A reconnect also triggers a check.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Mail is refused from this storage usage on. A nats-server needs a restart after its disk was
+/// full, and accepted jobs still need space to be deferred.
+const MAX_STORAGE_USAGE: f64 = 0.8;
 
-/// How long after there is room again it is looked for what was due before, at least: longer than the broker may be behind.
-const ROUSED_AFTER: Duration = Duration::from_secs(15);
+/// The minimum delay before a scan for overdue schedules. It is longer than nats-server's own lag
+/// in firing them.
+const REPUBLISH_DELAY: Duration = Duration::from_secs(15);
 
-/// What the health service knows by name; the empty one is all of it.
+/// The service names for gRPC health checks. The empty name means the whole server.
 const SERVICES: [&str; 3] = ["", "postrider.v1.Submission", "postrider.v1.Messages"];
 
-/// What a caller is told whose message finds no room on the nats-servers.
+/// The error text for clients when the storage of the nats-servers is full.
 pub(crate) const STORAGE_FULL: &str = "the nats-server's file storage is full and nothing was queued; try again later, or \
      raise max_file_store in its jetstream block";
 
@@ -67,7 +68,7 @@ impl Readiness {
         Self(Arc::new(RwLock::new(State::Ready)))
     }
 
-    /// Refuses where a message could be accepted and lost.
+    /// Returns a refusal unless the queue can store messages safely.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         let (reason, problem) = match self.get() {
             State::Ready => return Ok(()),
@@ -91,13 +92,13 @@ impl Readiness {
                  restart the nats-server, and try again",
             ),
         };
-        Err(Refusal::new(reason, problem).retry(EVERY))
+        Err(Refusal::new(reason, problem).retry(CHECK_INTERVAL))
     }
 
     /// Waits until it is in one of `states`.
-    async fn becomes(&self, states: &[State]) {
+    async fn wait_for(&self, states: &[State]) {
         while !states.contains(&self.get()) {
-            tokio::time::sleep(EVERY / 2).await;
+            tokio::time::sleep(CHECK_INTERVAL / 2).await;
         }
     }
 
@@ -105,22 +106,22 @@ impl Readiness {
         *self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in that the connection is gone.
+    /// Records that the connection to NATS is lost.
     fn disconnected(&self) {
         self.set(State::Disconnected);
     }
 
-    /// Takes in what the servers said; servers that did not answer change nothing.
-    fn update(&self, checked: &Result<Condition, SetupError>) {
+    /// Sets the state from the result of a check. Servers that did not answer change nothing.
+    fn update(&self, checked: &Result<ClusterStatus, SetupError>) {
         let state = match checked {
-            Ok(Condition {
+            Ok(ClusterStatus {
                 write_error: Some(error),
                 ..
             }) => {
                 tracing::debug!(error, "no nats-server can write");
                 State::Unwritable
             }
-            Ok(condition) if condition.fullness >= FULL => State::Full,
+            Ok(condition) if condition.fullness >= MAX_STORAGE_USAGE => State::Full,
             Ok(_) => State::Ready,
             Err(error) if error.is_not_durable() => {
                 if self.get() != State::NotDurable {
@@ -148,7 +149,7 @@ impl Readiness {
             // Logged with its cause.
             State::NotDurable => {}
             State::Disconnected => tracing::warn!("no nats-server is connected, refusing mail"),
-            // Logged with what is missing.
+            // Logged with the missing streams.
             State::Incomplete => {}
             State::Full => tracing::error!("queue storage nearly full, refusing mail"),
             State::Unwritable => tracing::error!("no nats-server can write, refusing mail"),
@@ -156,7 +157,7 @@ impl Readiness {
     }
 }
 
-/// Asks the servers again and again, and tells callers and operators.
+/// Checks the nats-servers periodically, and reports the state to clients and operators.
 pub(crate) async fn watch(
     queue: Queue,
     readiness: Readiness,
@@ -170,21 +171,21 @@ pub(crate) async fn watch(
         tokio::select! {
             () = shutdown.requested() => break,
             changed = connections.changed() => if changed.is_err() { break },
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        look(&queue, &readiness, &reporter.queue).await;
+        check_queue(&queue, &readiness, &reporter.queue).await;
         reporter.report(readiness.get()).await;
     }
     reporter.report(State::Disconnected).await;
     reporter.operators.not_ready("is shutting down");
-    // Who watches keeps its connection open until then, and with it the process.
+    // This ends the health watches. Their open connections would delay the shutdown.
     for service in SERVICES {
         reporter.callers.clear_service_status(service).await;
     }
 }
 
-/// Asks the servers once, and makes the streams anew where they are gone.
-async fn look(queue: &Queue, readiness: &Readiness, state: &QueueState) {
+/// Checks the nats-servers once, and recreates missing streams.
+async fn check_queue(queue: &Queue, readiness: &Readiness, state: &QueueState) {
     if !queue.is_connected() {
         return readiness.disconnected();
     }
@@ -200,7 +201,7 @@ async fn look(queue: &Queue, readiness: &Readiness, state: &QueueState) {
             );
             readiness.set(State::Incomplete);
             if let Err(error) = queue.set_up().await {
-                return tracing::warn!(%error, "streams not made yet, trying again");
+                return tracing::warn!(%error, "streams not created yet, trying again");
             }
         }
         Err(error) => tracing::debug!(%error, "streams not listed"),
@@ -211,45 +212,50 @@ async fn look(queue: &Queue, readiness: &Readiness, state: &QueueState) {
     readiness.update(&checked);
 }
 
-/// Sees to it that what came due while there was no room is sent once there is; also what did before this process began.
-pub(crate) async fn rouse(publisher: Publisher, readiness: Readiness, shutdown: Shutdown) {
-    let rousing = async {
+/// Republishes schedules that became due while the storage was full. Scans at startup, and whenever
+/// the storage has been full or unwritable.
+pub(crate) async fn republish_overdue(
+    publisher: Publisher,
+    readiness: Readiness,
+    shutdown: Shutdown,
+) {
+    let republishing = async {
         loop {
-            // What fires while all are listed hides others, so it is looked twice.
-            let (mut looked, mut pause) = (0, ROUSED_AFTER);
-            while looked < 2 {
-                // Also while it is nearly full: it may be what is overdue that fills it.
-                readiness.becomes(&[State::Ready, State::Full]).await;
+            // A schedule that fires during a scan can hide others, so scan twice.
+            let (mut scans, mut pause) = (0, REPUBLISH_DELAY);
+            while scans < 2 {
+                // Also scan while the storage is nearly full: overdue schedules may be the cause.
+                readiness.wait_for(&[State::Ready, State::Full]).await;
                 tokio::time::sleep(pause).await;
                 let (is_ready, began) = (readiness.get() == State::Ready, Instant::now());
-                match publisher.rouse_overdue().await {
+                match publisher.republish_overdue().await {
                     Ok(schedules) => {
-                        looked = if is_ready { looked + 1 } else { 0 };
+                        scans = if is_ready { scans + 1 } else { 0 };
                         tracing::info!(schedules, "looked for overdue schedules");
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "overdue schedules not looked for, trying later")
+                        tracing::debug!(%error, "scan for overdue schedules failed, trying later")
                     }
                 }
-                // Where much waits that is not due, a look takes long, and the broker has other things to do.
-                pause = ROUSED_AFTER.max(10 * began.elapsed());
+                // With many schedules a scan is slow. Limit the load on nats-server.
+                pause = REPUBLISH_DELAY.max(10 * began.elapsed());
             }
-            readiness.becomes(&[State::Full, State::Unwritable]).await;
+            readiness.wait_for(&[State::Full, State::Unwritable]).await;
         }
     };
     tokio::select! {
-        () = rousing => {}
+        () = republishing => {}
         () = shutdown.requested() => {}
     }
 }
 
-/// Tells whether messages are accepted.
+/// Reports whether ingest accepts messages.
 pub(crate) struct Reporter {
-    /// By gRPC's health service.
+    /// The gRPC health service.
     pub(crate) callers: HealthReporter,
-    /// By the admin port.
+    /// The readiness check on the admin port.
     pub(crate) operators: ServiceHealth,
-    /// By its metrics.
+    /// The metrics.
     pub(crate) queue: QueueState,
 }
 
@@ -276,7 +282,7 @@ impl Reporter {
 mod tests {
     use super::*;
 
-    fn refused_after(checked: Result<Condition, SetupError>) -> Option<Reason> {
+    fn refused_after(checked: Result<ClusterStatus, SetupError>) -> Option<Reason> {
         let readiness = Readiness::ready();
         readiness.update(&checked);
         readiness.check().err().map(|refusal| refusal.reason())
@@ -290,18 +296,18 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_down_stops_nothing() {
-        let condition = Condition {
+    fn mail_is_accepted_while_a_server_is_unreachable() {
+        let condition = ClusterStatus {
             fullness: 0.1,
-            unasked: Some(unreachable()),
-            ..Condition::default()
+            unreachable: Some(unreachable()),
+            ..ClusterStatus::default()
         };
         assert_eq!(refused_after(Ok(condition)), None);
         assert_eq!(refused_after(Err(unreachable())), None);
     }
 
     #[test]
-    fn a_server_that_syncs_lazily_or_is_full_stops_everything() {
+    fn mail_is_refused_while_the_queue_is_unsafe_or_full() {
         let lazy = SetupError::LazySync {
             monitor: "http://n1:8222".into(),
         };
@@ -316,14 +322,14 @@ mod tests {
             version: "2.14.6".into(),
         };
         assert_eq!(refused_after(Err(partial)), Some(Reason::QueueNotDurable));
-        let full = Condition {
+        let full = ClusterStatus {
             fullness: 0.81,
-            ..Condition::default()
+            ..ClusterStatus::default()
         };
         assert_eq!(refused_after(Ok(full)), Some(Reason::QueueFull));
-        let broken = Condition {
+        let broken = ClusterStatus {
             write_error: Some("no space left on device".into()),
-            ..Condition::default()
+            ..ClusterStatus::default()
         };
         assert_eq!(refused_after(Ok(broken)), Some(Reason::QueueNotWritable));
         let silent = SetupError::CannotWrite {

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_field_says_who_came_and_never_more_than_one_field() {
+    fn the_field_names_the_client_and_resists_header_injection() {
         let mut received = Received {
             name: "web1".into(),
             address: "10.1.2.3".parse().unwrap(),

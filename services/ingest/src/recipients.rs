@@ -10,25 +10,26 @@ use model::{Address, AddressError};
 use crate::refusal::{Reason, Refusal};
 use crate::violations::{Violations, quoted};
 
-/// Octets of problems after which an answer only says that an address is none: one that is too long reaches no client.
-const ENOUGH: usize = 900;
-/// The most characters of a malformed address that are said back.
-const SHOWN: usize = 254;
+/// The bytes of detailed errors for one message. Further addresses get a short text, because
+/// clients cannot read a very large answer.
+const DETAIL_BUDGET: usize = 900;
+/// An answer repeats at most this many characters of a malformed address.
+const MAX_ECHOED_CHARS: usize = 254;
 
-/// For each recipient of a request, in its order, what becomes of it.
+/// The result of the check for each recipient, in the order of the request.
 #[derive(Debug)]
 pub(crate) struct RequestedRecipients(Vec<RequestedRecipient>);
 
 #[derive(Debug)]
 enum RequestedRecipient {
-    /// It is the address at this index, perhaps once more.
+    /// An index into the valid addresses. Repeated addresses share one.
     Address(usize),
-    /// It is no address.
+    /// The address is malformed.
     Refused(SubmittedRecipient),
 }
 
 impl RequestedRecipients {
-    /// The answers in the order of the request, out of one for each address.
+    /// Expands the answers for the valid addresses into one for each recipient of the request.
     pub(crate) fn answers(&self, of_addresses: Vec<SubmittedRecipient>) -> Vec<SubmittedRecipient> {
         let is_at = |index, requested: &RequestedRecipient| match requested {
             RequestedRecipient::Address(at) => *at == index,
@@ -45,7 +46,7 @@ impl RequestedRecipients {
     }
 }
 
-/// The addresses in `texts`, each once. Where there is none at all, that is a violation.
+/// Parses `texts` and removes duplicates. Adds violations only if no address is valid.
 pub(crate) fn recipients(
     texts: &[String],
     violations: &mut Violations,
@@ -57,7 +58,7 @@ pub(crate) fn recipients(
     let has_addresses = read.iter().any(Result::is_ok);
     let mut addresses = Vec::with_capacity(texts.len());
     let mut known = HashMap::with_capacity(texts.len());
-    let (mut requested, mut told) = (Vec::with_capacity(texts.len()), 0);
+    let (mut requested, mut detail_bytes) = (Vec::with_capacity(texts.len()), 0);
     for (index, (text, read)) in texts.iter().zip(read).enumerate() {
         requested.push(match read {
             Ok(address) => {
@@ -68,7 +69,7 @@ pub(crate) fn recipients(
                 RequestedRecipient::Address(*at)
             }
             Err(problem) if has_addresses => {
-                RequestedRecipient::Refused(refused(text, &problem, &mut told))
+                RequestedRecipient::Refused(refused(text, &problem, &mut detail_bytes))
             }
             Err(problem) => {
                 let problem = format!("{} {problem}", quoted(text));
@@ -80,15 +81,15 @@ pub(crate) fn recipients(
     (addresses, RequestedRecipients(requested))
 }
 
-fn refused(text: &str, problem: &AddressError, told: &mut usize) -> SubmittedRecipient {
+fn refused(text: &str, problem: &AddressError, detail_bytes: &mut usize) -> SubmittedRecipient {
     let mut detail = problem.to_string();
-    if *told + detail.len() > ENOUGH {
+    if *detail_bytes + detail.len() > DETAIL_BUDGET {
         detail = "is not an address".to_owned();
     } else {
-        *told += detail.len();
+        *detail_bytes += detail.len();
     }
     SubmittedRecipient {
-        recipient: text.chars().take(SHOWN).collect(),
+        recipient: text.chars().take(MAX_ECHOED_CHARS).collect(),
         job_id: String::new(),
         error: Some(Refusal::new(Reason::InvalidField, detail).into()),
     }
@@ -141,7 +142,7 @@ mod tests {
         );
     }
 
-    /// An answer of more than 4 MiB is read by no client, who would send all of it again: see `check_batch`.
+    /// A client cannot read more than 4 MiB, and would send everything again: see `check_batch`.
     #[test]
     fn many_bad_addresses_make_no_long_answer() {
         let long = "x".repeat(10_000);
@@ -150,8 +151,8 @@ mod tests {
         let (_, requested) = read(&texts).unwrap();
         let answers = requested.answers(vec![SubmittedRecipient::default()]);
         let errors = answers.iter().filter_map(|answer| answer.error.as_ref());
-        let octets: usize = errors.map(|error| error.detail.len()).sum();
-        assert!(octets < 999 * 18 + 1000, "{octets}");
+        let bytes: usize = errors.map(|error| error.detail.len()).sum();
+        assert!(bytes < 999 * 18 + 1000, "{bytes}");
         assert_eq!(answers[1000].recipient.len(), 254);
     }
 }

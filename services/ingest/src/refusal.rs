@@ -7,12 +7,12 @@ mod smtp;
 
 use std::time::Duration;
 
-/// Why something is refused. Clients are written against the names.
+/// The reason for a refusal. Clients depend on the names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// A field is wrong, and stays so.
+    /// A field is invalid. A retry does not help.
     InvalidField,
-    /// The queue takes no message as large.
+    /// The message is too large for the queue.
     MessageTooLarge,
     /// The key was used for another message.
     IdempotencyKeyReused,
@@ -22,7 +22,7 @@ pub(crate) enum Reason {
     Suppressed,
     /// The tenant has sent as much as it may for now.
     QuotaExceeded,
-    /// The message exceeds what the tenant may send in one. No time changes that.
+    /// The message alone exceeds a quota. A retry does not help.
     MessageOverQuota,
     /// The queue has no room.
     QueueFull,
@@ -32,9 +32,9 @@ pub(crate) enum Reason {
     QueueNotWritable,
     /// The queue may have the message or not.
     QueueUnacknowledged,
-    /// The queue cannot be reached, and has nothing of the message.
+    /// The queue is unavailable. Nothing was queued.
     QueueUnavailable,
-    /// The tenant's calls take all the memory that one may have.
+    /// No memory is available to the tenant.
     Busy,
     /// The fault is ours.
     Internal,
@@ -71,7 +71,7 @@ pub(crate) struct FieldFault {
     pub(crate) problem: String,
 }
 
-/// The answer to what is not accepted.
+/// The error for a call, message or recipient that is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
 pub(crate) struct Refusal {
@@ -100,7 +100,7 @@ impl Refusal {
         }
     }
 
-    /// The same may be accepted `after` a while.
+    /// Adds the hint that a retry may succeed `after` this time.
     #[must_use]
     pub(crate) fn retry(self, after: Duration) -> Self {
         Self {

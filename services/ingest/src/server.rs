@@ -37,7 +37,7 @@ use crate::memory::Memory;
 use crate::messages::MessagesService;
 use crate::metrics::{QueueState, Tally};
 use crate::operations::{Jobs, OperationsService, Orders, Overview};
-use crate::quotas::Meter;
+use crate::quotas::QuotaMeter;
 use crate::readiness::{Readiness, Reporter};
 use crate::smtp_submission::SmtpListeners;
 use crate::submission::{SubmissionAgent, SubmissionService};
@@ -144,7 +144,7 @@ impl Ingest {
         tracing::info!(address = %listener.local_addr()?, "ingest listening");
         let clients = Tasks::new(shutdown.clone());
         smtp.serve(&config, keys, agent, Arc::clone(&memory), &clients)?;
-        let room = memory.of_connections();
+        let room = memory.connection_budget();
         connections::serve(listener, tls.transpose()?, routes, room, &clients).await;
         if clients.finish(drain_deadline).await.is_err() {
             tracing::warn!("calls still open at the deadline, ending them");
@@ -203,22 +203,19 @@ async fn open(
         tasks.shutdown().clone(),
     );
     tasks.spawn("watch readiness", watch);
-    let rouse = readiness::rouse(
+    let republish_overdue = readiness::republish_overdue(
         deps.queue.publisher(),
         readiness.clone(),
         tasks.shutdown().clone(),
     );
-    tasks.spawn("rouse what is overdue", rouse);
+    tasks.spawn("republish overdue schedules", republish_overdue);
     let (list, clock) = (deps.suppressions.clone(), Arc::clone(&deps.clock));
     let suppressions = suppressions::start(list, &deps.queue, clock, memory, tasks).await?;
     let operations = operations(&config, deps, tenants.clone(), tasks).await?;
     let largest_call = Memory::largest_call(config.memory);
     let agent = agent(config, memory, deps, readiness, alignment, quotas, tasks).await?;
     let bouncer = bouncer(deps, directory, agent.clone())?;
-    tasks.spawn(
-        "tell senders of failures",
-        bouncer.run(tasks.shutdown().clone()),
-    );
+    tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let services = Routes::new(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
@@ -250,14 +247,14 @@ fn keys(
 }
 
 /// What counts the messages of tenants that have quotas, and the task that counts ingests.
-fn quotas(deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> Meter {
+fn quotas(deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> QuotaMeter {
     let (ingests, count_ingests) = deps.queue.ingests();
     let until = tasks.shutdown().token();
     tasks.spawn(
         "count ingest services",
         until.run_until_cancelled_owned(count_ingests),
     );
-    Meter::new(
+    QuotaMeter::new(
         directory,
         deps.history.clone(),
         ingests,
@@ -369,7 +366,7 @@ async fn agent(
     deps: &Deps,
     readiness: Readiness,
     alignment: Alignment,
-    quotas: Meter,
+    quotas: QuotaMeter,
     tasks: &Tasks,
 ) -> anyhow::Result<SubmissionAgent> {
     let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
@@ -390,7 +387,7 @@ async fn agent(
         lanes: LaneChooser::new(deps.queue.lanes().clone(), backlogs),
         publisher: deps.queue.publisher(),
         blobs,
-        copy_memory: CopyMemory::new(memory.of_copies(), deps.queue.lanes()),
+        copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
         events,
         failures: deps.queue.failures(),
         events_are_stuck: AtomicBool::new(false),

@@ -21,22 +21,23 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use self::key_order::{KeyOrder, Turn};
 use crate::accept::Acceptor;
 use crate::auth::tenant_of;
-use crate::intake::Shares;
-use crate::memory::Share;
+use crate::intake::MessagePermits;
+use crate::memory::Permit;
 use crate::metrics::Tally;
 use crate::origin::Origin;
 use crate::refusal::{Reason, Refusal};
 use crate::violations::{Violations, status};
 
-/// Messages of one batch or stream in hand at once.
-const IN_HAND: usize = 256;
-/// The most messages of one batch.
+/// The maximum number of messages in progress for one batch or stream.
+const MAX_IN_PROGRESS: usize = 256;
+/// The maximum number of messages in a batch.
 const BATCH_LIMIT: usize = 500;
-/// The longest answer that clients read unless they are told to read more (gRPC's default).
+/// The largest answer that gRPC clients read by default, in bytes.
 const ANSWER_LIMIT: usize = 4 << 20;
-/// What an answer has beside the address of a recipient, and of a message, which may be refused in so many words.
-const ANSWER_TO_RECIPIENT: usize = 48;
-const ANSWER_TO_MESSAGE: usize = 1100;
+/// The estimated size of an answer: for each recipient, without its address, and for each message,
+/// with a possible error text.
+const ANSWER_BYTES_PER_RECIPIENT: usize = 48;
+const ANSWER_BYTES_PER_MESSAGE: usize = 1100;
 
 /// The service `postrider.v1.Submission`.
 pub(crate) struct SubmissionService {
@@ -44,8 +45,10 @@ pub(crate) struct SubmissionService {
     pub(crate) shutdown: Shutdown,
 }
 
-/// Accepts messages (RFC 6409), whatever protocol they come by, each in a task of its own. A call is polled only while its client reads
-/// and is connected, and others may have their messages stored by whoever stores this one's.
+/// Accepts messages (RFC 6409) for all protocols, each in its own task.
+///
+/// A call is polled only while its client is connected and reads. The work must not stop with it,
+/// because the future that stores one message may also store those of other clients.
 #[derive(Clone)]
 pub(crate) struct SubmissionAgent {
     pub(crate) acceptor: Arc<Acceptor>,
@@ -57,8 +60,8 @@ pub(crate) struct SubmissionAgent {
 }
 
 impl SubmissionAgent {
-    /// For one call, which the client may trace.
-    fn of_call(&self, metadata: &MetadataMap) -> Self {
+    /// An agent that continues the client's trace of this call, if there is one.
+    fn for_call(&self, metadata: &MetadataMap) -> Self {
         let traceparent = metadata.get("traceparent");
         let traceparent = traceparent.and_then(|value| value.to_str().ok());
         Self {
@@ -67,19 +70,19 @@ impl SubmissionAgent {
         }
     }
 
-    /// Accepts a message that takes this much of the memory; `None` where the call has that.
+    /// Accepts a message, and then releases `memory`. Pass `None` if the caller keeps the permit.
     pub(crate) async fn accept(
         &self,
         tenant: &Tenant,
         request: SubmitRequest,
         origin: Origin,
-        memory: Option<Share>,
+        memory: Option<Permit>,
     ) -> Result<SubmitResponse, Refusal> {
         let (acceptor, tenant) = (Arc::clone(&self.acceptor), tenant.clone());
         let tally = Arc::clone(&self.tally);
         let span = self.traces.begin("submit", self.traceparent.as_deref());
         let accepting = async move {
-            let _until_accepted = memory;
+            let _permit = memory;
             let submission = tally.begin(&request);
             let answer = acceptor.accept(&tenant, request, origin).await;
             tally.end(&submission, &tenant, &answer);
@@ -89,7 +92,7 @@ impl SubmissionAgent {
             .tasks
             .spawn("accept", telemetry::within(span, accepting));
         accepting.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a message was not accepted");
+            tracing::error!(%error, "accept task failed, the message may be queued or not");
             let problem = "the message could not be handled, and may be queued or not; repeat the call under the same \
                            idempotency key";
             Err(Refusal::new(Reason::Internal, problem))
@@ -106,7 +109,7 @@ impl Submission for SubmissionService {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitResponse>, Status> {
         let tenant = tenant_of(&request)?;
-        let agent = self.agent.of_call(request.metadata());
+        let agent = self.agent.for_call(request.metadata());
         let accept = agent.accept(&tenant, request.into_inner(), Origin::Api, None);
         let accepted = accept.await?;
         Ok(Response::new(accepted))
@@ -117,7 +120,7 @@ impl Submission for SubmissionService {
         request: Request<SubmitBatchRequest>,
     ) -> Result<Response<SubmitBatchResponse>, Status> {
         let tenant = tenant_of(&request)?;
-        let agent = self.agent.of_call(request.metadata());
+        let agent = self.agent.for_call(request.metadata());
         let messages = request.into_inner().messages;
         check_batch(&messages)?;
         let mut order = KeyOrder::default();
@@ -126,7 +129,7 @@ impl Submission for SubmissionService {
                 let turn = order.turn(&message.idempotency_key);
                 accept(&agent, &tenant, message, None, turn)
             })
-            .buffered(IN_HAND)
+            .buffered(MAX_IN_PROGRESS)
             .collect()
             .await;
         Ok(Response::new(SubmitBatchResponse { results }))
@@ -139,32 +142,32 @@ impl Submission for SubmissionService {
         request: Request<Streaming<SubmitStreamRequest>>,
     ) -> Result<Response<SubmitStreamStream>, Status> {
         let tenant = tenant_of(&request)?;
-        let shares = request.extensions().get::<Shares>().cloned();
-        let shares = shares.unwrap_or_default();
-        let agent = self.agent.of_call(request.metadata());
-        let broken = Arc::new(OnceLock::new());
-        let noted = Arc::clone(&broken);
+        let permits = request.extensions().get::<MessagePermits>().cloned();
+        let permits = permits.unwrap_or_default();
+        let agent = self.agent.for_call(request.metadata());
+        let input_error = Arc::new(OnceLock::new());
+        let first_error = Arc::clone(&input_error);
         let shutdown = self.shutdown.clone();
         let requested = async move { shutdown.requested().await };
         let messages = request
             .into_inner()
             .take_until(Box::pin(requested))
-            // The first error ends the input; what was read before it is still answered.
+            // The first error ends the input. Messages before it are still answered.
             .scan((), move |(), message| {
-                future::ready(message.map_err(|status| noted.set(status)).ok())
+                future::ready(message.map_err(|status| first_error.set(status)).ok())
             })
-            .map(move |message| (message, shares.next()));
+            .map(move |message| (message, permits.next()));
         let answers = stream_answers(agent, tenant, messages);
-        let ending = ending(broken, self.shutdown.clone());
-        Ok(Response::new(Box::pin(answers.chain(ending))))
+        let final_status = final_status(input_error, self.shutdown.clone());
+        Ok(Response::new(Box::pin(answers.chain(final_status))))
     }
 }
 
-/// The answer to each message, as it comes.
+/// Answers each message, in the order of completion.
 fn stream_answers(
     agent: SubmissionAgent,
     tenant: Tenant,
-    messages: impl Stream<Item = (SubmitStreamRequest, Option<Share>)> + Send,
+    messages: impl Stream<Item = (SubmitStreamRequest, Option<Permit>)> + Send,
 ) -> impl Stream<Item = Result<SubmitStreamResponse, Status>> + Send {
     let mut order = KeyOrder::default();
     messages
@@ -181,28 +184,30 @@ fn stream_answers(
                 })
             }
         })
-        .buffer_unordered(IN_HAND)
+        .buffer_unordered(MAX_IN_PROGRESS)
 }
 
-/// Why the stream ended, behind its last answer, where it was not the caller who ended it.
-fn ending(
-    broken: Arc<OnceLock<Status>>,
+/// The error that follows the last answer if an input error or a shutdown ended the stream.
+fn final_status(
+    input_error: Arc<OnceLock<Status>>,
     shutdown: Shutdown,
 ) -> impl Stream<Item = Result<SubmitStreamResponse, Status>> + Send {
     let reason = move || {
-        let goodbye = || {
-            let problem = "the server is shutting down; send what was not answered to another one";
+        let shutting_down = || {
+            let problem =
+                "the server is shutting down; send the unanswered messages to another server";
             status(Code::Unavailable, "SHUTTING_DOWN", problem)
         };
-        broken
+        input_error
             .get()
             .cloned()
-            .or_else(|| shutdown.is_requested().then(goodbye))
+            .or_else(|| shutdown.is_requested().then(shutting_down))
     };
     stream::once(async move { reason() }).filter_map(|reason| future::ready(reason.map(Err)))
 }
 
-/// Whether it is as large as a batch may be, and so is the answer: a caller who cannot read that would send all of it again.
+/// Checks the size of the batch and of its answer. A client that cannot read the answer would send
+/// the whole batch again.
 fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
     let (mut violations, count) = (Violations::default(), messages.len());
     if count == 0 {
@@ -215,8 +220,8 @@ fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
         );
     }
     let recipients = messages.iter().flat_map(|message| &message.recipients);
-    let sizes = recipients.map(|recipient| recipient.len() + ANSWER_TO_RECIPIENT);
-    if sizes.sum::<usize>() + count * ANSWER_TO_MESSAGE > ANSWER_LIMIT {
+    let sizes = recipients.map(|recipient| recipient.len() + ANSWER_BYTES_PER_RECIPIENT);
+    if sizes.sum::<usize>() + count * ANSWER_BYTES_PER_MESSAGE > ANSWER_LIMIT {
         let problem = "have too many recipients together, so the answer would be larger than the 4 MiB that clients \
              read; split the batch";
         violations.add("messages", problem);
@@ -224,15 +229,15 @@ fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
     violations.finish(Some(()))
 }
 
-/// One message of several, when its turn comes: its refusal is a result, and not the end of the call.
+/// Accepts one message of a batch or stream, in its turn. A refusal does not end the call.
 async fn accept(
     agent: &SubmissionAgent,
     tenant: &Tenant,
     message: SubmitRequest,
-    memory: Option<Share>,
+    memory: Option<Permit>,
     mut turn: Turn,
 ) -> SubmitResult {
-    turn.comes().await;
+    turn.wait().await;
     let outcome = match agent.accept(tenant, message, Origin::Api, memory).await {
         Ok(accepted) => Outcome::Accepted(accepted),
         Err(refused) => Outcome::Refused(refused.into()),
@@ -267,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_whose_answer_no_client_would_read_is_refused() {
+    fn a_batch_is_refused_if_its_answer_could_exceed_4_mib() {
         let batch = |recipients| {
             let message = SubmitRequest {
                 recipients: vec!["a@b.example".into(); recipients],
@@ -275,12 +280,12 @@ mod tests {
             };
             vec![message; BATCH_LIMIT]
         };
-        for (recipients, is_taken) in [(1, true), (120, true), (130, false), (1000, false)] {
+        for (recipients, is_accepted) in [(1, true), (120, true), (130, false), (1000, false)] {
             let messages = batch(recipients);
             let results = messages.iter().map(answer).collect();
             let length = SubmitBatchResponse { results }.encoded_len();
-            assert_eq!(check_batch(&messages).is_ok(), is_taken, "{recipients}");
-            assert!(!is_taken || length < ANSWER_LIMIT, "{length}");
+            assert_eq!(check_batch(&messages).is_ok(), is_accepted, "{recipients}");
+            assert!(!is_accepted || length < ANSWER_LIMIT, "{length}");
         }
     }
 }

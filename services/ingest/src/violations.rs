@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_in_milliseconds_is_told() {
+    fn a_time_in_milliseconds_is_refused_with_a_hint() {
         let read = |seconds, nanos| read_time(&prost_types::Timestamp { seconds, nanos });
         let time = read(1_800_000_000, 999_999_999).unwrap();
         assert_eq!(time.as_second(), 1_800_000_000);
@@ -134,7 +134,7 @@ mod tests {
 
     /// An answer with longer headers reaches few clients: they say that the call failed, and not why.
     #[test]
-    fn however_much_is_wrong_the_answer_fits_into_headers() {
+    fn any_number_of_violations_fits_into_headers() {
         for text in [" customer@example.com", &" größe".repeat(40)] {
             let mut violations = Violations::default();
             for index in 0..1000 {

@@ -38,7 +38,7 @@ impl WatchFilter {
             if known == v1::EventKind::Unspecified {
                 violations.add(
                     format!("kinds[{index}]"),
-                    format!("{kind} is no kind of event"),
+                    format!("{kind} is not a kind of event"),
                 );
             }
         }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_that_is_none_is_named() {
+    fn an_invalid_start_is_refused_by_name() {
         let in_milliseconds = prost_types::Timestamp {
             seconds: 1_766_476_800_000,
             nanos: 0,

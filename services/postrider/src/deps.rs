@@ -37,7 +37,7 @@ pub(crate) async fn queue(
     queue
         .check_budget(&condition)
         .context("prepare the queue")?;
-    if let Some(error) = condition.unasked {
+    if let Some(error) = condition.unreachable {
         tracing::warn!(%error, "not every nats-server could be asked whether it syncs");
     }
     if config.nats.is_lazy() {
@@ -67,7 +67,7 @@ where
             Err(error) => error,
         };
         let in_time = tokio::time::Instant::now() < deadline && !shutdown.is_requested();
-        if !error.is_passing() || !in_time {
+        if !error.is_transient() || !in_time {
             return Err(anyhow::Error::new(error).context("prepare the queue"));
         }
         tracing::warn!(%error, "queue not ready, trying again");

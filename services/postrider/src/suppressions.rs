@@ -1,6 +1,6 @@
 //! The suppression list in the memory of this process, shared by all its services.
 
-use queue::{Queue, StoredShard, SuppressionNews};
+use queue::{Queue, StoredShard, SuppressionUpdate};
 use runtime::{Shutdown, Tasks};
 use suppression::Suppressions;
 use tokio::sync::watch;
@@ -9,10 +9,10 @@ use tokio::sync::watch;
 pub(crate) async fn follow(queue: &Queue, tasks: &Tasks, shutdown: &Shutdown) -> Suppressions {
     let (known, loaded) = (Suppressions::default(), watch::Sender::new(false));
     let (list, is_loaded) = (known.clone(), loaded.clone());
-    let following = queue.follow_suppressions(move |news| match news {
-        SuppressionNews::Begins { secret } => begin(&list, secret),
-        SuppressionNews::Shard { number, stored } => learn(&list, number, stored),
-        SuppressionNews::Current => {
+    let following = queue.follow_suppressions(move |update| match update {
+        SuppressionUpdate::Reset { secret } => begin(&list, secret),
+        SuppressionUpdate::Shard { number, stored } => learn(&list, number, stored),
+        SuppressionUpdate::CaughtUp => {
             is_loaded.send_replace(true);
         }
     });
@@ -40,7 +40,7 @@ fn begin(known: &Suppressions, secret: u64) {
 }
 
 fn learn(known: &Suppressions, number: u16, stored: StoredShard) {
-    match api::decode_shard(stored.octets) {
+    match api::decode_shard(stored.bytes) {
         Ok(shard) => known.learn(number, stored.revision, &shard),
         Err(error) => {
             tracing::error!(%error, number, "part of the suppression list cannot be read, using its last known state: \

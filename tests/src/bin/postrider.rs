@@ -1,4 +1,5 @@
-//! The program under test: the same `main` and allocator as the one binary's, with a hook that some recipients are poison to.
+//! The program under test. It has the real `main` and allocator, and a hook that crashes on some
+//! recipients.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ impl Hook for Poison {
     fn before_attempt(&self, job: &Job) {
         let recipient = job.recipient.to_string();
         if recipient.starts_with("poison-panic@") {
-            // A panic that prints nothing: what stands in a log and is not a log line fails a test.
+            // This panic prints nothing, because output that is not a log line fails a test.
             std::panic::resume_unwind(Box::new("poison"));
         }
         if recipient.starts_with("poison-abort@") {

@@ -1,7 +1,7 @@
 //! What stands on each dashboard.
 
 use delivery::metrics::{
-    ATTEMPT_DURATION, CONNECTIONS, IN_HAND, LATENCY, LOCAL_LIMITS, OUTCOMES, REFUSALS,
+    ACTIVE_JOBS, ATTEMPT_DURATION, CONNECTIONS, LATENCY, LOCAL_LIMITS, OUTCOMES, REFUSALS,
     SOURCE_OUTCOMES, TENANT_OUTCOMES, WAITING,
 };
 use feedback::metrics::{REPORTS, TENANT_EVENTS};
@@ -353,7 +353,7 @@ fn queue() -> Dashboard {
             Panel::lines(
                 "Jobs in progress in workers",
                 COUNT,
-                vec![(shown(&IN_HAND).sum(&["instance"]), "{{instance}}")],
+                vec![(shown(&ACTIVE_JOBS).sum(&["instance"]), "{{instance}}")],
             ),
             Panel::lines(
                 "Processors",

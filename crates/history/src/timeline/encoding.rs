@@ -25,17 +25,17 @@ pub(super) fn value(entry: &TimelineEntry) -> Bytes {
     value.freeze()
 }
 
-/// An event as it was read: its place in the order, its field, and itself.
-pub(super) struct Stored {
+/// An event from a job's hash, with its sort key and its field.
+pub(super) struct StoredEvent {
     order: i64,
     pub(super) field: Bytes,
     event: Bytes,
 }
 
-/// What a job's hash holds: its message and its events in order. None where there is no such hash.
+/// Decodes a job's hash into its message and its sorted events. `None` if the hash does not exist.
 pub(super) fn decode(
     fields: Vec<(Bytes, Bytes)>,
-) -> Result<Option<(MessageId, Vec<Stored>)>, HistoryError> {
+) -> Result<Option<(MessageId, Vec<StoredEvent>)>, HistoryError> {
     if fields.is_empty() {
         return Ok(None);
     }
@@ -52,7 +52,7 @@ pub(super) fn decode(
     Ok(Some((message, events)))
 }
 
-/// The same as callers see it.
+/// Decodes a job's hash into a [`Timeline`].
 pub(super) fn timeline(fields: Vec<(Bytes, Bytes)>) -> Result<Option<Timeline>, HistoryError> {
     let decoded = decode(fields)?;
     Ok(decoded.map(|(message, events)| Timeline {
@@ -75,11 +75,11 @@ fn message_id(value: &[u8]) -> Result<MessageId, HistoryError> {
     Ok(MessageId::from_bytes(bytes))
 }
 
-fn stored(field: Bytes, value: Bytes) -> Result<Stored, HistoryError> {
+fn stored(field: Bytes, value: Bytes) -> Result<StoredEvent, HistoryError> {
     let (order, _) = value
         .split_first_chunk()
         .ok_or(HistoryError::Unreadable("an event without its time"))?;
-    Ok(Stored {
+    Ok(StoredEvent {
         order: i64::from_be_bytes(*order),
         field,
         event: value.slice(8..),

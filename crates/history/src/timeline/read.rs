@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use model::{JobId, MessageId, Tenant};
 
-use super::encoding::{self, Stored};
+use super::encoding::{self, StoredEvent};
 use super::{JOBS_OF_A_MESSAGE, Timeline};
 use crate::{History, HistoryError};
 
@@ -56,11 +56,11 @@ impl History {
         decoded.filter_map(Result::transpose).collect()
     }
 
-    /// What the hash at `key` holds, for those who change it.
+    /// Reads the events at `key` with their field names, for trimming.
     pub(super) async fn stored(
         &self,
         key: &str,
-    ) -> Result<Option<(MessageId, Vec<Stored>)>, HistoryError> {
+    ) -> Result<Option<(MessageId, Vec<StoredEvent>)>, HistoryError> {
         let mut read = redis::pipe();
         read.cmd("HGETALL").arg(key);
         let (fields,): (Fields,) = self.inner.link.run(&read).await?;

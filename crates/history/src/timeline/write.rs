@@ -10,8 +10,8 @@ use crate::completion::milliseconds;
 use crate::{History, HistoryError};
 
 /// Entries in one pipeline: few enough to be answered well within the deadline.
-const PIPELINED: usize = 250;
-/// How many events more than are kept a job may have before it is trimmed, so that trimming is rare.
+const ENTRIES_PER_PIPELINE: usize = 250;
+/// A timeline may exceed its limit by this many events, so that trimming is rare.
 const SLACK: usize = 16;
 
 impl History {
@@ -21,7 +21,7 @@ impl History {
     pub async fn append(&self, entries: &[TimelineEntry]) -> Result<(), HistoryError> {
         let mut sorted: Vec<&TimelineEntry> = entries.iter().collect();
         sorted.sort_by_key(|entry| (entry.message, entry.job));
-        for part in sorted.chunks(PIPELINED) {
+        for part in sorted.chunks(ENTRIES_PER_PIPELINE) {
             self.append_part(part).await?;
         }
         Ok(())
@@ -47,7 +47,8 @@ impl History {
         Ok(())
     }
 
-    /// Lists the jobs of `entries`, which are all of one message, under it, but for the one that is found without that (ADR 12).
+    /// Adds the jobs of `entries` to their message's sorted set, except the first job (ADR 12). All
+    /// entries belong to one message.
     fn index(&self, commands: &mut Pipeline, entries: &[&TimelineEntry]) {
         let is_listed = |entry: &&TimelineEntry| entry.job != entry.message.first_job_id();
         let entries: Vec<&TimelineEntry> = entries.iter().copied().filter(is_listed).collect();
@@ -66,24 +67,24 @@ impl History {
             list.arg(earliest).arg(job[0].job.to_string());
         }
         commands.add_command(list).ignore();
-        // Not before the last of its jobs: NX for a new list, GT for one that stands.
-        let kept = self.kept(entries.iter().copied());
+        // The set must live as long as all its jobs. NX sets the first TTL, and GT extends it.
+        let ttl_millis = self.ttl_millis(entries.iter().copied());
         for condition in ["NX", "GT"] {
             let mut expire = command("PEXPIRE", 4, 40 + key.len());
-            expire.arg(&key).arg(kept).arg(condition);
+            expire.arg(&key).arg(ttl_millis).arg(condition);
             commands.add_command(expire).ignore();
         }
     }
 
-    /// Writes `entries`, which are all of one job. Where that has been tried often, asks how many events it has, and answers
-    /// its key.
+    /// Writes `entries`, which belong to one job. If the job had many attempts, also requests the
+    /// length of its hash and returns its key.
     fn record(&self, commands: &mut Pipeline, entries: &[&TimelineEntry]) -> Option<String> {
         let first = entries[0];
         let job = first.job.to_string();
         let key = self.inner.keys.job(&first.tenant, first.job);
         let events: usize = entries.iter().map(|entry| entry.event.len()).sum();
-        let octets = 128 + 64 * entries.len() + events;
-        let mut write = command("HSET", 4 + 2 * entries.len(), octets);
+        let bytes = 128 + 64 * entries.len() + events;
+        let mut write = command("HSET", 4 + 2 * entries.len(), bytes);
         write.arg(&key).arg(MESSAGE).arg(first.message.as_bytes());
         for entry in entries {
             let field = encoding::field(entry, &job);
@@ -91,7 +92,9 @@ impl History {
         }
         commands.add_command(write).ignore();
         let mut expire = command("PEXPIRE", 3, 32 + key.len());
-        expire.arg(&key).arg(self.kept(entries.iter().copied()));
+        expire
+            .arg(&key)
+            .arg(self.ttl_millis(entries.iter().copied()));
         commands.add_command(expire).ignore();
         // An attempt leaves two events at most.
         let is_long = entries
@@ -103,8 +106,8 @@ impl History {
         })
     }
 
-    /// How long what `entries` speak of is remembered, in milliseconds.
-    fn kept<'a>(&self, entries: impl Iterator<Item = &'a TimelineEntry>) -> u64 {
+    /// The TTL for `entries`: the retention time, plus the longest wait until a job is due.
+    fn ttl_millis<'a>(&self, entries: impl Iterator<Item = &'a TimelineEntry>) -> u64 {
         let until_due = |entry: &TimelineEntry| {
             let until = entry.due?.duration_since(entry.at);
             Duration::try_from(until).ok()
@@ -113,7 +116,7 @@ impl History {
         milliseconds(self.inner.settings.retention + waits)
     }
 
-    /// Forgets the middle of a job's timeline.
+    /// Deletes the middle of a job's timeline.
     async fn trim(&self, key: &str) -> Result<(), HistoryError> {
         let Some((_, events)) = self.stored(key).await? else {
             return Ok(());
@@ -132,9 +135,9 @@ impl History {
     }
 }
 
-/// A command with room for so many arguments, and about so many octets.
-fn command(name: &str, arguments: usize, octets: usize) -> Cmd {
-    let mut command = Cmd::with_capacity(arguments, octets);
+/// Creates a command with capacity for `arguments` and `bytes`.
+fn command(name: &str, arguments: usize, bytes: usize) -> Cmd {
+    let mut command = Cmd::with_capacity(arguments, bytes);
     command.arg(name);
     command
 }

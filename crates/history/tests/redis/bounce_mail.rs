@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use history::Telling;
+use history::BounceMailClaim;
 use model::MessageId;
 
 use crate::entries::history;
@@ -11,25 +11,37 @@ use crate::server::RedisServer;
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
-async fn a_sender_is_told_once_an_hour() {
+async fn a_message_causes_one_bounce_mail_an_hour() {
     let server = RedisServer::start();
     let (one, another) = (history(&server), history(&server));
     let (message, other) = (MessageId::fresh(), MessageId::fresh());
-    let told = |until| Telling {
+    let expected = |until| BounceMailClaim {
         until,
         next_in: HOUR,
     };
-    let about = |telling: Telling| Telling {
+    let rounded = |claim: BounceMailClaim| BounceMailClaim {
         // Some milliseconds have passed.
-        next_in: Duration::from_secs(telling.next_in.as_secs_f64().round() as u64),
-        ..telling
+        next_in: Duration::from_secs(claim.next_in.as_secs_f64().round() as u64),
+        ..claim
     };
-    assert_eq!(about(one.tell(message, 3).await.unwrap()), told(3));
-    assert_eq!(about(another.tell(message, 5).await.unwrap()), told(3));
-    assert_eq!(about(another.tell(other, 5).await.unwrap()), told(5));
+    assert_eq!(
+        rounded(one.claim_bounce_mail(message, 3).await.unwrap()),
+        expected(3)
+    );
+    assert_eq!(
+        rounded(another.claim_bounce_mail(message, 5).await.unwrap()),
+        expected(3)
+    );
+    assert_eq!(
+        rounded(another.claim_bounce_mail(other, 5).await.unwrap()),
+        expected(5)
+    );
     // An hour later.
     server
         .run::<i64>(&format!("DEL {{test}}:told:{message}"))
         .await;
-    assert_eq!(about(one.tell(message, 5).await.unwrap()), told(5));
+    assert_eq!(
+        rounded(one.claim_bounce_mail(message, 5).await.unwrap()),
+        expected(5)
+    );
 }

@@ -1,4 +1,4 @@
-//! Markers of jobs that have ended.
+//! Completion records.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ async fn a_completion_record_gives_back_the_event_that_ended_the_job() {
 }
 
 #[tokio::test]
-async fn a_completion_record_lives_as_long_as_it_was_told_to() {
+async fn a_completion_record_has_the_given_ttl() {
     let server = RedisServer::start();
     let history = history(&server);
     let job = JobId::fresh();
@@ -36,7 +36,7 @@ async fn a_completion_record_lives_as_long_as_it_was_told_to() {
 }
 
 #[tokio::test]
-async fn the_first_ending_of_a_job_stands() {
+async fn the_first_completion_record_wins() {
     let server = RedisServer::start();
     let (history, elsewhere) = (history(&server), history(&server));
     let (job, ttl) = (JobId::fresh(), Duration::from_secs(60));

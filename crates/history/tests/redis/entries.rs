@@ -1,4 +1,4 @@
-//! Events of a test, as short as can be.
+//! Minimal events for tests.
 
 use bytes::Bytes;
 use history::{History, Settings, TimelineEntry};
@@ -14,7 +14,7 @@ pub(crate) fn tenant(name: &str) -> Tenant {
     name.parse().unwrap()
 }
 
-/// Number `second` of the events of `job`, which it also happened at.
+/// An event of `job`. `second` is its time, its attempt and its content.
 pub(crate) fn entry(message: MessageId, job: JobId, second: i64) -> TimelineEntry {
     TimelineEntry {
         tenant: tenant("acme"),

@@ -1,4 +1,4 @@
-//! A Redis that drops what it was told to keep.
+//! The checks of eviction and persistence.
 
 use history::Persistence;
 
@@ -6,7 +6,7 @@ use crate::entries::history;
 use crate::server::RedisServer;
 
 #[tokio::test]
-async fn a_redis_with_a_bound_and_a_policy_to_evict_is_found_out() {
+async fn eviction_needs_a_memory_limit_and_a_policy() {
     let server = RedisServer::start();
     let history = history(&server);
     assert_eq!(history.outdated_version().await.unwrap(), None);
@@ -21,13 +21,13 @@ async fn a_redis_with_a_bound_and_a_policy_to_evict_is_found_out() {
 }
 
 #[tokio::test]
-async fn a_redis_that_is_away_is_not_found_out() {
+async fn the_eviction_check_fails_while_redis_is_down() {
     let history = history(&RedisServer::absent());
     assert!(history.eviction().await.is_err());
 }
 
 #[tokio::test]
-async fn a_redis_tells_whether_a_restart_costs_anything() {
+async fn persistence_follows_the_appendonly_setting() {
     let server = RedisServer::start();
     let history = history(&server);
     assert_eq!(history.persistence().await.unwrap(), Persistence::Lost);

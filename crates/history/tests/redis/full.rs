@@ -1,4 +1,4 @@
-//! A Redis whose memory is used up takes nothing new, and still tells what it has.
+//! A full Redis refuses writes, but still answers reads.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::entries::history;
 use crate::server::RedisServer;
 
 #[tokio::test]
-async fn a_full_redis_still_tells_how_jobs_have_ended() {
+async fn a_full_redis_still_returns_completion_records() {
     let server = RedisServer::start();
     let (writes, reads) = (history(&server), history(&server));
     let (ended, ttl) = (JobId::fresh(), Duration::from_secs(60));

@@ -1,4 +1,4 @@
-//! Idempotency keys: what is known of a key when a request comes with it.
+//! Idempotency keys: claims, completion and expiry.
 
 use history::{Claim, KeyUse};
 
@@ -34,15 +34,15 @@ async fn a_key_is_fresh_once_and_unfinished_until_it_is_completed() {
 }
 
 #[tokio::test]
-async fn a_key_is_taken_for_every_other_request_and_stays_what_it_was() {
+async fn a_different_request_conflicts_and_does_not_change_the_key() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
     let claim = async |request| history.claim(&acme, KEY, request).await.unwrap();
     assert_eq!(claim(&REQUEST).await, Claim::Fresh);
-    assert_eq!(claim(&OTHER_REQUEST).await, Claim::Taken);
+    assert_eq!(claim(&OTHER_REQUEST).await, Claim::Conflict);
     assert_eq!(claim(&REQUEST).await, Claim::Unfinished(DAY));
     history.complete(&acme, KEY, &REQUEST).await.unwrap();
-    assert_eq!(claim(&OTHER_REQUEST).await, Claim::Taken);
+    assert_eq!(claim(&OTHER_REQUEST).await, Claim::Conflict);
     assert_eq!(claim(&REQUEST).await, Claim::Done(DAY));
 }
 
@@ -59,7 +59,7 @@ async fn tenants_do_not_share_keys() {
 }
 
 #[tokio::test]
-async fn of_twenty_claims_at_once_one_is_first() {
+async fn one_of_twenty_concurrent_claims_wins() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
     let claims = (0..20).map(|_| history.claim(&acme, KEY, &REQUEST));
@@ -68,7 +68,9 @@ async fn of_twenty_claims_at_once_one_is_first() {
         match claim.unwrap() {
             Claim::Fresh => first += 1,
             Claim::Unfinished(DAY) => {}
-            claim @ (Claim::Unfinished(_) | Claim::Done(_) | Claim::Taken) => panic!("{claim:?}"),
+            claim @ (Claim::Unfinished(_) | Claim::Done(_) | Claim::Conflict) => {
+                panic!("{claim:?}")
+            }
         }
     }
     assert_eq!(first, 1);

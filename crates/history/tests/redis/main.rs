@@ -2,14 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod away;
 mod bounce_mail;
 mod completions;
 mod entries;
 mod eviction;
 mod full;
-mod intent;
 mod keys;
+mod outages;
+mod poison_guard;
 mod quotas;
 mod send_lock;
 #[path = "../../../throttle/tests/redis/server.rs"]

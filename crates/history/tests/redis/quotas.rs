@@ -1,4 +1,4 @@
-//! Quotas: counted once for everybody who asks, and known again after Redis was wiped.
+//! Quotas: all processes share one count, and restore it after Redis was wiped.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ async fn a_repeated_message_is_counted_once() {
     for _ in 0..3 {
         assert_eq!(spend(&history, message).await, (Spent::Granted, 6));
     }
-    // What the queue did not take is counted when it is sent again.
+    // A refunded message counts again when it is submitted again.
     history.take_back(&message, 6).await.unwrap();
     assert_eq!(
         spend(&history, spending(&acme, 1)).await,
@@ -81,7 +81,7 @@ async fn spending_without_redis_is_counted_later() {
         ..spending(&acme, 1)
     };
     assert_eq!(spend(&history, after_a_wipe).await, (Spent::Granted, 9));
-    // Whoever comes later remembers what was counted already.
+    // Redis ignores the outdated count of a later caller.
     let later = Spending {
         known: 5,
         ..spending(&acme, 1)
@@ -114,7 +114,7 @@ async fn a_second_has_room_for_its_quota() {
 }
 
 #[tokio::test]
-async fn what_was_not_sent_leaves_room_in_its_second() {
+async fn unsent_messages_do_not_use_the_quota_per_second() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
     // So slow that no pause of the machine lets another message through.
@@ -137,5 +137,5 @@ async fn what_was_not_sent_leaves_room_in_its_second() {
     server.run::<i64>("DEL {test}:quota:acme:second").await;
     history.take_back(&message, 1).await.unwrap();
     let left: i64 = server.run("EXISTS {test}:quota:acme:second").await;
-    assert_eq!(left, 0, "what is gone stays gone");
+    assert_eq!(left, 0, "an expired key is not created again");
 }

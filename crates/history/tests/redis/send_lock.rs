@@ -1,4 +1,4 @@
-//! Reservations: of several processes one sends a job.
+//! Send locks: only one process sends a job.
 
 use std::time::Duration;
 
@@ -10,31 +10,34 @@ use crate::server::RedisServer;
 const TTL: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn one_process_reserves_a_job_and_no_other_does() {
+async fn only_one_process_gets_the_send_lock() {
     let server = RedisServer::start();
     let (one, another) = (history(&server), history(&server));
     let (job, other) = (JobId::fresh(), JobId::fresh());
-    assert!(one.reserve(job, TTL).await.unwrap());
-    assert!(!another.reserve(job, TTL).await.unwrap());
-    assert!(another.reserve(other, TTL).await.unwrap());
+    assert!(one.acquire_send_lock(job, TTL).await.unwrap());
+    assert!(!another.acquire_send_lock(job, TTL).await.unwrap());
+    assert!(another.acquire_send_lock(other, TTL).await.unwrap());
     server
         .run::<i64>(&format!("PEXPIRE {{test}}:reserved:{job} 1000"))
         .await;
-    assert!(one.reserve(job, TTL).await.unwrap(), "it has it already");
+    assert!(
+        one.acquire_send_lock(job, TTL).await.unwrap(),
+        "it has it already"
+    );
     let left: i64 = server.run(&format!("PTTL {{test}}:reserved:{job}")).await;
-    assert!((20_000..=30_000).contains(&left), "prolonged: {left}");
-    one.release(job).await.unwrap();
-    assert!(another.reserve(job, TTL).await.unwrap());
+    assert!((20_000..=30_000).contains(&left), "renewed: {left}");
+    one.release_send_lock(job).await.unwrap();
+    assert!(another.acquire_send_lock(job, TTL).await.unwrap());
 }
 
 #[tokio::test]
-async fn a_job_that_has_ended_is_reserved_for_nobody() {
+async fn the_send_lock_of_an_ended_job_is_refused() {
     let server = RedisServer::start();
     let (one, another) = (history(&server), history(&server));
     let job = JobId::fresh();
     one.mark_done(job, b"delivered", Duration::from_secs(60))
         .await
         .unwrap();
-    assert!(!one.reserve(job, TTL).await.unwrap());
-    assert!(!another.reserve(job, TTL).await.unwrap());
+    assert!(!one.acquire_send_lock(job, TTL).await.unwrap());
+    assert!(!another.acquire_send_lock(job, TTL).await.unwrap());
 }

@@ -92,7 +92,7 @@ async fn a_message_finds_its_first_job_without_a_list() {
     assert_eq!(
         jobs().await,
         [first],
-        "its id tells, whether it is known or not"
+        "the first job id derives from the message id"
     );
     history.append(&[entry(message, first, 2)]).await.unwrap();
     assert_eq!(jobs().await, [first]);

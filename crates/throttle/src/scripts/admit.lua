@@ -1,106 +1,122 @@
--- One decision over a connection slot and tokens of one path: all or nothing.
+-- Grants a slot and tokens of one path: both or neither.
 --
 -- KEYS  epoch, rate, slots
--- ARGV  1 remembered epoch  2 proposed epoch  3 slot_ttl (us)
---       4 slot ('' when only tokens are asked for)  5 connections
---       6 interval between tokens (ns; 0 when there is no rate)  7 capacity (tokens)  8 tokens wanted
---       9 tokens worth granting: fewer are not, so that a bucket run dry is not asked for every drop
---       10 1 when the slot takes the place of one that this worker gave back of late: it is granted while the cell
---       settles, too
---       11 1 when this worker has no slot of the path. Where all are in use, the next one to come free is then kept for
---       it, for as long as it goes on asking, and the worker that has the most is told to give one up
---       12 class of the mail that the tokens are for  13 tokens for transactional mail for each for bulk, while both wait
---       14 what this worker was told last of those that use the path, as in the reply; '' when that was just now
--- Reply verdict (0 granted, 1 rate limited, 2 connections in use, 3 the slot is granted and tokens are taken from the
---       worker's own share), tokens, wait (us; with 3, for how long that holds), epoch, how many workers use the path, this
---       one among them: negative where it does not count itself in yet, 0 where it is not told
-local id, settled, apart, are_known = epoch(KEYS[1], ARGV[1], ARGV[2])
+-- ARGV   1 remembered epoch
+--        2 proposed epoch, which is also the worker's name
+--        3 slot_ttl (us)
+--        4 slot ('' requests only tokens)
+--        5 connection limit
+--        6 interval between tokens (ns; 0 requests no tokens)
+--        7 capacity of the bucket (tokens)
+--        8 tokens wanted
+--        9 minimum grant, so that an empty bucket does not cause one request per token
+--       10 1 if the slot replaces one that this worker released recently. Such a slot is also
+--          granted during recovery.
+--       11 1 if this worker has no slot of the path. If all slots are in use, this creates a
+--          preemption request: the worker with the most slots must release one. The next free slot
+--          is kept for this worker while it keeps asking.
+--       12 class of the mail
+--       13 transactional tokens per bulk token, while both classes wait
+--       14 the last user count that this worker received ('' if it is still recent)
+-- Reply  1 verdict: 0 granted, 1 rate limited, 2 connections in use, 3 the slot is granted and the
+--          worker takes tokens from its local share
+--        2 tokens granted
+--        3 wait (us); with verdict 3, how long to use the local share
+--        4 epoch
+--        5 user count: the workers that use the path, including this one. Negative if this worker
+--          is not confirmed yet. 0 if the count is unknown or was not requested.
+local id, recovering_until, local_until, users_are_complete = epoch(KEYS[1], ARGV[1], ARGV[2])
 local slot, connections = ARGV[4], tonumber(ARGV[5])
-local interval, capacity, wanted, worth =
+local interval, capacity, wanted, min_grant =
   ARGV[6] / 1000, tonumber(ARGV[7]), tonumber(ARGV[8]), tonumber(ARGV[9])
 
 local worker = ARGV[2]
 
--- Notes that this worker uses the path, and how many do. It counts itself in once each of the others has heard of as many, and from
--- then on as long as it asks before it is forgotten: so those that are in are never more than each of them has heard of.
--- <slots>|users holds them by expiry, <slots>|told of how many each has heard, at least.
-local function told(own)
-  local users, heard = KEYS[3] .. '|users', KEYS[3] .. '|told'
+-- Registers this worker as a user of the path, and returns the user count.
+--
+-- A worker is confirmed once every other user has reported at least the current count. It stays
+-- confirmed while it asks again before its entry expires. So no confirmed worker underestimates the
+-- number of confirmed workers.
+--
+-- <slots>|users has the users by expiry. <slots>|told has the count that each has reported.
+local function register_user(known_users)
+  local users, confirmed_key = KEYS[3] .. '|users', KEYS[3] .. '|told'
   local ttl = int(math.ceil(slot_ttl / 1000) + 1000)
   redis.call('ZREMRANGEBYSCORE', users, '-inf', int(now))
-  -- Nobody is remembered for so long: this was written before the clock went back.
+  -- Expiries this far ahead were written before the clock went back.
   redis.call('ZREMRANGEBYSCORE', users, int(now + slot_ttl + 1000000), '+inf')
   local is_new = redis.call('ZADD', users, int(now + slot_ttl), worker) == 1
   redis.call('PEXPIRE', users, ttl)
-  if not are_known then
+  if not users_are_complete then
     return 0
   end
-  local count, knowing = redis.call('ZCARD', users), 1
-  local each = redis.call('HGETALL', heard)
-  for index = 1, #each, 2 do
-    local other, of = each[index], tonumber(each[index + 1])
+  local count, confirmations = redis.call('ZCARD', users), 1
+  local fields = redis.call('HGETALL', confirmed_key)
+  for index = 1, #fields, 2 do
+    local other, confirmed = fields[index], tonumber(fields[index + 1])
     if not redis.call('ZSCORE', users, other) then
-      redis.call('HDEL', heard, other)
-    elseif other ~= worker and of >= count then
-      knowing = knowing + 1
+      redis.call('HDEL', confirmed_key, other)
+    elseif other ~= worker and confirmed >= count then
+      confirmations = confirmations + 1
     end
   end
-  redis.call('HSET', heard, worker, math.min(math.abs(own), count))
-  redis.call('PEXPIRE', heard, ttl)
-  local is_in = knowing == count or own > 0 and not is_new
-  return is_in and count or -count
+  redis.call('HSET', confirmed_key, worker, math.min(math.abs(known_users), count))
+  redis.call('PEXPIRE', confirmed_key, ttl)
+  local is_confirmed = confirmations == count or known_users > 0 and not is_new
+  return is_confirmed and count or -count
 end
 
 local function answer(verdict, tokens, wait)
-  local users = ARGV[14] ~= '' and told(tonumber(ARGV[14])) or 0
+  local users = ARGV[14] ~= '' and register_user(tonumber(ARGV[14])) or 0
   return {verdict, tokens, int(math.ceil(wait)), id, users}
 end
 
-local function no(reason, wait)
+local function refuse(reason, wait)
   return answer(reason, 0, math.max(wait, 1))
 end
 
-local wished
+local is_preemptor
 if slot ~= '' then
   redis.call('ZREMRANGEBYSCORE', KEYS[3], '-inf', int(now))
-  local wisher = redis.call('GET', wish(KEYS[3]))
-  wished = wisher == holder(slot)
-  if wished then
-    redis.call('PEXPIRE', wish(KEYS[3]), 3000)
+  local preemptor = redis.call('GET', preemption_key(KEYS[3]))
+  is_preemptor = preemptor == slot_owner(slot)
+  if is_preemptor then
+    redis.call('PEXPIRE', preemption_key(KEYS[3]), 3000)
   end
-  local kept = wisher and not wished and 1 or 0
-  if redis.call('ZCARD', KEYS[3]) >= connections - kept then
-    if not wisher and ARGV[11] == '1' then
-      redis.call('SET', wish(KEYS[3]), holder(slot), 'PX', 3000)
+  local set_aside = preemptor and not is_preemptor and 1 or 0
+  if redis.call('ZCARD', KEYS[3]) >= connections - set_aside then
+    if not preemptor and ARGV[11] == '1' then
+      redis.call('SET', preemption_key(KEYS[3]), slot_owner(slot), 'PX', 3000)
     end
     -- Expiries beyond a whole slot_ttl were written before the clock went back.
-    for _, late in ipairs(redis.call('ZRANGEBYSCORE', KEYS[3], int(now + slot_ttl + 1000000), '+inf')) do
-      redis.call('ZADD', KEYS[3], int(now + slot_ttl), late)
+    for _, member in ipairs(redis.call('ZRANGEBYSCORE', KEYS[3], int(now + slot_ttl + 1000000), '+inf')) do
+      redis.call('ZADD', KEYS[3], int(now + slot_ttl), member)
     end
     local first = redis.call('ZRANGE', KEYS[3], 0, 0, 'WITHSCORES')
-    return no(2, (first[2] or now + slot_ttl) - now)
+    return refuse(2, (first[2] or now + slot_ttl) - now)
   end
-  if settled > 0 and ARGV[10] ~= '1' then
-    return no(2, settled - now)
+  if recovering_until > 0 and ARGV[10] ~= '1' then
+    return refuse(2, recovering_until - now)
   end
 end
 
--- Workers that were refused tokens wait in line by class: <rate>|urgent and <rate>|bulk hold each until a little after the time at which
--- it was told to ask again, because it is late by the way of the answer and of the question. The next tokens are for whoever has had none
--- for longest (|had behind the name of the line), or who is nearest to this server would have them all.
-local class, turns = ARGV[12], tonumber(ARGV[13])
-local lines = {transactional = KEYS[2] .. '|urgent', bulk = KEYS[2] .. '|bulk'}
-local had = (lines[class] or '') .. '|had'
-local longest, late, soon = math.max(60000000, 2 * interval), 200000, 10000
-local line_ttl = int((longest + late) / 1000 + 1000)
+-- Workers that were refused tokens join the wait queue of their class: <rate>|urgent or
+-- <rate>|bulk. An entry expires shortly after the worker's retry time, to allow for network delay.
+-- The worker with the oldest last grant (<queue>|had) gets the next tokens. Otherwise the worker
+-- nearest to Redis would get them all.
+local class, ratio = ARGV[12], tonumber(ARGV[13])
+local queues = {transactional = KEYS[2] .. '|urgent', bulk = KEYS[2] .. '|bulk'}
+local last_grants = (queues[class] or '') .. '|had'
+local max_wait, grace, min_wait = math.max(60000000, 2 * interval), 200000, 10000
+local queue_ttl = int((max_wait + grace) / 1000 + 1000)
 
--- The other workers in the line of a class.
-local function others(line)
-  redis.call('ZREMRANGEBYSCORE', line, '-inf', int(now))
-  -- Nobody is remembered for so long: this was written before the clock went back.
-  redis.call('ZREMRANGEBYSCORE', line, '(' .. int(now + longest + late), '+inf')
+-- Returns the other workers in a wait queue.
+local function other_waiters(queue)
+  redis.call('ZREMRANGEBYSCORE', queue, '-inf', int(now))
+  -- Expiries this far ahead were written before the clock went back.
+  redis.call('ZREMRANGEBYSCORE', queue, '(' .. int(now + max_wait + grace), '+inf')
   local found = {}
-  for _, other in ipairs(redis.call('ZRANGE', line, 0, -1)) do
+  for _, other in ipairs(redis.call('ZRANGE', queue, 0, -1)) do
     if other ~= worker then
       found[#found + 1] = other
     end
@@ -108,39 +124,42 @@ local function others(line)
   return found
 end
 
--- How many of them have had no tokens for longer than this worker, and when the last of these is gone from the line should none come back.
-local function come_first(waiting)
+-- Returns how many waiting workers have an older last grant than this worker, and when the last of
+-- their entries expires.
+local function count_ahead(waiting)
   if #waiting == 0 then
     return 0, now
   end
-  redis.call('ZREMRANGEBYSCORE', had, '(' .. int(now), '+inf')
-  local mine, count, gone = tonumber(redis.call('ZSCORE', had, worker)) or 0, 0, now
+  redis.call('ZREMRANGEBYSCORE', last_grants, '(' .. int(now), '+inf')
+  local own_last_grant, count, last_expiry =
+    tonumber(redis.call('ZSCORE', last_grants, worker)) or 0, 0, now
   for _, other in ipairs(waiting) do
-    if (tonumber(redis.call('ZSCORE', had, other)) or 0) < mine then
+    if (tonumber(redis.call('ZSCORE', last_grants, other)) or 0) < own_last_grant then
       count = count + 1
-      gone = math.max(gone, tonumber(redis.call('ZSCORE', lines[class], other)))
+      last_expiry = math.max(last_expiry, tonumber(redis.call('ZSCORE', queues[class], other)))
     end
   end
-  return count, gone
+  return count, last_expiry
 end
 
--- Bulk yields while another worker has transactional mail and no token for it; among its own a worker sees to that itself. While it yields,
--- <rate>|yielded counts what transactional mail has had since bulk began to wait, and every so many tokens one is kept for bulk.
-local yielded = KEYS[2] .. '|yielded'
+-- Bulk yields while another worker waits for transactional tokens. Each worker orders its own
+-- waiters itself. <rate>|yielded counts the transactional tokens granted while bulk waits. Bulk
+-- gets one token for every `ratio` of them.
+local yielded_key = KEYS[2] .. '|yielded'
 
 local granted = 0
-local shared = interval > 0 and apart == 0
+local shared = interval > 0 and local_until == 0
 if shared then
-  local since = tonumber(redis.call('GET', yielded))
-  local yields = class == 'bulk' and #others(lines.transactional) > 0
-  local waiting = others(lines[class])
-  local before, gone = come_first(waiting)
-  local due = math.floor((since or 0) / turns)
-  local kept = 0
+  local yielded_tokens = tonumber(redis.call('GET', yielded_key))
+  local yields = class == 'bulk' and #other_waiters(queues.transactional) > 0
+  local waiting = other_waiters(queues[class])
+  local ahead, last_expiry = count_ahead(waiting)
+  local due = math.floor((yielded_tokens or 0) / ratio)
+  local set_aside = 0
   if yields then
-    wanted, worth = math.max(math.min(wanted, due), 1), 1
+    wanted, min_grant = math.max(math.min(wanted, due), 1), 1
   elseif class == 'transactional' and due > 0 then
-    kept = 1
+    set_aside = 1
   end
 
   -- GCRA: the key holds when the bucket will be full again. A missing key is a full bucket.
@@ -150,55 +169,55 @@ if shared then
   -- Neither a lowered rate nor a clock that went back makes a debt larger than the whole bucket.
   full_at = math.max(now, math.min(full_at, now + full))
   local room = now + full - full_at
-  granted = math.min(wanted, math.floor(room / interval) - kept)
+  granted = math.min(wanted, math.floor(room / interval) - set_aside)
   local wait
-  if before > 0 then
-    wait = math.max(math.min((worth * (before + 1) + kept) * interval - room, gone - now), soon)
-  elseif granted < worth then
-    wait = (worth + kept) * interval - room
+  if ahead > 0 then
+    wait = math.max(math.min((min_grant * (ahead + 1) + set_aside) * interval - room, last_expiry - now), min_wait)
+  elseif granted < min_grant then
+    wait = (min_grant + set_aside) * interval - room
   elseif yields and due == 0 then
     wait = math.max(20000, math.min(interval, 500000))
   else
     full_at = full_at + math.ceil(granted * interval)
   end
-  -- What was corrected is kept also when the answer is no, or it would have to be corrected for ever.
+  -- Store a corrected value after a refusal too, or the debt would never shrink.
   if full_at ~= stored then
     redis.call('SET', KEYS[2], int(full_at), 'PX', int(math.ceil((full_at - now) / 1000) + 1000))
   end
   if wait then
-    redis.call('ZADD', lines[class], int(now + math.min(wait, longest) + late), worker)
-    redis.call('PEXPIRE', lines[class], line_ttl)
+    redis.call('ZADD', queues[class], int(now + math.min(wait, max_wait) + grace), worker)
+    redis.call('PEXPIRE', queues[class], queue_ttl)
     if yields then
-      -- For as long as it may take to ask again.
-      redis.call('SET', yielded, int(since or 0), 'PX', int(math.ceil(wait / 1000) + 1000))
+      -- The counter must live until the worker asks again.
+      redis.call('SET', yielded_key, int(yielded_tokens or 0), 'PX', int(math.ceil(wait / 1000) + 1000))
     end
-    return no(1, wait)
+    return refuse(1, wait)
   end
-  redis.call('ZREM', lines[class], worker)
+  redis.call('ZREM', queues[class], worker)
   if #waiting > 0 then
-    redis.call('ZADD', had, int(now), worker)
-    redis.call('PEXPIRE', had, line_ttl)
+    redis.call('ZADD', last_grants, int(now), worker)
+    redis.call('PEXPIRE', last_grants, queue_ttl)
   end
   if yields then
-    redis.call('DECRBY', yielded, int(granted * turns))
-  elseif since and class == 'transactional' then
-    redis.call('INCRBY', yielded, int(granted))
-  elseif since then
-    redis.call('DEL', yielded)
+    redis.call('DECRBY', yielded_key, int(granted * ratio))
+  elseif yielded_tokens and class == 'transactional' then
+    redis.call('INCRBY', yielded_key, int(granted))
+  elseif yielded_tokens then
+    redis.call('DEL', yielded_key)
   end
 end
 
 if slot ~= '' then
   redis.call('ZADD', KEYS[3], int(now + slot_ttl), slot)
   redis.call('PEXPIRE', KEYS[3], int(math.ceil(slot_ttl / 1000) + 1000))
-  if wished then
-    redis.call('DEL', wish(KEYS[3]))
+  if is_preemptor then
+    redis.call('DEL', preemption_key(KEYS[3]))
   end
 end
 if interval > 0 and not shared then
-  -- What the shares give meanwhile is not counted: the bucket is empty when rates are shared again.
-  local full_at = apart + math.ceil(capacity * interval)
+  -- Tokens from local shares are not counted, so the bucket starts empty afterwards.
+  local full_at = local_until + math.ceil(capacity * interval)
   redis.call('SET', KEYS[2], int(full_at), 'PX', int(math.ceil((full_at - now) / 1000) + 1000))
-  return answer(3, 0, apart - now)
+  return answer(3, 0, local_until - now)
 end
 return answer(0, granted, 0)

@@ -1,16 +1,23 @@
--- One heartbeat of one worker: it lives, and it still holds these slots.
+-- One heartbeat: renews a worker's registration and its slots.
 --
--- Writes slots it does not find, so that a wiped Redis learns who holds what.
+-- Adds missing slots, so that a wiped Redis learns them again.
 --
 -- KEYS  epoch, workers, then the slots key of each slot
--- ARGV  1 remembered epoch  2 proposed epoch  3 slot_ttl (us)  4 worker  5 whether it comes back from an outage (1, 0),
---       then each slot
--- Reply live workers, epoch, state (0 settled, 1 rates are kept apart, 2 the cell settles after a wipe), then for each
---       slot 1 where this worker is to give one of its path up: it has the most, and another one has none and waits
-local id, settled, apart = epoch(KEYS[1], ARGV[1], ARGV[2])
+-- ARGV   1 remembered epoch
+--        2 proposed epoch
+--        3 slot_ttl (us)
+--        4 worker
+--        5 1 if the worker returns from an outage, else 0
+--        6 and later: the slots
+-- Reply  1 number of live workers
+--        2 epoch
+--        3 state: 0 stable, 1 workers use local shares of the rates, 2 recovery after a wipe
+--        4 for each slot, 1 if this worker must release one slot of that path: it has the most
+--          slots, and another worker has made a preemption request
+local id, recovering_until, local_until = epoch(KEYS[1], ARGV[1], ARGV[2])
 if ARGV[5] == '1' then
-  apart = now + slot_ttl
-  redis.call('HSET', KEYS[1], 'apart', int(apart))
+  local_until = now + slot_ttl
+  redis.call('HSET', KEYS[1], 'apart', int(local_until))
 end
 redis.call('PEXPIRE', KEYS[1], 86400000)
 
@@ -27,16 +34,16 @@ for index = 3, #KEYS do
 end
 
 -- The worker that has the most slots of a path.
-local function has_most(slots)
-  local held, most = {}, nil
+local function largest_owner(slots)
+  local counts, largest = {}, nil
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', slots, int(now), '+inf')) do
-    local worker = holder(member)
-    held[worker] = (held[worker] or 0) + 1
-    if not most or held[worker] > held[most] then
-      most = worker
+    local worker = slot_owner(member)
+    counts[worker] = (counts[worker] or 0) + 1
+    if not largest or counts[worker] > counts[largest] then
+      largest = worker
     end
   end
-  return most
+  return largest
 end
 
 local wanted = {}
@@ -45,9 +52,9 @@ for index = 3, #KEYS do
   if KEYS[index] == KEYS[index - 1] then
     wanted[slot] = wanted[slot - 1]
   else
-    local wisher = redis.call('GET', wish(KEYS[index]))
-    local is_wanted = wisher and wisher ~= ARGV[4] and has_most(KEYS[index]) == ARGV[4]
+    local preemptor = redis.call('GET', preemption_key(KEYS[index]))
+    local is_wanted = preemptor and preemptor ~= ARGV[4] and largest_owner(KEYS[index]) == ARGV[4]
     wanted[slot] = is_wanted and 1 or 0
   end
 end
-return {redis.call('ZCARD', KEYS[2]), id, settled > 0 and 2 or apart > 0 and 1 or 0, wanted}
+return {redis.call('ZCARD', KEYS[2]), id, recovering_until > 0 and 2 or local_until > 0 and 1 or 0, wanted}

@@ -1,4 +1,5 @@
-//! Transactional mail has its tokens before bulk, within a worker and among workers, and nothing is wasted by that.
+//! Transactional mail gets tokens before bulk, within a worker and among workers. This wastes no
+//! tokens.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,10 +13,11 @@ use crate::worker::{Worker, bulk, limits, path, settings, urgent};
 
 /// What scheduling on a busy machine may add.
 const SLACK: Duration = Duration::from_millis(250);
-/// How long anything may take that has to happen.
+/// The timeout for expected events.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// `sessions` of `worker`, all of one waiter, that take tokens until what is answered is dropped. Each is counted in `count`.
+/// Starts `sessions` tasks that take tokens for `waiter` and count them, until the result is
+/// dropped.
 #[allow(clippy::disallowed_methods, reason = "a test runs its own tasks")]
 fn load(
     worker: &Worker,
@@ -45,7 +47,7 @@ fn taken(count: &Mutex<usize>) -> usize {
     *count.lock().unwrap()
 }
 
-/// Until the load has emptied a bucket of one token, and waits for every further one.
+/// Waits until the load has emptied a bucket of one token.
 async fn emptied(count: &Mutex<usize>) {
     let end = Instant::now() + PATIENCE;
     while taken(count) < 2 {
@@ -83,8 +85,8 @@ async fn within_a_worker_urgent_mail_has_the_next_token() {
 
 #[tokio::test]
 async fn a_waiter_may_become_urgent() {
-    struct Turns(Instant);
-    impl Waiter for Turns {
+    struct BecomesUrgent(Instant);
+    impl Waiter for BecomesUrgent {
         fn next_class(&self) -> Option<model::Class> {
             match self.0.elapsed() < Duration::from_millis(250) {
                 true => Some(model::Class::Bulk),
@@ -98,7 +100,7 @@ async fn a_waiter_may_become_urgent() {
     let count = Arc::default();
     let _running = load(&worker, 20, &bulk(), limits, &count);
     emptied(&count).await;
-    let turns: Arc<dyn Waiter> = Arc::new(Turns(Instant::now()));
+    let turns: Arc<dyn Waiter> = Arc::new(BecomesUrgent(Instant::now()));
     let asked = Instant::now();
     worker.throttle().token(&path("big"), &limits, &turns).await;
     let took = asked.elapsed();
@@ -141,7 +143,7 @@ async fn a_refused_connection_returns_its_token() {
         },
     );
     worker.reach(Mode::Shared).await;
-    // A lease is ten tokens, and five must be there before there is another.
+    // A lease has ten tokens. The next lease needs at least five in the bucket.
     let limits = limits("10/s", 1).with_burst(20);
     let there = path("big");
     while worker.take(&there, &limits).await.is_ok() {}
@@ -201,7 +203,7 @@ async fn urgent_mail_is_announced_after_refused_bulk() {
         0
     );
     let refused = worker.throttle().take(&there, &limits, &urgent()).await;
-    assert!(refused.is_err(), "there is none for anybody");
+    assert!(refused.is_err(), "the bucket is empty");
     assert_eq!(
         server
             .run::<u32>("EXISTS {test}:rate:big|mta-1|urgent")
@@ -210,7 +212,7 @@ async fn urgent_mail_is_announced_after_refused_bulk() {
     );
 }
 
-/// What one worker gets that takes all it can, and asks again `late` after the time it was told.
+/// Takes as many tokens as possible, and returns their number. Delays each retry by `late`.
 async fn greedy(worker: &Worker, waiter: Arc<dyn Waiter>, limits: Limits, late: Duration) -> usize {
     let (there, end) = (path("big"), Instant::now() + Duration::from_secs(5));
     let mut taken = 0;
@@ -224,7 +226,7 @@ async fn greedy(worker: &Worker, waiter: Arc<dyn Waiter>, limits: Limits, late: 
 }
 
 #[tokio::test]
-async fn bulk_that_is_always_too_late_has_its_tokens_all_the_same() {
+async fn bulk_gets_tokens_even_if_it_always_asks_late() {
     let server = RedisServer::start();
     let (one, two) = (
         Worker::join(&server, "one").await,
@@ -266,19 +268,19 @@ async fn bulk_has_one_token_in_nine_among_workers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beside_some_urgent_mail_bulk_uses_what_is_left_of_the_rate() {
+async fn bulk_uses_the_rate_that_urgent_mail_leaves() {
     let server = RedisServer::start();
     let (one, two) = (
         Worker::join(&server, "one").await,
         Worker::join(&server, "two").await,
     );
-    // Without a burst whatever comes late is lost, on a busy machine more than here.
+    // Without a burst, every late request loses some of the rate, more so on a busy machine.
     for (rate, burst, at_least) in [(50, 50, 0.85), (10, 1, 0.65)] {
         server.run::<()>("FLUSHDB").await;
         let limits = limits(&format!("{rate}/s"), 100).with_burst(burst);
         let count = Arc::default();
         let running = load(&one, 5, &bulk(), limits, &count);
-        // A wiped bucket is empty, and rates are kept by shares for a time to live.
+        // After a wipe the bucket is empty, and workers use local shares for one slot TTL.
         tokio::time::sleep(Duration::from_millis(1500)).await;
         let (before, began) = (taken(&count), Instant::now());
         let gap = Duration::from_secs(3) / rate;

@@ -1,4 +1,5 @@
-//! Workers take turns: who is further from Redis than others has as much of a rate as these, and who is gone holds nobody up.
+//! Workers take turns. A worker far from Redis gets its part of the rate, and a worker that has
+//! left delays the others only briefly.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::server::RedisServer;
 use crate::worker::{Worker, bulk, limits, path, settings};
 
-/// Between two zones of one region, to and fro.
-const WAY: Duration = Duration::from_millis(2);
+/// The round-trip time between two zones of one region.
+const ROUND_TRIP: Duration = Duration::from_millis(2);
 const SESSIONS: usize = 5;
 const TIME: Duration = Duration::from_secs(3);
 
-/// The address of `server` for one who is so far away; it leads there as long as the tasks live.
-async fn from_afar(server: &RedisServer, relaying: &mut JoinSet<()>) -> String {
+/// Starts a proxy to `server` that adds [`ROUND_TRIP`], and returns its URL.
+async fn delayed_proxy(server: &RedisServer, relaying: &mut JoinSet<()>) -> String {
     let socket = server.url().replace("redis+unix://", "");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
@@ -38,10 +39,10 @@ async fn carry(
     mut from: impl AsyncReadExt + Unpin + Send,
     mut to: impl AsyncWriteExt + Unpin + Send,
 ) {
-    let mut octets = vec![0; 64 << 10];
-    while let Ok(count @ 1..) = from.read(&mut octets).await {
-        sleep(WAY / 2).await;
-        if to.write_all(&octets[..count]).await.is_err() {
+    let mut buffer = vec![0; 64 << 10];
+    while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        sleep(ROUND_TRIP / 2).await;
+        if to.write_all(&buffer[..count]).await.is_err() {
             return;
         }
     }
@@ -73,7 +74,7 @@ async fn a_distant_worker_has_its_share_of_a_rate() {
         let server = RedisServer::start();
         let mut relaying = JoinSet::new();
         let near = Worker::join(&server, "near").await;
-        let url = from_afar(&server, &mut relaying).await;
+        let url = delayed_proxy(&server, &mut relaying).await;
         let far = Worker::launch_at(&url, settings("far"));
         far.reach(Mode::Shared).await;
         let end = Instant::now() + TIME;
@@ -83,7 +84,7 @@ async fn a_distant_worker_has_its_share_of_a_rate() {
     }
 }
 
-/// A token comes every two seconds, and none of them goes by because it was another's turn.
+/// A token comes every two seconds. None is lost because a worker that has left had the turn.
 #[tokio::test]
 async fn a_leaving_worker_delays_others_briefly() {
     let server = RedisServer::start();
@@ -97,7 +98,7 @@ async fn a_leaving_worker_delays_others_briefly() {
     for _ in 0..2 {
         stays.token(&there, &limits).await;
         let waiting = leaves.token(&there, &limits);
-        assert!(timeout(WAY * 50, waiting).await.is_err());
+        assert!(timeout(ROUND_TRIP * 50, waiting).await.is_err());
     }
     stays.token(&there, &limits).await;
     let took = began.elapsed();

@@ -1,4 +1,4 @@
-//! A Redis whose memory is used up still shares limits: what they take is little.
+//! Workers still share limits through a full Redis, because the keys need little memory.
 
 use throttle::Mode;
 use tokio::time::Instant;
@@ -24,5 +24,5 @@ async fn limits_are_shared_through_a_full_redis() {
     let most = 4.0 + 20.0 * start.elapsed().as_secs_f64();
     assert!(tokens <= most, "{tokens} of {most}");
     assert_eq!((one.mode(), two.mode()), (Mode::Shared, Mode::Shared));
-    assert!(!modes.has_changed().unwrap(), "it was away for a moment");
+    assert!(!modes.has_changed().unwrap(), "the mode changed");
 }

@@ -1,4 +1,4 @@
-//! What the log says of an outage.
+//! The log lines of an outage.
 
 use std::cell::RefCell;
 use std::io::Write;

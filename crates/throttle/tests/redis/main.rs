@@ -2,11 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod away;
 mod classes;
 mod distance;
 mod full;
 mod log;
+mod outages;
 mod rates;
 mod server;
 mod slot_waiters;

@@ -1,4 +1,4 @@
-//! Rates hold for all workers together, at the price of a question per lease.
+//! Rates apply to all workers together, with one request to Redis per token lease.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::worker::{Worker, bulk, limits, path, settings};
 
 /// What scheduling on a busy machine may add between a grant and the moment the test notes it.
 const SLACK: Duration = Duration::from_millis(20);
-/// For how long tokens are taken at once, where that matters.
+/// The duration of a token lease, in tests that depend on it.
 const LEASE: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// When each token came, of `sessions` sessions at each of `workers`, that take all they get for `time`.
+/// Runs `sessions` greedy sessions in each worker for `time`. Returns when each token arrived.
 #[allow(clippy::disallowed_methods, reason = "a test runs its own tasks")]
 async fn arrivals(
     workers: &[Worker],
@@ -89,12 +89,12 @@ async fn returned_tokens_do_not_overfill_the_bucket() {
     for worker in &workers {
         worker.reach(Mode::Shared).await;
     }
-    // Of the burst of 60, 30 are in the bucket and 30 in the workers' hands, for half a second.
+    // Of the burst of 60, 30 are in the bucket, and 30 are leased for half a second.
     let limits = limits("60/s", 10).with_burst(60);
     arrivals(&workers, 10, limits, Duration::from_secs(1)).await;
     full(&server).await;
     workers[0].token(&path("big"), &limits).await;
-    // As late as what is in hand is good.
+    // Wait until the leased tokens have almost expired.
     tokio::time::sleep(LEASE * 4 / 5).await;
     let (start, mut count) = (Instant::now(), 0.0);
     for worker in &workers {
@@ -126,16 +126,16 @@ async fn waiting_sessions_ask_once_per_lease() {
     let workers = [Worker::join(&server, "one").await];
     let limits = limits("2000/s", 10);
     let arrivals = arrivals(&workers, 100, limits, Duration::from_secs(1)).await;
-    let questions = questions(&server).await;
+    let requests = requests(&server).await;
     assert!(arrivals.len() > 1500, "only {} came", arrivals.len());
     assert!(
-        questions < 40,
-        "{questions} questions for {} messages",
+        requests < 40,
+        "{requests} requests for {} messages",
         arrivals.len()
     );
 }
 
-/// Until the bucket is full again: then nothing is remembered of it.
+/// Waits until the bucket is full and its key has expired.
 async fn full(server: &RedisServer) {
     let filled = async {
         while server.run::<u32>("EXISTS {test}:rate:big|mta-1").await > 0 {
@@ -147,7 +147,7 @@ async fn full(server: &RedisServer) {
         .expect("the bucket never filled up");
 }
 
-async fn questions(server: &RedisServer) -> u32 {
+async fn requests(server: &RedisServer) -> u32 {
     let stats: String = server.run("INFO commandstats").await;
     let line = stats
         .lines()
@@ -162,7 +162,7 @@ async fn questions(server: &RedisServer) -> u32 {
 }
 
 #[tokio::test]
-async fn a_wait_is_as_long_as_it_takes_and_no_longer() {
+async fn retry_after_is_the_time_until_the_next_token() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let limits = limits("60/min", 1);
@@ -218,7 +218,7 @@ async fn a_new_rate_changes_the_bucket_and_not_its_key() {
 }
 
 #[tokio::test]
-async fn a_path_without_a_rate_asks_nobody_for_tokens() {
+async fn a_path_without_a_rate_requests_no_tokens() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let unlimited = Limits::new(None, 1);

@@ -9,7 +9,7 @@ use redis::aio::MultiplexedConnection;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// Ends with the test.
+/// A redis-server process. It is killed on drop.
 pub(crate) struct RedisServer {
     directory: TempDir,
     child: Option<Child>,
@@ -22,7 +22,7 @@ impl RedisServer {
         server
     }
 
-    /// An address at which nobody listens yet.
+    /// A server that has an address but does not run yet.
     pub(crate) fn absent() -> Self {
         Self {
             directory: tempfile::tempdir().unwrap(),
@@ -67,7 +67,7 @@ impl RedisServer {
         }
     }
 
-    /// It keeps its connections and answers nothing.
+    /// Pauses the server. Its connections stay open, but it does not answer.
     pub(crate) fn freeze(&self) {
         kill_process(self.pid(), Signal::STOP).unwrap();
     }

@@ -1,4 +1,4 @@
-//! A waiter without a connection has the next that its worker gives up.
+//! A waiter without a slot gets the next slot that its worker gives up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use crate::worker::{Worker, bulk, limits, path, urgent};
 
 /// What scheduling on a busy machine may add.
 const SLACK: Duration = Duration::from_millis(100);
-/// How long a waiter keeps its connection from another one's bulk, at least.
-const KEPT: Duration = Duration::from_secs(3);
+/// How long a waiter keeps its slot before it yields to the same or a lower class.
+const MIN_SLOT_TIME: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A waiter whose slot of the only one there is has sent a message, and one that waits for it: how long it waited.
+/// `holder` takes the only slot and a token. Returns how long `slot_waiter` waits for that slot.
 async fn waited(
     worker: &Worker,
     holder: Arc<dyn Waiter>,
@@ -31,12 +31,12 @@ async fn waited(
         assert!(slot.is_wanted());
         drop(slot);
     };
-    let (inherited, ()) = timeout(PATIENCE, async { tokio::join!(waiting, yielding) })
+    let (assigned, ()) = timeout(PATIENCE, async { tokio::join!(waiting, yielding) })
         .await
         .expect("nothing was given up");
-    let inherited = inherited.unwrap();
-    assert!(inherited.is_fresh());
-    inherited.token(&limits).await;
+    let assigned = assigned.unwrap();
+    assert!(assigned.is_valid());
+    assigned.token(&limits).await;
     asked.elapsed()
 }
 
@@ -49,18 +49,18 @@ async fn bulk_gives_its_connection_up_for_urgent_mail_at_once() {
 }
 
 #[tokio::test]
-async fn to_its_like_a_waiter_gives_its_connection_up_after_a_while() {
+async fn a_slot_yields_to_the_same_or_a_lower_class_after_a_delay() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     for (holder, slot_waiter) in [(bulk(), bulk()), (urgent(), urgent()), (urgent(), bulk())] {
         let took = waited(&worker, holder, slot_waiter).await;
-        let soon = KEPT + Duration::from_secs(1) + SLACK;
-        assert!((KEPT - SLACK..soon).contains(&took), "{took:?}");
+        let soon = MIN_SLOT_TIME + Duration::from_secs(1) + SLACK;
+        assert!((MIN_SLOT_TIME - SLACK..soon).contains(&took), "{took:?}");
     }
 }
 
 #[tokio::test]
-async fn a_connection_is_given_up_only_once_it_was_of_use() {
+async fn a_slot_yields_only_after_its_first_message() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let (there, limits) = (path("big"), limits("1000/s", 1));
@@ -73,12 +73,12 @@ async fn a_connection_is_given_up_only_once_it_was_of_use() {
         assert!(slot.is_wanted());
         drop(slot);
     };
-    let (inherited, ()) = tokio::join!(waiting, using);
-    assert!(inherited.is_ok());
+    let (assigned, ()) = tokio::join!(waiting, using);
+    assert!(assigned.is_ok());
 }
 
 #[tokio::test]
-async fn the_next_slot_goes_to_a_worker_without_one() {
+async fn the_next_slot_goes_to_a_waiter_without_one() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let (there, limits) = (path("big"), Limits::new(None, 2));
@@ -87,8 +87,8 @@ async fn the_next_slot_goes_to_a_worker_without_one() {
     for _ in 0..2 {
         held.push(worker.slot(&there, &limits, &many).await.unwrap());
     }
-    let snatching = async {
-        // Refused at once: it has others.
+    let competing = async {
+        // Refused at once, because this waiter already has slots.
         let wait = worker.slot(&there, &limits, &many).await.unwrap_err();
         assert_eq!(wait.reason, Reason::ConnectionsInUse);
         held.pop();
@@ -102,14 +102,14 @@ async fn the_next_slot_goes_to_a_worker_without_one() {
         freed
     };
     let waiting = worker.slot(&there, &limits, &none);
-    // It waits before anything comes free.
-    let (inherited, freed) = tokio::join!(biased; waiting, snatching);
+    // The waiter must register before a slot becomes free.
+    let (assigned, freed) = tokio::join!(biased; waiting, competing);
     let took = freed.elapsed();
-    assert!(inherited.is_ok() && took < SLACK, "{took:?}");
+    assert!(assigned.is_ok() && took < SLACK, "{took:?}");
 }
 
 #[tokio::test]
-async fn returned_slots_go_to_workers_without_one() {
+async fn another_workers_released_slot_goes_to_a_waiter_without_one() {
     let server = RedisServer::start();
     let (one, two) = (
         Worker::join(&server, "one").await,
@@ -120,14 +120,14 @@ async fn returned_slots_go_to_workers_without_one() {
     let _held = one.slot(&there, &limits, &many).await.unwrap();
     let others = two.open(&there, &limits).await.unwrap();
     let waiting = one.slot(&there, &limits, &none);
-    let snatching = async {
-        // Refused at once: it has others.
+    let competing = async {
+        // Refused at once, because this waiter already has a slot.
         assert!(one.slot(&there, &limits, &many).await.is_err());
         drop(others);
         while server.run::<u32>("ZCARD {test}:slots:big|mta-1").await > 1 {}
         assert!(one.slot(&there, &limits, &many).await.is_err());
     };
-    let (got, ()) = tokio::join!(biased; waiting, snatching);
+    let (got, ()) = tokio::join!(biased; waiting, competing);
     assert!(got.is_ok());
 }
 

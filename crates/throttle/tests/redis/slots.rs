@@ -1,4 +1,4 @@
-//! Connection slots hold for all workers together, and a dead worker's come back.
+//! Connection limits apply to all workers together. The slots of a dead worker expire.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ async fn a_slot_that_is_held_outlives_its_time_to_live() {
     let slot = worker.open(&path("big"), &limits).await.unwrap();
     let end = Instant::now() + SLOT_TTL * 3;
     while Instant::now() < end {
-        assert!(slot.is_fresh());
+        assert!(slot.is_valid());
         let wait = worker.open(&path("big"), &limits).await.unwrap_err();
         tokio::time::sleep(wait.retry_after).await;
     }
@@ -99,11 +99,11 @@ async fn a_dead_workers_slots_come_back() {
     let died = Instant::now();
     two.open_soon(&path("big"), &limits).await;
     assert!(died.elapsed() < SLOT_TTL + Duration::from_secs(1));
-    assert!(!slot.is_fresh(), "the dead worker must not use it any more");
+    assert!(!slot.is_valid(), "the dead worker must not use it any more");
 }
 
 #[tokio::test]
-async fn a_worker_that_leaves_takes_its_slots_and_its_name_with_it() {
+async fn a_stopping_worker_releases_its_slots_and_deregisters() {
     let server = RedisServer::start();
     let (one, two) = (
         Worker::join(&server, "one").await,
@@ -118,7 +118,7 @@ async fn a_worker_that_leaves_takes_its_slots_and_its_name_with_it() {
 }
 
 #[tokio::test]
-async fn a_slot_that_was_given_back_can_be_had_at_once() {
+async fn a_released_slot_is_available_at_once() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let limits = Limits::new(None, 2);
@@ -141,7 +141,7 @@ async fn a_closed_path_gives_no_slot() {
 }
 
 #[tokio::test]
-async fn a_question_that_nobody_waits_for_leaves_no_slot_behind() {
+async fn a_cancelled_request_leaks_no_slot() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let limits = limits("100/s", 1);
@@ -164,7 +164,7 @@ async fn every_key_expires() {
         .open(&path("big"), &limits("100/s", 1))
         .await
         .unwrap();
-    // A new Redis may be one that was wiped: nobody is told of anybody.
+    // A new Redis may have been wiped, so it reports no user counts for one slot TTL.
     tokio::time::sleep(SLOT_TTL).await;
     worker.token(&path("big"), &limits("100/s", 1)).await;
     let keys: Vec<String> = server.run("KEYS *").await;
@@ -211,7 +211,7 @@ async fn a_full_worker_gives_up_a_slot() {
                 }
                 assert!(
                     one.open(&there, &limits).await.is_err(),
-                    "it is kept for whoever waits"
+                    "the slot is kept for the waiting worker"
                 );
             }
             match two.open(&there, &limits).await {
@@ -225,7 +225,7 @@ async fn a_full_worker_gives_up_a_slot() {
 }
 
 #[tokio::test]
-async fn a_slot_is_kept_for_nobody_who_has_gone_away() {
+async fn the_preemption_request_of_a_stopped_worker_expires() {
     let server = RedisServer::start();
     let (one, two) = (
         Worker::join(&server, "one").await,

@@ -1,4 +1,4 @@
-//! A wiped Redis is told from one that was idle.
+//! Workers distinguish a wiped Redis from an idle one.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn after_a_wipe_holders_keep_their_slots() {
     while wiped.elapsed() < SLOT_TTL * 2 {
         let wait = two.open(&path("big"), &limits).await.unwrap_err();
         tokio::time::sleep(wait.retry_after).await;
-        assert!(held.is_fresh());
+        assert!(held.is_valid());
     }
     drop(held);
     two.open_soon(&path("big"), &limits).await;

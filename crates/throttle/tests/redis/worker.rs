@@ -19,7 +19,7 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// A worker that has found the others.
+    /// Starts a worker, and waits until it has reached Redis.
     pub(crate) async fn join(server: &RedisServer, name: &str) -> Self {
         let worker = Self::launch(server, settings(name));
         worker.reach(Mode::Shared).await;
@@ -48,12 +48,12 @@ impl Worker {
             .unwrap();
     }
 
-    /// For questions of a waiter.
+    /// The throttle, for calls with a specific waiter.
     pub(crate) fn throttle(&self) -> &Throttle {
         &self.throttle
     }
 
-    /// A slot on `path` for a waiter of its own, with bulk.
+    /// Asks for a slot on `path` for a new bulk waiter.
     pub(crate) async fn open(&self, path: &Path, limits: &Limits) -> Result<SlotGuard, Wait> {
         self.throttle.open(path, limits, &bulk()).await
     }
@@ -63,7 +63,7 @@ impl Worker {
         self.throttle.take(path, limits, &bulk()).await
     }
 
-    /// The same, however long it takes.
+    /// Waits for a token for bulk.
     pub(crate) async fn token(&self, path: &Path, limits: &Limits) {
         self.throttle.token(path, limits, &bulk()).await;
     }
@@ -78,12 +78,12 @@ impl Worker {
         }
     }
 
-    /// Its process dies: no more heartbeats, and no goodbye.
+    /// Simulates a crash: heartbeats stop, and the worker does not deregister.
     pub(crate) fn die(&self) {
         self.heartbeat.abort();
     }
 
-    /// Leaves in good order.
+    /// Shuts down gracefully.
     pub(crate) async fn leave(self) {
         drop(self.throttle);
         self.heartbeat.await.unwrap();
@@ -99,22 +99,22 @@ impl Deref for Worker {
 }
 
 /// A waiter that always has mail of this class.
-struct Has(Class);
+struct FixedClass(Class);
 
-impl Waiter for Has {
+impl Waiter for FixedClass {
     fn next_class(&self) -> Option<Class> {
         Some(self.0)
     }
 }
 
-/// A waiter that has bulk and no end of it.
+/// A waiter that always has bulk mail.
 pub(crate) fn bulk() -> Arc<dyn Waiter> {
-    Arc::new(Has(Class::Bulk))
+    Arc::new(FixedClass(Class::Bulk))
 }
 
-/// The same with transactional mail.
+/// A waiter that always has transactional mail.
 pub(crate) fn urgent() -> Arc<dyn Waiter> {
-    Arc::new(Has(Class::Transactional))
+    Arc::new(FixedClass(Class::Transactional))
 }
 
 pub(crate) fn settings(name: &str) -> Settings {

@@ -43,10 +43,10 @@ impl Default for RawLimits {
     }
 }
 
-/// How much one provider is sent from one source.
+/// The limits of one path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Messages in time; `None` is no limit.
+    /// The message rate. `None`: no limit.
     pub rate: Option<Rate>,
     /// Connections open at once, over the whole cluster.
     pub connections: u32,
@@ -55,7 +55,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// What holds over all workers together, and not over one connection.
+    /// The limits that all workers share: the rate and the connections.
     pub(crate) fn shared(&self) -> throttle::Limits {
         throttle::Limits::new(self.rate, self.connections)
     }
@@ -74,7 +74,7 @@ impl LimitTable {
         self.by_provider.keys().cloned()
     }
 
-    /// The limits of a configuration. What is wrong with them goes to `faults`.
+    /// Parses the limits. Adds errors to `faults`.
     pub(super) fn of_config(faults: &mut Faults, raw: &RawConfig) -> Self {
         let all = Limits {
             rate: optional(faults, "limits.rate", &raw.limits.rate),
@@ -96,7 +96,7 @@ impl LimitTable {
         }
     }
 
-    /// The limits that hold for `provider`.
+    /// The limits that apply to `provider`.
     pub fn of(&self, provider: &Provider) -> Limits {
         self.by_provider
             .get(provider)
@@ -105,7 +105,7 @@ impl LimitTable {
     }
 }
 
-/// The limits of one provider: those of all where it has none of its own.
+/// The limits of one provider. Missing values come from `all`.
 fn limits(faults: &mut Faults, key: &str, raw: &RawProviderLimits, all: Limits) -> Limits {
     let mut count = |name, own: Option<u32>, all| {
         own.map_or(all, |own| {
@@ -141,7 +141,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn a_provider_has_the_limits_of_all_but_where_it_says_otherwise() {
+    fn provider_limits_override_the_defaults() {
         let own = |name: &str, limits| RawProvider {
             name: name.into(),
             limits,

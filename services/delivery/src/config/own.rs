@@ -5,15 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use runtime::Faults;
 use smtp::client::HostName;
 
-/// Addresses that nothing can be reached at, or from.
+/// Refuses unusable source and DNS server addresses.
 pub(super) fn check_addresses(
     faults: &mut Faults,
     source: Option<IpAddr>,
     dns_servers: &[SocketAddr],
 ) {
     if source.is_some_and(|source| source.is_unspecified() || source.is_multicast()) {
-        let right = "must be an address of this machine; leave it empty for the system's choice";
-        faults.add("source_address", right);
+        let remedy = "must be an address of this machine; leave it empty for the system's choice";
+        faults.add("source_address", remedy);
     }
     for server in dns_servers {
         if server.port() == 0 || server.ip().is_unspecified() || server.ip().is_multicast() {
@@ -23,7 +23,7 @@ pub(super) fn check_addresses(
     }
 }
 
-/// The name to say in EHLO, unless no server would take it. One without a domain many take.
+/// Parses the EHLO name. Allows a name without a domain, because many servers accept it.
 pub(crate) fn ehlo_name(name: &str) -> Result<HostName, String> {
     let host: HostName = name.parse().map_err(|error| format!("{error}"))?;
     if name.parse::<IpAddr>().is_ok() {
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_no_server_takes_is_not_said() {
+    fn invalid_ehlo_names_are_refused() {
         for name in [
             "mail.shop.example",
             "web1",

@@ -22,14 +22,14 @@ pub struct Timeouts {
     pub idle: Duration,
 }
 
-/// The timeouts of a configuration. What is wrong with them goes to `faults`.
+/// Parses the timeouts. Adds errors to `faults`.
 pub(super) fn timeouts(faults: &mut Faults, raw: &RawConfig) -> Option<Timeouts> {
     let mut read = |key, text| faults.check(key, parse_nonzero_duration(text));
     let connect = read("connect_timeout", &raw.connect_timeout);
     let reply = read("reply_timeout", &raw.reply_timeout);
     let content = read("content_timeout", &raw.content_timeout);
     let end_of_data = read("end_of_data_timeout", &raw.end_of_data_timeout);
-    // None at all closes every connection behind its message.
+    // Zero is allowed: idle connections then close at once.
     let idle = faults.check("idle_timeout", parse_duration(&raw.idle_timeout));
     let (minutes, hours) = (
         |count: u64| seconds(count * 60),

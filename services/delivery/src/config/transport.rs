@@ -44,39 +44,39 @@ pub struct RawDomain {
     pub tls: RawTls,
 }
 
-/// How sure a session must be before it carries mail.
+/// The TLS policy of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Security {
-    /// As sure as the server can be made.
+    /// TLS if it works, with any certificate. Otherwise plaintext.
     Opportunistic,
-    /// Encrypted for the mail exchanger that DNS named, or there is no session.
+    /// TLS with a certificate that is valid for the mail exchanger. Otherwise no session.
     Required,
-    /// The same, and the server promises to pass the mail on no other way (REQUIRETLS, RFC 8689). Where none does, the
-    /// mail is refused.
-    Promised,
+    /// Verified TLS, and the server offers REQUIRETLS (RFC 8689). If no server qualifies, the mail
+    /// is refused.
+    RequireTlsExtension,
 }
 
-/// How sessions for some mail are held. Mail for which this differs shares no connection.
+/// The settings of a session. Jobs with different settings do not share a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Transport {
-    /// How sure a session must be.
+    /// The TLS policy.
     pub security: Security,
     /// How content is framed.
     pub framing: Framing,
 }
 
-/// How sessions are held, for whomever.
+/// The transport settings of all providers and domains.
 #[derive(Debug, Clone, Default)]
 pub struct TransportTable {
     chunking: RawChunking,
     by_provider: HashMap<Provider, (RawTls, Option<RawChunking>)>,
     domains: HashMap<Domain, RawTls>,
-    /// What holds for domains that end so, the dot included.
-    endings: Vec<(String, RawTls)>,
+    /// TLS settings by domain suffix, including the leading dot.
+    suffixes: Vec<(String, RawTls)>,
 }
 
 impl TransportTable {
-    /// The table that `raw` describes; faults are noted.
+    /// Parses the settings. Adds errors to `faults`.
     pub(super) fn of_config(faults: &mut Faults, raw: &RawConfig) -> Self {
         let mut table = Self {
             chunking: raw.chunking,
@@ -92,9 +92,9 @@ impl TransportTable {
             let name: Option<Domain> = faults.parse(&key, below.unwrap_or(&domain.name));
             let Some(name) = name else { continue };
             let is_new = if below.is_some() {
-                let ending = format!(".{name}");
-                let is_new = table.endings.iter().all(|(known, _)| *known != ending);
-                table.endings.push((ending, domain.tls));
+                let suffix = format!(".{name}");
+                let is_new = table.suffixes.iter().all(|(known, _)| *known != suffix);
+                table.suffixes.push((suffix, domain.tls));
                 is_new
             } else {
                 table.domains.insert(name, domain.tls).is_none()
@@ -112,7 +112,7 @@ impl TransportTable {
         let (tls, chunking) = self.by_provider.get(provider).copied().unwrap_or_default();
         let is_required = RawTls::Required == tls || self.is_required_for(job.destination());
         let security = match (job.require_tls, is_required) {
-            (true, _) => Security::Promised,
+            (true, _) => Security::RequireTlsExtension,
             (false, true) => Security::Required,
             (false, false) => Security::Opportunistic,
         };
@@ -126,12 +126,12 @@ impl TransportTable {
     fn is_required_for(&self, domain: &Domain) -> bool {
         let named = self.domains.get(domain).copied();
         let tls = named.unwrap_or_else(|| {
-            let ends = |(ending, _): &&(String, RawTls)| domain.as_str().ends_with(ending.as_str());
+            let ends = |(suffix, _): &&(String, RawTls)| domain.as_str().ends_with(suffix.as_str());
             let longest = self
-                .endings
+                .suffixes
                 .iter()
                 .filter(ends)
-                .max_by_key(|(ending, _)| ending.len());
+                .max_by_key(|(suffix, _)| suffix.len());
             longest.map_or(RawTls::Opportunistic, |(_, tls)| *tls)
         });
         tls == RawTls::Required

@@ -2,7 +2,7 @@
 
 mod dns;
 mod limits;
-mod promise;
+mod require_tls;
 
 use std::future::pending;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// Takes everything.
-struct Willing;
+/// Accepts every command and message.
+struct AcceptAll;
 
-impl Handler for Willing {
+impl Handler for AcceptAll {
     async fn greet(&mut self) -> Answer {
         ok(220)
     }
@@ -72,7 +72,7 @@ fn transport(security: Security) -> Transport {
     }
 }
 
-/// What becomes of a session with a server that knows no TLS.
+/// Opens a session with a server that does not offer TLS.
 async fn session_in_the_clear(security: Security) -> Result<Session, SessionError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -88,7 +88,7 @@ async fn session_in_the_clear(security: Security) -> Result<Session, SessionErro
     let serving = async {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            let _ = serve(stream, &settings, &mut Willing, pending()).await;
+            let _ = serve(stream, &settings, &mut AcceptAll, pending()).await;
         }
     };
     let opening = async {
@@ -104,7 +104,7 @@ async fn session_in_the_clear(security: Security) -> Result<Session, SessionErro
 }
 
 #[tokio::test]
-async fn mail_that_requires_tls_never_leaves_in_the_clear() {
+async fn tls_policy_is_enforced() {
     let error = session_in_the_clear(Security::Required).await;
     let error = error.unwrap_err();
     assert!(
@@ -115,34 +115,34 @@ async fn mail_that_requires_tls_never_leaves_in_the_clear() {
 }
 
 #[tokio::test]
-async fn other_mail_leaves_as_well_encrypted_as_the_server_can() {
+async fn opportunistic_tls_falls_back_to_plaintext() {
     let session = session_in_the_clear(Security::Opportunistic).await.unwrap();
     assert!(session.tls().is_none() && session.is_reusable());
 }
 
 #[test]
-fn the_time_for_content_is_the_configured_one() {
+fn the_configured_content_timeout_applies() {
     let connector = connector(25);
     let options = connector.options_for(transport(Security::Opportunistic));
     assert_eq!(options.timeouts.content, Duration::from_secs(7));
     assert_eq!(options.tls, TlsMode::Opportunistic);
 }
 
-/// The system takes 0.0.0.0 for itself, so that an operator who opened the one would have opened the other.
+/// Dialling 0.0.0.0 reaches loopback. Allowing 0.0.0.0 must not allow loopback, too.
 #[tokio::test]
-async fn an_address_that_leads_elsewhere_is_judged_by_where_it_leads() {
+async fn the_peer_address_is_checked_after_connecting() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let mut connector = connector(port);
     connector.dialable = Dialable::new(vec!["0.0.0.0/32".parse().unwrap()], Vec::new());
     let addresses = vec!["0.0.0.0".parse().unwrap()];
-    let mut allowance = Allowance {
+    let mut budget = Budget {
         addresses: 1,
         sessions: 1,
     };
     let hop = |address| connector.hop(&Provider::new("acme"), "mx.example.com", address);
     let transport = transport(Security::Opportunistic);
-    let connected = connector.connect_to(addresses, transport, hop, &mut allowance);
+    let connected = connector.connect_to(addresses, transport, hop, &mut budget);
     let failure = connected.await.err().flatten().unwrap();
     assert!(
         failure

@@ -9,8 +9,8 @@ use super::Waiting;
 /// The jobs of one tenant.
 pub(super) struct TenantQueue<J> {
     fresh: VecDeque<(J, Instant)>,
-    /// Those that have come back.
-    back: VecDeque<(J, Instant)>,
+    /// Jobs that came from a schedule.
+    scheduled: VecDeque<(J, Instant)>,
     /// How many may be postponed.
     pub(super) postponable: usize,
     pub(super) deficit: u64,
@@ -20,33 +20,33 @@ impl<J: Waiting> TenantQueue<J> {
     pub(super) fn new() -> Self {
         Self {
             fresh: VecDeque::new(),
-            back: VecDeque::new(),
+            scheduled: VecDeque::new(),
             postponable: 0,
             deficit: 0,
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.fresh.len() + self.back.len()
+        self.fresh.len() + self.scheduled.len()
     }
 
-    pub(super) fn those_like(&mut self, job: &J) -> &mut VecDeque<(J, Instant)> {
-        match job.has_come_back() {
-            true => &mut self.back,
+    pub(super) fn deque_for(&mut self, job: &J) -> &mut VecDeque<(J, Instant)> {
+        match job.was_scheduled() {
+            true => &mut self.scheduled,
             false => &mut self.fresh,
         }
     }
 
     /// The job that came first.
     pub(super) fn first(&self) -> Option<&(J, Instant)> {
-        let fronts = [self.back.front(), self.fresh.front()];
+        let fronts = [self.scheduled.front(), self.fresh.front()];
         fronts.into_iter().flatten().min_by_key(|(_, since)| *since)
     }
 
     pub(super) fn pop(&mut self) -> Option<J> {
-        let is_back = self.first()?.0.has_come_back();
-        let from = match is_back {
-            true => &mut self.back,
+        let was_scheduled = self.first()?.0.was_scheduled();
+        let from = match was_scheduled {
+            true => &mut self.scheduled,
             false => &mut self.fresh,
         };
         let (job, _) = from.pop_front()?;
@@ -55,17 +55,17 @@ impl<J: Waiting> TenantQueue<J> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &J> {
-        let jobs = self.back.iter().chain(&self.fresh);
+        let jobs = self.scheduled.iter().chain(&self.fresh);
         jobs.map(|(job, _)| job)
     }
 
-    /// Takes all that are `wanted`.
-    pub(super) fn take(&mut self, wanted: impl Fn(&J) -> bool) -> Vec<J> {
-        let lines = [&mut self.fresh, &mut self.back].into_iter();
-        let taken = lines.flat_map(|jobs| {
+    /// Removes and returns all matching jobs.
+    pub(super) fn take(&mut self, matches: impl Fn(&J) -> bool) -> Vec<J> {
+        let queues = [&mut self.fresh, &mut self.scheduled].into_iter();
+        let taken = queues.flat_map(|jobs| {
             let (taken, left) = std::mem::take(jobs)
                 .into_iter()
-                .partition(|(job, _)| wanted(job));
+                .partition(|(job, _)| matches(job));
             *jobs = left;
             let taken: VecDeque<(J, Instant)> = taken;
             taken
@@ -75,14 +75,14 @@ impl<J: Waiting> TenantQueue<J> {
         taken
     }
 
-    /// Takes the first of the fresh jobs that may be postponed, or the last of those that have come back.
+    /// Removes one postponable job: the oldest fresh one, or else the newest from a schedule.
     pub(super) fn shed(&mut self) -> Option<J> {
         let is_postponable = |(job, _): &(J, Instant)| job.is_postponable();
         let (job, _) = match self.fresh.iter().position(is_postponable) {
             Some(first) => self.fresh.remove(first)?,
             None => self
-                .back
-                .remove(self.back.iter().rposition(is_postponable)?)?,
+                .scheduled
+                .remove(self.scheduled.iter().rposition(is_postponable)?)?,
         };
         self.postponable -= 1;
         Some(job)

@@ -5,7 +5,7 @@ struct Job {
     tenant: Tenant,
     size: u64,
     is_postponable: bool,
-    has_come_back: bool,
+    was_scheduled: bool,
 }
 
 impl Waiting for Job {
@@ -21,7 +21,7 @@ impl Waiting for Job {
         self.size
     }
 
-    fn room(&self) -> u64 {
+    fn memory(&self) -> u64 {
         self.size
     }
 
@@ -29,8 +29,8 @@ impl Waiting for Job {
         self.is_postponable
     }
 
-    fn has_come_back(&self) -> bool {
-        self.has_come_back
+    fn was_scheduled(&self) -> bool {
+        self.was_scheduled
     }
 }
 
@@ -43,7 +43,7 @@ fn queue(jobs: &[(Class, &str, u64, usize)]) -> FairQueue<Job> {
                 tenant: tenant.parse().unwrap(),
                 size: *size,
                 is_postponable: !tenant.starts_with("own"),
-                has_come_back: false,
+                was_scheduled: false,
             };
             queue.push(job, Instant::now());
         }
@@ -72,7 +72,7 @@ async fn a_tenant_with_a_million_jobs_does_not_delay_one_with_ten() {
 }
 
 #[tokio::test]
-async fn tenants_share_octets_and_not_messages() {
+async fn tenants_share_bytes_and_not_messages() {
     let jobs = [
         (Class::Bulk, "large", 200_000, 1000),
         (Class::Bulk, "small", 10_000, 1000),
@@ -103,19 +103,19 @@ async fn the_largest_tenants_bulk_is_shed_first() {
     ];
     let mut queue = queue(&jobs);
     let shed = queue.shed(40);
-    assert_eq!((shed.len(), queue.len(), queue.room()), (85, 40, 40));
+    assert_eq!((shed.len(), queue.len(), queue.memory()), (85, 40, 40));
     assert!(shed.iter().all(|job| job.tenant.as_str() == "many"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_oldest_fresh_jobs_are_shed_first() {
     let mut queue = FairQueue::default();
-    let job = |number, has_come_back| Job {
+    let job = |number, was_scheduled| Job {
         class: Class::Bulk,
         tenant: "many".parse().unwrap(),
         size: number,
         is_postponable: true,
-        has_come_back,
+        was_scheduled,
     };
     let sizes = |jobs: Vec<Job>| jobs.iter().map(|job| job.size).collect::<Vec<_>>();
     for number in 1..=9 {
@@ -126,7 +126,7 @@ async fn the_oldest_fresh_jobs_are_shed_first() {
     assert_eq!(
         queue.pop().unwrap().size,
         3,
-        "turns are in the order in which they came"
+        "jobs leave in order of arrival"
     );
     queue.push_front(job(3, true), Instant::now());
     queue.push_front(job(2, false), Instant::now());
@@ -134,7 +134,7 @@ async fn the_oldest_fresh_jobs_are_shed_first() {
     assert_eq!(first, [2, 3]);
     assert_eq!(sizes(queue.shed(1)), [7, 8, 9]);
     assert_eq!(queue.pop().unwrap().size, 6);
-    assert_eq!((queue.len(), queue.room()), (0, 0));
+    assert_eq!((queue.len(), queue.memory()), (0, 0));
 }
 
 #[tokio::test]
@@ -147,10 +147,10 @@ async fn only_postponable_jobs_are_shed() {
     let mut queue = queue(&jobs);
     let shed = queue.shed(20);
     assert!(shed.iter().all(|job| job.is_postponable));
-    assert_eq!((shed.len(), queue.len(), queue.room()), (10, 130, 130));
+    assert_eq!((shed.len(), queue.len(), queue.memory()), (10, 130, 130));
     assert!(queue.shed(20).is_empty());
     let postponable = queue.postponable();
     assert_eq!(queue.shed(0).len(), postponable);
     assert_eq!(queue.take(|_| true).len(), 130 - postponable);
-    assert_eq!((queue.len(), queue.room()), (0, 0));
+    assert_eq!((queue.len(), queue.memory()), (0, 0));
 }

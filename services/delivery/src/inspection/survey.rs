@@ -16,8 +16,8 @@ const ROWS: usize = 1000;
 #[derive(Default)]
 pub(super) struct Survey {
     rows: HashMap<(Tenant, Domain), Row>,
-    /// Who runs the mailboxes of each domain.
-    owners: HashMap<Domain, Provider>,
+    /// The provider of each domain.
+    domain_providers: HashMap<Domain, Provider>,
     providers: HashMap<Provider, ProviderRow>,
 }
 
@@ -29,12 +29,12 @@ struct Row {
     scheduled: u64,
 }
 
-/// A provider may have several sites: told is what limits the one for which most waits.
+/// Totals over a provider's sites. `limit` comes from the site with the most waiting jobs.
 #[derive(Default)]
 struct ProviderRow {
     waiting: u64,
     connections: u32,
-    most: u64,
+    max_site_waiting: u64,
     limit: (Limit, String),
     last: LastAttempts,
 }
@@ -42,23 +42,24 @@ struct ProviderRow {
 impl Survey {
     pub(super) fn add_site(&mut self, site: &Site, limit: (Limit, String)) {
         let (provider, mut waiting) = (&site.path.provider, 0);
-        site.inspect(|held| {
-            let domain = held.job.destination();
+        site.inspect(|active| {
+            let domain = active.job.destination();
             waiting += 1;
-            if !self.owners.contains_key(domain) {
-                self.owners.insert(domain.clone(), provider.clone());
+            if !self.domain_providers.contains_key(domain) {
+                self.domain_providers
+                    .insert(domain.clone(), provider.clone());
             }
         });
         let connections = site.connections();
         let row = self.providers.entry(provider.clone()).or_default();
         row.waiting += waiting;
         row.connections += connections;
-        if waiting > row.most {
-            (row.most, row.limit) = (waiting, limit);
+        if waiting > row.max_site_waiting {
+            (row.max_site_waiting, row.limit) = (waiting, limit);
         }
     }
 
-    /// Adds a job that waits for its turn, or is being sent: that takes long where a server hangs.
+    /// Counts a job in progress as waiting, even if it is being sent: a server may hang for long.
     pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), accepted_at: Timestamp) {
         let row = self.rows.entry(mail.clone()).or_default();
         row.waiting += 1;
@@ -73,38 +74,39 @@ impl Survey {
         self.rows.entry(key).or_default().scheduled = jobs;
     }
 
-    /// Forgets the mail to all other domains.
+    /// Drops the rows of all other domains.
     pub(super) fn keep(&mut self, domains: &HashSet<Domain>) {
         self.rows.retain(|(_, domain), _| domains.contains(domain));
-        self.owners.retain(|domain, _| domains.contains(domain));
+        self.domain_providers
+            .retain(|domain, _| domains.contains(domain));
     }
 
-    /// The domains that there is mail for, or was.
+    /// The domains that have a row.
     pub(super) fn domains(&self) -> Vec<Domain> {
         let domains: HashSet<&Domain> = self.rows.keys().map(|(_, domain)| domain).collect();
         domains.into_iter().cloned().collect()
     }
 
-    pub(super) fn owner(&self, domain: &Domain) -> Option<Provider> {
-        self.owners.get(domain).cloned()
+    pub(super) fn provider_of(&self, domain: &Domain) -> Option<Provider> {
+        self.domain_providers.get(domain).cloned()
     }
 
-    /// Notes whose `domain` is, and how its last attempts ended.
+    /// Records the provider of `domain`, and how its last attempts ended.
     pub(super) fn add_attempts(&mut self, domain: Domain, provider: Provider, last: LastAttempts) {
         let row = self.providers.entry(provider.clone()).or_default();
         row.last.delivered_at = row.last.delivered_at.max(last.delivered_at);
         let failures = row.last.failure.take().into_iter().chain(last.failure);
         row.last.failure = failures.max_by_key(|failure| failure.at);
-        self.owners.insert(domain, provider);
+        self.domain_providers.insert(domain, provider);
     }
 
     /// The answer, in parts that each fit into a message.
     pub(super) fn into_parts(self, jobs: Vec<HeldJob>) -> Vec<Bytes> {
-        let told = self.domains().into_iter().collect::<HashSet<Domain>>();
+        let with_rows = self.domains().into_iter().collect::<HashSet<Domain>>();
         let others = self
-            .owners
+            .domain_providers
             .iter()
-            .filter(|(domain, _)| !told.contains(domain));
+            .filter(|(domain, _)| !with_rows.contains(domain));
         let others = others.map(|(domain, provider)| Traffic {
             domain: domain.to_string(),
             provider: provider.to_string(),
@@ -134,7 +136,7 @@ impl Survey {
     }
 
     fn row(&self, ((tenant, domain), row): (&(Tenant, Domain), &Row)) -> Traffic {
-        let provider = self.owners.get(domain);
+        let provider = self.domain_providers.get(domain);
         Traffic {
             tenant: tenant.to_string(),
             domain: domain.to_string(),

@@ -100,7 +100,7 @@ fn complaint(kind: &str, header: &str) -> String {
 }
 
 #[test]
-fn a_dead_address_is_told_from_a_full_mailbox() {
+fn a_full_mailbox_is_not_a_dead_address() {
     let unknown = bounce("Ann@b.example", "failed", "5.1.1", "550 5.1.1 user unknown");
     assert_eq!(
         judged(&return_path(), &unknown),
@@ -118,7 +118,7 @@ fn a_dead_address_is_told_from_a_full_mailbox() {
 }
 
 #[test]
-fn a_report_about_somebody_else_counts_against_no_address() {
+fn a_report_about_another_recipient_counts_against_no_address() {
     for (status, said, class) in [
         ("5.1.1", "550 5.1.1 user unknown", "None"),
         ("5.2.2", "552 5.2.2 mailbox full", "None"),
@@ -136,7 +136,7 @@ fn a_report_about_somebody_else_counts_against_no_address() {
 }
 
 #[test]
-fn a_report_that_names_no_whole_address_counts_against_the_recipient_but_kills_no_address() {
+fn a_report_without_a_full_address_counts_but_marks_no_address_dead() {
     let unknown = bounce("ann", "failed", "5.1.1", "550 5.1.1 user unknown");
     assert_eq!(
         judged(&return_path(), &unknown),
@@ -167,7 +167,7 @@ fn a_complaint_counts_by_the_token_in_it() {
 }
 
 #[test]
-fn who_unsubscribes_by_mail_leaves_the_list_that_the_message_was_of() {
+fn unsubscribing_by_mail_applies_to_the_list_of_the_message() {
     let to = "unsubscribe@bounces.shop.example";
     let mail = |subject: String| format!("From: ann@b.example\nSubject: {subject}\n\n");
     let left = judged(to, &mail(link("news & more")));

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_reaches_its_own_records_alone() {
+    fn a_tenant_can_access_only_its_own_records() {
         let acme = Caller::Tenant("acme".parse().unwrap());
         let own: Tenant = "acme".parse().unwrap();
         assert_eq!(acme.tenant("").unwrap(), Some(own.clone()));

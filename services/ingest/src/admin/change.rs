@@ -33,6 +33,6 @@ pub(super) fn unreadable(key: &str, problem: &str) -> Status {
 
 fn outdated(name: impl Display) -> Status {
     let problem =
-        format!("somebody else has changed {name} in the meantime; check it, and repeat the call");
+        format!("another call has changed {name} in the meantime; check it, and repeat the call");
     status(Code::Aborted, "OUTDATED", &problem)
 }

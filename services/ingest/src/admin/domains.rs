@@ -306,7 +306,7 @@ fn check_most(caller: &Caller, known: usize) -> Result<(), Status> {
         return Ok(());
     }
     let problem = format!(
-        "the tenant has {known} domains, and adds no more than {MOST} by itself; remove some, or use the admin key"
+        "the tenant has {known} domains, and its own keys can add at most {MOST}; remove some, or use the admin key"
     );
     Err(status(
         Code::FailedPrecondition,
@@ -319,7 +319,7 @@ fn found(key: &str, record: Record<DirectoryRecord>) -> Result<Found, Status> {
     let revision = record.revision;
     let value = record.value.map_err(|problem| unreadable(key, &problem))?;
     let domain = value.domain().cloned();
-    let domain = domain.ok_or_else(|| unreadable(key, "is none of a domain"))?;
+    let domain = domain.ok_or_else(|| unreadable(key, "is not a domain record"))?;
     Ok(Found { domain, revision })
 }
 
@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_administrator_adds_domains_without_end() {
+    fn only_the_administrator_may_exceed_the_domain_limit() {
         let acme = Caller::Tenant("acme".parse().unwrap());
         assert!(check_most(&acme, MOST - 1).is_ok());
         let refused = check_most(&acme, MOST).unwrap_err();

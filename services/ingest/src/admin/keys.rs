@@ -318,7 +318,7 @@ fn found(path: String, record: Record<DirectoryRecord>) -> Result<Found, Status>
             revision,
         }),
         Ok(DirectoryRecord::Domain(_) | DirectoryRecord::Tenant(_)) => {
-            Err(unreadable(&path, "is none of an API key"))
+            Err(unreadable(&path, "is not an API key record"))
         }
         Err(problem) => Err(unreadable(&path, problem)),
     }

@@ -189,7 +189,7 @@ impl Tenants {
             "ingest.smtp.networks"
         };
         let problem = format!(
-            "the tenant {name} stands in the configuration; remove it from {keys}, restart every ingest, and remove the tenant then"
+            "the tenant {name} is in the configuration; remove it from {keys}, restart every ingest, and remove the tenant then"
         );
         Err(status(
             Code::FailedPrecondition,

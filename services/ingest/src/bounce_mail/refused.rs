@@ -52,7 +52,7 @@ impl Acceptor {
             };
             let failure = api::encode_failure(&failure).into();
             if let Err(error) = self.failures.store(draft.id, &id, failure).await {
-                tracing::warn!(message = %draft.id, %error, "sender not told of a refused recipient");
+                tracing::warn!(message = %draft.id, %error, "failure not stored, no bounce mail for a refused recipient");
             }
         }
     }

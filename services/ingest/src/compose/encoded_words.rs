@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn many_words_take_no_longer_than_their_length_says() {
+    fn decoding_takes_linear_time() {
         for text in [
             "=?",
             "=?a?q?",

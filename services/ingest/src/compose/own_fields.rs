@@ -35,7 +35,7 @@ const RESERVED: [&str; 14] = [
     "dkim-signature",
 ];
 
-const NOT_ASCII: &str = "has a character outside ASCII, which may not stand there; write it without, or a name as an \
+const NOT_ASCII: &str = "has a character outside ASCII, which this field does not allow; remove it, or write a name as an \
                          encoded-word (RFC 2047)";
 
 /// What may stand in a field besides ASCII.
@@ -105,7 +105,7 @@ pub(super) fn own_fields(fields: &[HeaderField], violations: &mut Violations) ->
             continue;
         }
         if syntax.is_some() && !known.insert(lower) {
-            let problem = format!("{name} is given twice, and may stand once; give it once");
+            let problem = format!("{name} is given twice; give it once");
             violations.add(name_at, problem);
             continue;
         }

@@ -84,7 +84,7 @@ fn a_message_is_dated_when_it_is_to_be_sent() {
 }
 
 #[test]
-fn the_first_job_is_known_from_its_message() {
+fn the_first_job_id_derives_from_the_message_id() {
     let ids = |request| {
         let draft = check(request).unwrap();
         let ids = draft.recipients.iter().map(|to| draft.job_id(to));
@@ -113,7 +113,7 @@ fn every_fault_of_a_request_is_named_with_its_remedy() {
                 class: 7,
                 ..request()
             },
-            "class: 7 is no class; use CLASS_TRANSACTIONAL (1)",
+            "class: 7 is not a class; use CLASS_TRANSACTIONAL (1)",
         ),
         (
             SubmitRequest {
@@ -176,7 +176,7 @@ fn a_message_over_the_limit_is_refused_before_it_is_read() {
     })
     .unwrap_err();
     assert!(
-        problem.contains("raw: the message has 27262976 octets, more than this server's 25MiB"),
+        problem.contains("raw: the message has 27262976 bytes, more than this server's 25MiB"),
         "{problem}"
     );
 }

@@ -12,77 +12,77 @@ use hyper::body::Frame;
 use model::Tenant;
 use tonic::{Code, Status};
 
-use super::Closed;
+use super::KeyInvalidated;
 use super::compression::Compression;
 use super::entries::{self, Shape};
-use crate::memory::{Memory, Share, in_time};
+use crate::memory::{Memory, Permit, or_busy};
 use crate::refusal::Refusal;
 use crate::violations::status;
 
-/// What stands before each message: whether it is compressed, and its length.
+/// The size of the gRPC prefix of each message: a compression flag and the length.
 pub(super) const FRAME_HEADER: usize = 5;
-/// What is unpacked at once, and not on a thread of its own.
-const SMALL: usize = 64 << 10;
-/// What is handed on at once: to copy all of a large message would hold up other calls.
-const PIECE: usize = 128 << 10;
-/// How long a message may take to arrive, and how many octets more each further second has to bring.
-const ARRIVAL: Duration = Duration::from_secs(30);
-const SLOWEST: usize = 32 << 10;
+/// A message that unpacks to more bytes than this is unpacked on a blocking thread.
+const INLINE_UNPACK_LIMIT: usize = 64 << 10;
+/// Messages are passed on in chunks. Copying a large one at once would delay other calls.
+const CHUNK_BYTES: usize = 128 << 10;
+/// How long a message may take to arrive. Every [`MIN_BYTES_PER_SECOND`] bytes add a second.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_BYTES_PER_SECOND: usize = 32 << 10;
 
-/// What was taken for the messages of a call, in the order in which they came.
+/// The memory permits for the messages of a call, in the order of arrival.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shares(Arc<Mutex<VecDeque<Share>>>);
+pub(crate) struct MessagePermits(Arc<Mutex<VecDeque<Permit>>>);
 
-impl Shares {
-    /// Keeps `share` until the answer has been sent, or [`next`](Self::next) hands it out.
-    pub(crate) fn push(&self, share: Share) {
-        let mut shares = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        shares.push_back(share);
+impl MessagePermits {
+    /// Keeps `permit` until the answer has been sent, or [`next`](Self::next) hands it out.
+    pub(crate) fn push(&self, permit: Permit) {
+        let mut permits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        permits.push_back(permit);
     }
 
-    /// What was taken for the next message. Whoever does not ask holds all until the call has ended.
-    pub(crate) fn next(&self) -> Option<Share> {
-        let mut shares = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        shares.pop_front()
+    /// Takes the permit of the next message. Permits that are not taken last until the call ends.
+    pub(crate) fn next(&self) -> Option<Permit> {
+        let mut permits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        permits.pop_front()
     }
 }
 
-/// How the messages of a call are read.
-pub(super) struct Reading {
+/// Reads the messages of a call.
+pub(super) struct BodyReader {
     pub(super) memory: Arc<Memory>,
-    /// Who pays for them; nobody does for calls without an API key, whose messages are small.
+    /// The tenant that is charged for memory. Calls without a tenant have only small messages.
     pub(super) tenant: Option<Tenant>,
     pub(super) compression: Option<Compression>,
-    /// The most octets of a message.
-    pub(super) largest: usize,
+    /// The maximum size of a message.
+    pub(super) max_bytes: usize,
     pub(super) shape: Shape,
-    pub(super) shares: Shares,
-    pub(super) many: Many,
+    pub(super) permits: MessagePermits,
+    pub(super) kind: CallKind,
 }
 
-impl Reading {
-    /// The messages of `body`, as they are asked for, until `closed`.
-    pub(super) fn read(self, body: Body, closed: Option<Closed>) -> Body {
-        match self.many {
-            Many::One => self.one(body),
-            Many::OneByOne => self.all(body, closed),
+impl BodyReader {
+    /// Reads the messages of `body` on demand, until `closed` resolves.
+    pub(super) fn read(self, body: Body, closed: Option<KeyInvalidated>) -> Body {
+        match self.kind {
+            CallKind::Unary => self.one(body),
+            CallKind::Streaming => self.all(body, closed),
         }
     }
 
-    /// The one message of `body`. What comes behind it is never read.
+    /// Reads the message of a unary call. Ignores any data after it.
     fn one(self, body: Body) -> Body {
         let message = async move {
             let mut messages = Messages::new(self, body);
-            let arriving = tokio::time::timeout(ARRIVAL, messages.header());
+            let arriving = tokio::time::timeout(READ_TIMEOUT, messages.header());
             arriving.await.map_err(|_| too_slow())??;
             messages.next().await
         };
         let message = stream::once(message).try_filter_map(async |message| Ok(message));
-        Body::new(StreamBody::new(message.map_ok(pieces).try_flatten()))
+        Body::new(StreamBody::new(message.map_ok(chunks).try_flatten()))
     }
 
-    /// All messages of `body`, whenever they come.
-    fn all(self, body: Body, closed: Option<Closed>) -> Body {
+    /// Reads the messages of a streaming call, without a timeout between them.
+    fn all(self, body: Body, closed: Option<KeyInvalidated>) -> Body {
         let closed = closed.unwrap_or_else(|| future::pending().boxed());
         let open = (Messages::new(self, body), closed);
         let messages = stream::try_unfold(open, async |(mut messages, mut closed)| {
@@ -92,39 +92,39 @@ impl Reading {
             };
             Ok(next.map(|message| (message, (messages, closed))))
         });
-        let messages = messages.map_ok(pieces).try_flatten();
+        let messages = messages.map_ok(chunks).try_flatten();
         Body::new(StreamBody::new(messages.boxed()))
     }
 }
 
-/// A message in pieces, between which others have their turn.
-fn pieces(message: Bytes) -> impl Stream<Item = Result<Frame<Bytes>, Status>> + Send {
+/// Splits a message into chunks, and yields to other tasks between them.
+fn chunks(message: Bytes) -> impl Stream<Item = Result<Frame<Bytes>, Status>> + Send {
     stream::unfold(message, async |mut rest| {
-        if rest.len() > PIECE {
+        if rest.len() > CHUNK_BYTES {
             tokio::task::yield_now().await;
         }
-        let piece = rest.split_to(rest.len().min(PIECE));
-        (!piece.is_empty()).then(|| (Ok(Frame::data(piece)), rest))
+        let chunk = rest.split_to(rest.len().min(CHUNK_BYTES));
+        (!chunk.is_empty()).then(|| (Ok(Frame::data(chunk)), rest))
     })
 }
 
 /// How many messages a call has.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Many {
-    One,
-    OneByOne,
+pub(super) enum CallKind {
+    Unary,
+    Streaming,
 }
 
 struct Messages {
-    reading: Reading,
+    reader: BodyReader,
     body: Body,
     arrived: BytesMut,
 }
 
 impl Messages {
-    fn new(reading: Reading, body: Body) -> Self {
+    fn new(reader: BodyReader, body: Body) -> Self {
         Self {
-            reading,
+            reader,
             body,
             arrived: BytesMut::new(),
         }
@@ -136,19 +136,19 @@ impl Messages {
             return Ok(None);
         };
         self.check_length(length)?;
-        let _arriving = match &self.reading.tenant {
+        let _arriving = match &self.reader.tenant {
             Some(tenant) => {
-                let arriving = self.reading.memory.arriving(tenant, length);
-                Some(self.reading.wait(arriving).await?)
+                let arriving = self.reader.memory.arriving(tenant, length);
+                Some(self.reader.wait(arriving).await?)
             }
             None => None,
         };
-        let patience = ARRIVAL + Duration::from_secs((length / SLOWEST) as u64);
-        let frame = tokio::time::timeout(patience, self.frame(FRAME_HEADER + length));
+        let timeout = READ_TIMEOUT + Duration::from_secs((length / MIN_BYTES_PER_SECOND) as u64);
+        let frame = tokio::time::timeout(timeout, self.frame(FRAME_HEADER + length));
         let frame = frame.await.map_err(|_| too_slow())??;
-        match (is_compressed, self.reading.compression) {
-            (false, _) => self.reading.admit(frame, None).await.map(Some),
-            (true, Some(compression)) => self.reading.unpack(frame, compression).await.map(Some),
+        match (is_compressed, self.reader.compression) {
+            (false, _) => self.reader.admit(frame, None).await.map(Some),
+            (true, Some(compression)) => self.reader.unpack(frame, compression).await.map(Some),
             (true, None) => Err(status(
                 Code::Internal,
                 "COMPRESSION_UNKNOWN",
@@ -160,7 +160,7 @@ impl Messages {
     /// Whether the next message is compressed, and its length.
     async fn header(&mut self) -> Result<Option<(bool, usize)>, Status> {
         while self.arrived.len() < FRAME_HEADER {
-            if !self.read_on().await? {
+            if !self.read_more().await? {
                 return match self.arrived.is_empty() {
                     true => Ok(None),
                     false => Err(cut_off()),
@@ -173,31 +173,31 @@ impl Messages {
     }
 
     fn check_length(&self, length: usize) -> Result<(), Status> {
-        let largest = self.reading.largest;
-        if length <= largest {
+        let max_bytes = self.reader.max_bytes;
+        if length <= max_bytes {
             return Ok(());
         }
         let problem = format!(
-            "the call has {length} octets, more than this server's limit of {largest}; split the batch, send links \
+            "the call has {length} bytes, more than this server's limit of {max_bytes}; split the batch, send links \
              instead of attachments, or raise ingest.memory (a call may use a sixteenth of it)"
         );
         Err(status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem))
     }
 
-    /// The first `length` octets of what arrives.
+    /// Reads the next `length` bytes.
     async fn frame(&mut self, length: usize) -> Result<Bytes, Status> {
         self.arrived
             .reserve(length.saturating_sub(self.arrived.len()));
         while self.arrived.len() < length {
-            if !self.read_on().await? {
+            if !self.read_more().await? {
                 return Err(cut_off());
             }
         }
         Ok(self.arrived.split_to(length).freeze())
     }
 
-    /// Whether there was more to read.
-    async fn read_on(&mut self) -> Result<bool, Status> {
+    /// Reads more data. Returns `false` at the end of the body.
+    async fn read_more(&mut self) -> Result<bool, Status> {
         match self.body.frame().await {
             None => Ok(false),
             Some(Ok(frame)) => {
@@ -206,71 +206,71 @@ impl Messages {
                 }
                 Ok(true)
             }
-            // The client has ended the call, and hears nothing more.
+            // The client has ended the call, and will not see this status.
             Some(Err(error)) => {
-                tracing::debug!(%error, "call broken off");
+                tracing::debug!(%error, "client aborted the call");
                 Err(Status::cancelled("the client aborted the call"))
             }
         }
     }
 }
 
-impl Reading {
-    /// Waits for a share of the memory: whoever sends a stream just sends more slowly, and others are told to come back.
-    async fn wait(&self, taking: impl Future<Output = Share>) -> Result<Share, Refusal> {
-        match self.many {
-            Many::OneByOne => Ok(taking.await),
-            Many::One => in_time(taking).await,
+impl BodyReader {
+    /// Waits for memory. A stream waits without a limit, as backpressure. A unary call times out.
+    async fn wait(&self, acquiring: impl Future<Output = Permit>) -> Result<Permit, Refusal> {
+        match self.kind {
+            CallKind::Streaming => Ok(acquiring.await),
+            CallKind::Unary => or_busy(acquiring).await,
         }
     }
 
-    /// Counts the entries of a message, and takes its share of the memory, or corrects what was `taken` before.
-    async fn admit(&self, frame: Bytes, taken: Option<Share>) -> Result<Bytes, Status> {
+    /// Counts the entries of a message. Then acquires its memory, or shrinks the `acquired` permit.
+    async fn admit(&self, frame: Bytes, acquired: Option<Permit>) -> Result<Bytes, Status> {
         let message = frame.get(FRAME_HEADER..).unwrap_or_default();
         let entries = entries::count(message, self.shape)?;
         if let Some(tenant) = &self.tenant {
-            let share = match taken {
-                Some(mut share) => {
-                    Memory::seen(&mut share, message.len(), entries);
-                    share
+            let permit = match acquired {
+                Some(mut permit) => {
+                    Memory::release_excess(&mut permit, message.len(), entries);
+                    permit
                 }
                 None => {
                     let memory = &self.memory;
-                    self.wait(memory.in_hand(tenant, message.len(), entries))
+                    self.wait(memory.in_progress(tenant, message.len(), entries))
                         .await?
                 }
             };
-            self.shares.push(share);
+            self.permits.push(permit);
         }
         Ok(frame)
     }
 
-    /// Unpacks a message: a large one on a thread of its own, once there is room for all of it.
+    /// Unpacks a message. A large one first waits for memory, and uses a blocking thread.
     async fn unpack(&self, frame: Bytes, compression: Compression) -> Result<Bytes, Status> {
         let packed = frame.slice(FRAME_HEADER..);
-        let small = SMALL.min(self.largest);
-        if let Some(message) = compression.unpack(&packed, small).map_err(not_packed)? {
+        let small = INLINE_UNPACK_LIMIT.min(self.max_bytes);
+        if let Some(message) = compression.unpack(&packed, small).map_err(unpack_failed)? {
             return self.admit(framed(message), None).await;
         }
-        let (Some(tenant), largest) = (&self.tenant, self.largest) else {
+        let (Some(tenant), max_bytes) = (&self.tenant, self.max_bytes) else {
             return Err(too_large_unpacked(small));
         };
         let measured = packed.clone();
-        let measuring = move || compression.measure(&measured, largest);
+        let measuring = move || compression.measure(&measured, max_bytes);
         let length = self.memory.compute(tenant, measuring).await?;
-        let length = length.map_err(not_packed)?;
-        let length = length.ok_or_else(|| too_large_unpacked(largest))?;
-        let share = self.memory.in_hand_unseen(tenant, length);
-        let share = self.wait(share).await?;
+        let length = length.map_err(unpack_failed)?;
+        let length = length.ok_or_else(|| too_large_unpacked(max_bytes))?;
+        let permit = self.memory.in_progress_uncounted(tenant, length);
+        let permit = self.wait(permit).await?;
         let unpacking = move || compression.unpack(&packed, length);
         let message = self.memory.compute(tenant, unpacking).await?;
-        let message = message.map_err(not_packed)?;
-        let message = message.ok_or_else(|| too_large_unpacked(largest))?;
-        self.admit(framed(message), Some(share)).await
+        let message = message.map_err(unpack_failed)?;
+        let message = message.ok_or_else(|| too_large_unpacked(max_bytes))?;
+        self.admit(framed(message), Some(permit)).await
     }
 }
 
-/// The frame of an uncompressed message, which stands behind room for the header.
+/// Fills in the frame header, for which the first bytes of `message` are reserved.
 fn framed(mut message: Vec<u8>) -> Bytes {
     let length = u32::try_from(message.len() - FRAME_HEADER).unwrap_or(u32::MAX);
     message[1..FRAME_HEADER].copy_from_slice(&length.to_be_bytes());
@@ -287,15 +287,15 @@ fn too_slow() -> Status {
     status(Code::DeadlineExceeded, "CALL_TOO_SLOW", problem)
 }
 
-fn too_large_unpacked(largest: usize) -> Status {
+fn too_large_unpacked(max_bytes: usize) -> Status {
     let problem = format!(
-        "the decompressed call has more than this server's limit of {largest} octets; split the batch, send links \
+        "the decompressed call has more than this server's limit of {max_bytes} bytes; split the batch, send links \
          instead of attachments, or raise ingest.memory (a call may use a sixteenth of it)"
     );
     status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem)
 }
 
-fn not_packed(error: std::io::Error) -> Status {
+fn unpack_failed(error: std::io::Error) -> Status {
     let problem = format!("the message cannot be unpacked: {error}");
     status(Code::InvalidArgument, "COMPRESSION_BROKEN", &problem)
 }

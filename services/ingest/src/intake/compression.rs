@@ -9,9 +9,9 @@ use tonic::{Code, Status};
 use super::body::FRAME_HEADER;
 use crate::violations::status;
 
-/// The most memory that a zstd message may ask for to be unpacked: 8 MiB, as RFC 8878 recommends.
+/// The log2 of the largest zstd window: 8 MiB, as RFC 8878 recommends.
 const ZSTD_WINDOW: u32 = 23;
-/// What a client may use, for the answer to one that uses another.
+/// The supported encodings. The refusal of any other lists them.
 const ACCEPTED: &str = "identity,gzip,deflate,zstd";
 
 /// How a client compresses its messages.
@@ -23,7 +23,7 @@ pub(super) enum Compression {
 }
 
 impl Compression {
-    /// What the header `grpc-encoding` says.
+    /// Reads the header `grpc-encoding`.
     pub(super) fn of(headers: &HeaderMap) -> Result<Option<Self>, Status> {
         match headers.get("grpc-encoding").map(HeaderValue::as_bytes) {
             None | Some(b"identity") => Ok(None),
@@ -43,21 +43,21 @@ impl Compression {
         }
     }
 
-    /// The unpacked message behind room for its frame's header; `None` where it has more than `most` octets.
-    pub(super) fn unpack(self, packed: &[u8], most: usize) -> io::Result<Option<Vec<u8>>> {
+    /// Unpacks a message, with space for a frame header in front. `None`: it exceeds `limit` bytes.
+    pub(super) fn unpack(self, packed: &[u8], limit: usize) -> io::Result<Option<Vec<u8>>> {
         let mut unpacked = vec![0; FRAME_HEADER];
-        let read = self.read(packed, most)?.read_to_end(&mut unpacked)?;
-        Ok((read <= most).then_some(unpacked))
+        let read = self.read(packed, limit)?.read_to_end(&mut unpacked)?;
+        Ok((read <= limit).then_some(unpacked))
     }
 
-    /// How many octets it has unpacked, or `None` where these are more than `most`. Keeps none of them.
-    pub(super) fn measure(self, packed: &[u8], most: usize) -> io::Result<Option<usize>> {
-        let read = io::copy(&mut self.read(packed, most)?, &mut io::sink())?;
-        Ok(usize::try_from(read).ok().filter(|read| *read <= most))
+    /// Measures the unpacked size without keeping the data. `None`: it exceeds `limit` bytes.
+    pub(super) fn measure(self, packed: &[u8], limit: usize) -> io::Result<Option<usize>> {
+        let read = io::copy(&mut self.read(packed, limit)?, &mut io::sink())?;
+        Ok(usize::try_from(read).ok().filter(|read| *read <= limit))
     }
 
-    /// Reads it up to one octet more than `most`.
-    fn read(self, packed: &[u8], most: usize) -> io::Result<io::Take<Box<dyn Read + '_>>> {
+    /// A decoder that stops one byte after `limit`.
+    fn read(self, packed: &[u8], limit: usize) -> io::Result<io::Take<Box<dyn Read + '_>>> {
         let reader: Box<dyn Read> = match self {
             Self::Gzip => Box::new(MultiGzDecoder::new(packed)),
             Self::Deflate => Box::new(ZlibDecoder::new(packed)),
@@ -67,7 +67,7 @@ impl Compression {
                 Box::new(decoder)
             }
         };
-        Ok(reader.take(most as u64 + 1))
+        Ok(reader.take(limit as u64 + 1))
     }
 }
 

@@ -8,10 +8,11 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use crate::refusal::Refusal;
 use crate::violations::Violations;
 
-/// The most entries of a call in all: several times those of the largest batch whose answer a client can read.
-const ALL: usize = 250_000;
+/// The maximum entries in all fields together. This is several times those of the largest batch
+/// whose answer a client can read.
+const MAX_ENTRIES: usize = 250_000;
 
-/// The fields of a type of message that matter here.
+/// The fields to count in one type of message.
 pub(super) type Shape = &'static [Field];
 
 /// A field that repeats, or that has such fields inside.
@@ -19,16 +20,16 @@ pub(super) type Shape = &'static [Field];
 pub(super) struct Field {
     number: u32,
     name: &'static str,
-    /// The most entries that a valid message may have; 1 where the field does not repeat.
-    most: usize,
+    /// The maximum entries in a valid message. 1: the field does not repeat.
+    limit: usize,
     inside: Shape,
 }
 
-const fn field(number: u32, name: &'static str, most: usize, inside: Shape) -> Field {
+const fn field(number: u32, name: &'static str, limit: usize, inside: Shape) -> Field {
     Field {
         number,
         name,
-        most,
+        limit,
         inside,
     }
 }
@@ -52,16 +53,17 @@ pub(super) const BATCH: Shape = &[field(1, "messages", 500, MESSAGE)];
 /// `SubmitStreamRequest`.
 pub(super) const STREAMED: Shape = &[field(2, "message", 1, MESSAGE)];
 
-/// `ImportSuppressionsRequest`. Refused addresses are told in one answer for several messages, which has to be short.
+/// `ImportSuppressionsRequest`. One answer lists the refused addresses of several messages, and
+/// must stay small.
 pub(super) const IMPORT: Shape = &[field(3, "addresses", 5000, &[])];
 
 /// Counts the entries of `message`, and refuses where a field has too many.
 pub(super) fn count(message: &[u8], shape: Shape) -> Result<usize, Refusal> {
-    let (mut all, mut violations) = (0, Violations::default());
-    if let Err((field, problem)) = Entries::default().count(message, shape, &mut all) {
+    let (mut total, mut violations) = (0, Violations::default());
+    if let Err((field, problem)) = Entries::default().count(message, shape, &mut total) {
         violations.add(field, problem);
     }
-    violations.finish(Some(all))
+    violations.finish(Some(total))
 }
 
 /// The name of a field, and what is wrong with it.
@@ -72,32 +74,32 @@ type Excess = (&'static str, String);
 struct Entries(Vec<(&'static str, usize)>);
 
 impl Entries {
-    /// Adds those of `message` to `all`; an error says what there is too much of.
-    fn count(&mut self, mut message: &[u8], shape: Shape, all: &mut usize) -> Result<(), Excess> {
+    /// Adds the entries of `message` to `total`. The error names the field that exceeds a limit.
+    fn count(&mut self, mut message: &[u8], shape: Shape, total: &mut usize) -> Result<(), Excess> {
         while let Some((number, content)) = next_field(&mut message) {
             let Some(field) = shape.iter().find(|field| field.number == number) else {
                 continue;
             };
-            if field.most == 1 {
-                // Where it is there twice, the second adds to the first.
-                self.count(content, field.inside, all)?;
+            if field.limit == 1 {
+                // Protobuf merges repeated occurrences of such a field, so their entries add up.
+                self.count(content, field.inside, total)?;
                 continue;
             }
-            *all += 1;
-            if self.add(field.name) > field.most {
-                let Field { name, most, .. } = field;
+            *total += 1;
+            if self.add(field.name) > field.limit {
+                let Field { name, limit, .. } = field;
                 return Err((
                     name,
-                    format!("has more than {most} entries; split the call"),
+                    format!("has more than {limit} entries; split the call"),
                 ));
             }
-            if *all > ALL {
+            if *total > MAX_ENTRIES {
                 let problem = format!(
-                    "has more than {ALL} entries with those of all other fields; split the call"
+                    "has more than {MAX_ENTRIES} entries with those of all other fields; split the call"
                 );
                 return Err((field.name, problem));
             }
-            Self::default().count(content, field.inside, all)?;
+            Self::default().count(content, field.inside, total)?;
         }
         Ok(())
     }
@@ -112,8 +114,8 @@ impl Entries {
     }
 }
 
-/// The number of the next field and what it holds, if that has a length. `None` at the end, and where the message cannot be
-/// read: decoding it tells why.
+/// The number of the next field, and its content if it is length-delimited. Returns `None` at the
+/// end, or if the message is malformed: the decoder reports that later.
 fn next_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     if message.is_empty() {
         return None;
@@ -136,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    fn letter() -> SubmitRequest {
+    fn request() -> SubmitRequest {
         SubmitRequest {
             recipients: vec!["ann@b.example".into(); 20],
             content: Some(Content::Parts(MessageParts {
@@ -154,9 +156,9 @@ mod tests {
 
     #[test]
     fn the_entries_of_valid_mail_are_counted() {
-        let one = letter().encode_to_vec();
+        let one = request().encode_to_vec();
         assert_eq!(count(&one, MESSAGE).unwrap(), 30);
-        let messages = vec![letter(); 500];
+        let messages = vec![request(); 500];
         let batch = SubmitBatchRequest { messages }.encode_to_vec();
         assert_eq!(count(&batch, BATCH).unwrap(), 500 * 31);
     }

@@ -22,53 +22,54 @@ use model::Tenant;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-pub(crate) use self::body::Shares;
-use self::body::{Many, Reading};
+pub(crate) use self::body::MessagePermits;
+use self::body::{BodyReader, CallKind};
 use self::compression::Compression;
 use self::entries::Shape;
 use crate::admin::Caller;
 use crate::auth::{ApiKeyError, Keys, OpenedKey};
 use crate::config::Config;
 use crate::connections::{Call, Peer};
-use crate::memory::{Memory, Share, busy, in_time};
+use crate::memory::{Memory, Permit, busy, or_busy};
 use crate::scopes::scopes_for;
 
-/// Our own services want an API key. The others tell what anybody may know: health and reflection.
+/// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
-/// Where the installation's admin key is good as well.
+/// The services that also accept the admin key.
 const ADMIN: [&str; 3] = [
     "/postrider.v1.Admin/",
     "/postrider.v1.Operations/",
     "/postrider.v1.Suppressions/",
 ];
 const REFLECTION: &str = "/grpc.reflection.";
-/// The most octets of a question, with and without an API key.
-const QUESTION: usize = 64 << 10;
-const PUBLIC_QUESTION: usize = 4 << 10;
-/// The metadata that is read behind this point; the rest would only take memory.
-const READ: [HeaderName; 3] = [
+/// The maximum bytes of a request other than a tenant's submission or import, with and without an
+/// API key.
+const REQUEST_LIMIT: usize = 64 << 10;
+const PUBLIC_REQUEST_LIMIT: usize = 4 << 10;
+/// The metadata that services read. The rest is dropped to save memory.
+const KEPT_HEADERS: [HeaderName; 3] = [
     header::CONTENT_TYPE,
     header::TE,
     HeaderName::from_static("traceparent"),
 ];
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
-/// Lets calls in.
+/// Authenticates calls and limits their memory.
 pub(crate) struct Intake {
     keys: Arc<Keys>,
     memory: Arc<Memory>,
-    largest: usize,
+    max_bytes: usize,
 }
 
-/// Resolves once the API key of a call is no longer good.
-type Closed = BoxFuture<'static, ApiKeyError>;
+/// Resolves when the API key of a call is no longer valid.
+type KeyInvalidated = BoxFuture<'static, ApiKeyError>;
 
-/// What a call holds until its answer has been sent.
-struct Held {
+/// The permits that a call keeps until its answer has been sent.
+struct CallGuard {
     _call: Call,
     _public: Option<OwnedSemaphorePermit>,
-    _taken: Vec<Share>,
-    messages: Shares,
+    _permits: Vec<Permit>,
+    messages: MessagePermits,
 }
 
 /// How a method is called.
@@ -76,14 +77,15 @@ struct Held {
 enum Method {
     /// One message that may be large.
     Submit(Shape),
-    /// Many of these.
+    /// A stream of such messages.
     Stream(Shape),
-    /// A question whose answer does not end.
+    /// A small request with a streamed answer.
     Watch,
-    /// A question about a message. That may have just been accepted, and is waited for before there has to be room for the answer.
-    Follow,
-    /// Any other question or order: the answer may be long, or take some work.
-    Ask,
+    /// A request about a message. It may wait for the message's history, so it acquires the memory
+    /// for its answer later.
+    Lookup,
+    /// Any other request. Its answer may be large or slow.
+    Other,
 }
 
 impl Method {
@@ -93,10 +95,10 @@ impl Method {
             "/postrider.v1.Submission/SubmitBatch" => Self::Submit(entries::BATCH),
             "/postrider.v1.Submission/SubmitStream" => Self::Stream(entries::STREAMED),
             "/postrider.v1.Messages/Watch" => Self::Watch,
-            "/postrider.v1.Messages/Get" | "/postrider.v1.Messages/Cancel" => Self::Follow,
+            "/postrider.v1.Messages/Get" | "/postrider.v1.Messages/Cancel" => Self::Lookup,
             "/postrider.v1.Suppressions/Import" => Self::Stream(entries::IMPORT),
             _ if path.starts_with(REFLECTION) => Self::Stream(entries::NONE),
-            _ => Self::Ask,
+            _ => Self::Other,
         }
     }
 }
@@ -110,7 +112,7 @@ pub(crate) async fn admit(
     let Some(peer) = request.extensions().get::<Arc<Peer>>().cloned() else {
         return unconnected().into_http();
     };
-    let (request, held, closed) = match intake.admit(request, &peer).await {
+    let (request, guard, closed) = match intake.admit(request, &peer).await {
         Ok(admitted) => admitted,
         Err(refused) => {
             peer.was_refused();
@@ -118,13 +120,13 @@ pub(crate) async fn admit(
         }
     };
     let answer = next.run(request).await;
-    // Only where nothing else is answered does it stand there.
+    // The status is in the headers only if the answer has no body, as with a refusal.
     if answer.headers().contains_key(Status::GRPC_STATUS) {
         peer.was_refused();
     }
     answer.map(|body| {
         let body = Body::new(body.map_frame(move |frame| {
-            let _until_sent = &held;
+            let _until_sent = &guard;
             frame
         }));
         match closed {
@@ -134,8 +136,8 @@ pub(crate) async fn admit(
     })
 }
 
-/// `body`, which ends with a refusal once its API key is no longer good.
-fn until(closed: Closed, body: Body) -> Body {
+/// Ends `body` with a refusal when its API key becomes invalid.
+fn until(closed: KeyInvalidated, body: Body) -> Body {
     // A refused call has only headers. They must also end the stream: otherwise many clients do not read the status in them.
     if body.is_end_stream() {
         return body;
@@ -146,7 +148,7 @@ fn until(closed: Closed, body: Body) -> Body {
             frame = body.frame() => Some((frame?, Some((body, closed)))),
             refused = &mut closed => {
                 let mut trailers = HeaderMap::new();
-                // Fails only for a text that no header can hold, and ours can stand there.
+                // This fails only for a text that is invalid in a header. Ours are valid.
                 let _ = Status::from(refused).add_header(&mut trailers);
                 Some((Ok(Frame::trailers(trailers)), None))
             }
@@ -160,7 +162,7 @@ impl Intake {
         Self {
             keys,
             memory,
-            largest: Memory::largest_call(config.memory),
+            max_bytes: Memory::largest_call(config.memory),
         }
     }
 
@@ -168,32 +170,32 @@ impl Intake {
         &self,
         mut request: Request,
         peer: &Arc<Peer>,
-    ) -> Result<(Request, Held, Option<Closed>), Status> {
+    ) -> Result<(Request, CallGuard, Option<KeyInvalidated>), Status> {
         let path = request.uri().path();
         let (method, is_private) = (Method::of(path), path.starts_with(PRIVATE));
         let is_for_admins = ADMIN.iter().any(|service| path.starts_with(service));
         let is_admin = is_for_admins && self.keys.is_admin(request.headers());
-        let (opened, taken) = match is_private && !is_admin {
+        let (opened, acquired) = match is_private && !is_admin {
             true => {
                 let client = request.extensions().get().copied();
                 let client = client.ok_or_else(unconnected)?;
                 let headers = request.headers();
                 let opened = self.keys.authenticate(headers, client, scopes_for(path))?;
                 peer.belongs_to(opened.tenant());
-                let taken = self.take(opened.tenant(), method).await?;
-                (Some(opened), taken)
+                let acquired = self.acquire(opened.tenant(), method).await?;
+                (Some(opened), acquired)
             }
             false => (None, Vec::new()),
         };
-        let held = Held {
-            // Without an API key a connection has only a few at once.
+        let guard = CallGuard {
+            // A connection may have only a few public calls at once.
             _public: match is_private {
                 true => None,
                 false => Some(peer.public_call().ok_or_else(busy)?),
             },
             _call: peer.call(),
-            _taken: taken,
-            messages: Shares::default(),
+            _permits: acquired,
+            messages: MessagePermits::default(),
         };
         if is_admin {
             request.extensions_mut().insert(Caller::Admin);
@@ -202,43 +204,44 @@ impl Intake {
             .as_ref()
             .filter(|_| matches!(method, Method::Stream(_) | Method::Watch))
             .map(|opened| Arc::clone(&self.keys).closed(opened.clone()).boxed());
-        // What was read of a stream before is still answered.
+        // For a stream only the input ends. Messages that were already read are still answered.
         let input_closed = closed.take_if(|_| matches!(method, Method::Stream(_)));
-        let request = self.read(request, method, opened, input_closed, &held.messages)?;
-        Ok((request, held, closed))
+        let request = self.read(request, method, opened, input_closed, &guard.messages)?;
+        Ok((request, guard, closed))
     }
 
-    /// What a call takes beside its messages.
-    async fn take(&self, tenant: &Tenant, method: Method) -> Result<Vec<Share>, Status> {
-        let mut taken = vec![self.memory.call(tenant)?];
+    /// Acquires the permits of the call itself. Its messages get their own.
+    async fn acquire(&self, tenant: &Tenant, method: Method) -> Result<Vec<Permit>, Status> {
+        let mut acquired = vec![self.memory.call(tenant)?];
         match method {
-            Method::Watch => taken.push(in_time(self.memory.watch(tenant)).await?),
-            Method::Ask => taken.push(in_time(self.memory.answer(tenant)).await?),
-            Method::Submit(_) | Method::Stream(_) | Method::Follow => {}
+            Method::Watch => acquired.push(or_busy(self.memory.watch(tenant)).await?),
+            Method::Other => acquired.push(or_busy(self.memory.answer(tenant)).await?),
+            Method::Submit(_) | Method::Stream(_) | Method::Lookup => {}
         }
-        Ok(taken)
+        Ok(acquired)
     }
 
-    /// The request as services see it: its messages are read as they ask for them, and paid for by `tenant`.
+    /// Builds the request for the service. Its messages are read on demand and charged to the
+    /// tenant.
     fn read(
         &self,
         request: Request,
         method: Method,
         opened: Option<OpenedKey>,
-        closed: Option<Closed>,
-        shares: &Shares,
+        closed: Option<KeyInvalidated>,
+        permits: &MessagePermits,
     ) -> Result<Request, Status> {
         let (mut parts, body) = request.into_parts();
         let compression = Compression::of(&parts.headers)?;
-        parts.headers = needed(&parts.headers);
-        parts.extensions.insert(shares.clone());
+        parts.headers = kept_headers(&parts.headers);
+        parts.extensions.insert(permits.clone());
         let is_admin = parts.extensions.get() == Some(&Caller::Admin);
         let tenant = opened.as_ref().map(|opened| opened.tenant().clone());
-        let (largest, shape) = match (method, &tenant) {
-            (_, None) if is_admin => (QUESTION, entries::NONE),
-            (_, None) => (PUBLIC_QUESTION, entries::NONE),
-            (Method::Submit(shape) | Method::Stream(shape), _) => (self.largest, shape),
-            (Method::Watch | Method::Follow | Method::Ask, _) => (QUESTION, entries::NONE),
+        let (max_bytes, shape) = match (method, &tenant) {
+            (_, None) if is_admin => (REQUEST_LIMIT, entries::NONE),
+            (_, None) => (PUBLIC_REQUEST_LIMIT, entries::NONE),
+            (Method::Submit(shape) | Method::Stream(shape), _) => (self.max_bytes, shape),
+            (Method::Watch | Method::Lookup | Method::Other, _) => (REQUEST_LIMIT, entries::NONE),
         };
         if let Some(opened) = opened {
             parts.extensions.insert(opened.tenant().clone());
@@ -247,19 +250,21 @@ impl Intake {
                 .insert(Caller::Tenant(opened.tenant().clone()));
             parts.extensions.insert(opened);
         }
-        let reading = Reading {
+        let reader = BodyReader {
             memory: Arc::clone(&self.memory),
             tenant,
             compression,
-            largest,
+            max_bytes,
             shape,
-            shares: shares.clone(),
-            many: match method {
-                Method::Stream(_) => Many::OneByOne,
-                Method::Submit(_) | Method::Watch | Method::Follow | Method::Ask => Many::One,
+            permits: permits.clone(),
+            kind: match method {
+                Method::Stream(_) => CallKind::Streaming,
+                Method::Submit(_) | Method::Watch | Method::Lookup | Method::Other => {
+                    CallKind::Unary
+                }
             },
         };
-        Ok(Request::from_parts(parts, reading.read(body, closed)))
+        Ok(Request::from_parts(parts, reader.read(body, closed)))
     }
 }
 
@@ -267,16 +272,16 @@ fn unconnected() -> Status {
     Status::internal("the call has no connection")
 }
 
-/// The headers that are read behind this point. Answers are compressed for those who compress: nearly every client says that it
-/// could read that, and few gain anything.
-fn needed(all: &HeaderMap) -> HeaderMap {
-    let kept = READ.into_iter().filter_map(|name| {
+/// The headers that services read. An answer is compressed only if its request was: nearly all
+/// clients accept compression, but few benefit.
+fn kept_headers(all: &HeaderMap) -> HeaderMap {
+    let kept = KEPT_HEADERS.into_iter().filter_map(|name| {
         let value = all.get(&name)?.clone();
         Some((name, value))
     });
-    let mut needed = HeaderMap::from_iter(kept);
+    let mut kept_headers = HeaderMap::from_iter(kept);
     if let Some(encoding) = all.get("grpc-encoding") {
-        needed.insert(ACCEPT_ENCODING, HeaderValue::clone(encoding));
+        kept_headers.insert(ACCEPT_ENCODING, HeaderValue::clone(encoding));
     }
-    needed
+    kept_headers
 }

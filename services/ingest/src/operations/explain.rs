@@ -227,7 +227,7 @@ fn limited(provider: &ProviderTraffic, is_tenant: bool) -> (String, &'static str
         ),
         Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time => (
             format!("Its turn: other mail for {name} arrived earlier."),
-            "If somebody waits for such mail, submit it as transactional: it goes before bulk mail.",
+            "If such mail is urgent, submit it as transactional: it goes before bulk mail.",
         ),
     }
 }

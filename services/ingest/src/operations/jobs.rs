@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use super::explain::Case;
 use super::overview::{Told, ask};
 use crate::admin::{Caller, Tenants};
-use crate::messages::{self, Found};
+use crate::messages::{self, MessageJobs};
 use crate::violations::status;
 
 /// Jobs that one answer explains.
@@ -56,9 +56,13 @@ impl Jobs {
     }
 
     /// The message, and whose it is. Waits for what may just have been accepted.
-    async fn find(&self, id: &str, tenant: Option<Tenant>) -> Result<(Tenant, Found), Status> {
+    async fn find(
+        &self,
+        id: &str,
+        tenant: Option<Tenant>,
+    ) -> Result<(Tenant, MessageJobs), Status> {
         let id = messages::message_id(id)?;
-        let until = Instant::now() + messages::may_be_on_its_way(id, self.clock.now());
+        let until = Instant::now() + messages::remaining_lag(id, self.clock.now());
         let all = || {
             let known = self.tenants.list(None).into_iter();
             known
@@ -155,7 +159,7 @@ fn provider(last: &Event, told: &Told) -> Option<Provider> {
 }
 
 fn not_asked(error: &QueueError) -> Status {
-    tracing::warn!(%error, "queue and workers not asked about a message");
+    tracing::warn!(%error, "queue unreachable, cannot explain why a message waits");
     status(
         Code::Unavailable,
         "QUEUE_UNAVAILABLE",

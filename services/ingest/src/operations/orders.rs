@@ -40,7 +40,7 @@ impl Orders {
     pub(super) fn suspensions(&self) -> Vec<Arc<Order>> {
         let (records, now) = (self.known.list("suspend.").into_iter(), self.clock.now());
         let orders = records.filter_map(|(_, record)| record.value.ok());
-        let mut holding: Vec<Arc<Order>> = orders.filter(|order| order.holds(now)).collect();
+        let mut holding: Vec<Arc<Order>> = orders.filter(|order| order.is_in_force(now)).collect();
         holding.sort_by_key(|order| order.until);
         holding
     }
@@ -105,7 +105,7 @@ impl Orders {
         let wanted = Arc::new(wanted);
         let (publisher, end) = (self.publisher.clone(), self.tasks.shutdown().clone());
         let rest = Arc::clone(&wanted);
-        self.tasks.spawn("make the rest due", async move {
+        self.tasks.spawn("reschedule remaining jobs", async move {
             while !end.is_requested() {
                 tokio::select! {
                     () = tokio::time::sleep(HEARD) => {}
@@ -155,9 +155,9 @@ impl Orders {
     async fn forget_ended(&self) {
         let now = self.clock.now();
         for (key, record) in self.known.list("") {
-            let has_ended = record.value.is_ok_and(|order| !order.holds(now));
+            let has_ended = record.value.is_ok_and(|order| !order.is_in_force(now));
             if has_ended && let Err(error) = self.known.remove(&key, record.revision).await {
-                tracing::debug!(key, %error, "order that has ended not removed");
+                tracing::debug!(key, %error, "expired order not removed");
             }
         }
     }
@@ -208,7 +208,7 @@ fn not_changed(error: &ChangeError) -> Status {
         ChangeError::Outdated => status(
             Code::Aborted,
             "CHANGED_MEANWHILE",
-            "somebody else has changed the same order at the same time; check it, and try again",
+            "another call has changed the same order at the same time; check it, and try again",
         ),
         ChangeError::Queue(error) => not_reached(error),
     }

@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_can_have_the_last_snapshot_does_not_wait_for_long() {
+    async fn a_slow_refresh_falls_back_to_the_last_snapshot() {
         let (snapshots, last) = watch::channel(None);
         let wanted = Arc::new(Notify::new());
         let overview = Overview { last, wanted };

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_selects_its_own_mail_alone() {
+    fn a_tenant_selects_only_its_own_mail() {
         let acme = Caller::Tenant("acme".parse().unwrap());
         let campaign = v1::Selection {
             campaign: "spring".into(),

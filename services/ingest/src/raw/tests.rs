@@ -100,7 +100,7 @@ fn every_kind_of_line_end_becomes_crlf() {
 }
 
 #[test]
-fn a_return_too_many_ends_no_header_section() {
+fn an_extra_cr_does_not_end_the_header_section() {
     let raw = "From: a@example.com\r\r\nBcc: secret@x.org\r\r\nSubject: s\r\r\n\r\r\nb\r\r\n";
     let made = canonical(raw).unwrap();
     assert!(
@@ -110,7 +110,7 @@ fn a_return_too_many_ends_no_header_section() {
 }
 
 #[test]
-fn bcc_is_for_nobody_to_see() {
+fn bcc_is_removed() {
     let made = canonical(
         "From: a@example.com\r\nBcc: secret@x.org,\r\n other@x.org\r\nSubject: s\r\n\r\nb\r\n",
     );

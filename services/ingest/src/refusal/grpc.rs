@@ -39,7 +39,7 @@ impl From<Refusal> for Status {
     }
 }
 
-/// One message, or one recipient, of several.
+/// The error for one message of a batch or stream, or for one recipient.
 impl From<Refusal> for SubmitError {
     fn from(refusal: Refusal) -> Self {
         Self {

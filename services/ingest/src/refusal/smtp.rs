@@ -24,7 +24,7 @@ fn codes(reason: Reason) -> (u16, EnhancedCode) {
         Reason::FromDomainUnverified | Reason::Suppressed => (550, EnhancedCode(5, 7, 1)),
         Reason::QueueFull => (452, EnhancedCode(4, 3, 1)),
         Reason::QuotaExceeded => (452, EnhancedCode(4, 7, 1)),
-        // Whoever tried again would do so for days.
+        // Permanent, or the client would retry for days.
         Reason::MessageOverQuota => (552, EnhancedCode(5, 7, 1)),
         Reason::Busy => (451, EnhancedCode(4, 3, 2)),
         Reason::QueueNotDurable
@@ -42,11 +42,11 @@ impl From<Refusal> for Reply {
             Reason::QueueUnacknowledged => {
                 "the queue did not acknowledge the message, which may be queued or not; send it again".to_owned()
             }
-            _ if refusal.faults.is_empty() => in_words_of_smtp(&refusal.problem),
+            _ if refusal.faults.is_empty() => with_smtp_field_name(&refusal.problem),
             _ => {
                 let faults = refusal.faults.iter();
                 let lines = faults.map(|fault| format!("{}: {}", fault.field, fault.problem));
-                let lines: Vec<String> = lines.map(|line| in_words_of_smtp(&line)).collect();
+                let lines: Vec<String> = lines.map(|line| with_smtp_field_name(&line)).collect();
                 lines.join("; ")
             }
         };
@@ -54,8 +54,8 @@ impl From<Refusal> for Reply {
     }
 }
 
-/// `problem`, where it begins with the name of a field, with the name that SMTP clients know.
-fn in_words_of_smtp(problem: &str) -> String {
+/// Replaces an API field name at the start of `problem` with its SMTP name.
+fn with_smtp_field_name(problem: &str) -> String {
     let named = NAMES.iter().find_map(|(ours, theirs)| {
         let rest = problem.strip_prefix(ours)?;
         rest.starts_with([':', '['])

@@ -67,7 +67,7 @@ fn read(name: &str, field: &[u8], request: &mut SubmitRequest, violations: &mut 
             "transactional" => request.class = Class::Transactional.into(),
             "bulk" => request.class = Class::Bulk.into(),
             _ => {
-                let problem = format!("{} is no class; write transactional or bulk", quoted(&text));
+                let problem = format!("{} is not a class; write transactional or bulk", quoted(&text));
                 violations.add(name, problem);
             }
         },
@@ -94,7 +94,7 @@ fn read(name: &str, field: &[u8], request: &mut SubmitRequest, violations: &mut 
         "send-at" => match time(&text) {
             Some(time) => request.send_at = Some(api::timestamp_to_wire(time)),
             None => {
-                let problem = format!("{} is no time; write 2026-12-24T18:00:00Z", quoted(&text));
+                let problem = format!("{} is not a time; write 2026-12-24T18:00:00Z", quoted(&text));
                 violations.add(name, problem);
             }
         },
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_read_and_nobody_else_sees_them() {
+    fn option_fields_are_read_and_removed() {
         let (left, request) = taken(
             "From: a@example.com\r\nX-Postrider-Class: Bulk\r\nx-postrider-tags: order=4711,\r\n\tshop = north\r\n\
              X-Postrider-Campaign: =?utf-8?q?Fr=C3=BChling?=\r\nX-Postrider-Idempotency-Key: receipt/4711\r\nX-Postrider-List: news\r\n\
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_that_is_wrong_is_named_with_what_would_be_right() {
+    fn an_invalid_option_is_refused_with_a_remedy() {
         for (field, expected) in [
             ("Class: urgent", "write transactional or bulk"),
             ("Tags: a=1, b", "\"b\" has no value; write name=value"),

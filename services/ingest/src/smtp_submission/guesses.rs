@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use model::origin;
+use model::client_network;
 use tokio::time::Instant;
 
 /// Wrong passwords that an address has free.
@@ -33,7 +33,7 @@ impl Guesses {
         if known.len() >= MOST {
             known.clear();
         }
-        let paid = known.entry(origin(address)).or_insert(now);
+        let paid = known.entry(client_network(address)).or_insert(now);
         let next = (*paid).max(now) + EACH;
         let wait = next.saturating_duration_since(now + FREE * EACH);
         if wait > PATIENCE {
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_guessers_wait() {
+    async fn only_clients_with_many_failed_logins_are_delayed() {
         let guesses = Guesses::default();
         let [eve, neighbour, ann] = ["2001:db8::1", "2001:db8::2", "192.0.2.1"];
         let [eve, neighbour, ann] = [eve, neighbour, ann].map(|text| text.parse().unwrap());

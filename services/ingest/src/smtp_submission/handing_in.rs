@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tonic::Code;
 use uuid::Uuid;
 
-use crate::memory::Share;
+use crate::memory::Permit;
 use crate::origin::Origin;
 use crate::received::Received;
 use crate::submission::SubmissionAgent;
@@ -23,7 +23,7 @@ pub(super) async fn hand_in(
     tenant: &Tenant,
     mut request: SubmitRequest,
     received: Received,
-    memory: Share,
+    memory: Permit,
 ) -> Reply {
     if request.recipients.len() > 1 && request.idempotency_key.is_empty() {
         // So that what was stored the first time is not stored again.
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_answer_tells_of_all_recipients() {
+    fn one_reply_covers_all_recipients() {
         let recipient = |address: &str, problem: Option<&str>| SubmittedRecipient {
             recipient: address.into(),
             job_id: String::new(),

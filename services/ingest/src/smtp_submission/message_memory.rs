@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{Address, Tenant};
 
-use crate::memory::{CALL, Memory, Share, busy, in_time};
+use crate::memory::{CALL_OVERHEAD, Memory, Permit, busy, or_busy};
 use crate::refusal::Refusal;
 
 /// What a recipient takes beside its address.
@@ -16,7 +16,7 @@ const STEP: usize = 64 << 10;
 pub(super) struct MessageMemory {
     memory: Arc<Memory>,
     tenant: Tenant,
-    taken: Vec<Share>,
+    taken: Vec<Permit>,
     /// Octets of the recipients so far, and for how many there is room.
     recipients: usize,
     room_for_recipients: usize,
@@ -34,7 +34,7 @@ impl MessageMemory {
             memory: Arc::clone(memory),
             tenant,
             recipients: 0,
-            room_for_recipients: CALL,
+            room_for_recipients: CALL_OVERHEAD,
             content: 0,
             is_refused: false,
         })
@@ -61,9 +61,9 @@ impl MessageMemory {
         if self.is_refused {
             return Err(busy());
         }
-        let share = in_time(self.memory.arriving(&self.tenant, octets)).await;
-        self.is_refused = share.is_err();
-        self.taken.push(share?);
+        let permit = or_busy(self.memory.arriving(&self.tenant, octets)).await;
+        self.is_refused = permit.is_err();
+        self.taken.push(permit?);
         Ok(())
     }
 }
@@ -77,7 +77,7 @@ mod tests {
 
     /// Whoever names recipients and never sends a message is a client like any other.
     #[tokio::test(start_paused = true)]
-    async fn recipients_take_room_and_one_tenant_leaves_some() {
+    async fn recipients_count_against_the_tenants_memory() {
         let memory = Arc::new(Memory::new(ByteSize(64 << 20)));
         let recipient = format!("{}@{}.example", "a".repeat(64), "b".repeat(63));
         let recipient: Address = recipient.parse().unwrap();
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waited_in_vain_does_not_wait_again() {
+    async fn after_a_timeout_the_next_request_fails_at_once() {
         let memory = Arc::new(Memory::new(ByteSize(64 << 20)));
         let mut room = MessageMemory::open(&memory, "acme".parse().unwrap()).unwrap();
         while room.hold(room.content + (1 << 20)).await.is_ok() {}

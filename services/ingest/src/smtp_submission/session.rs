@@ -16,7 +16,7 @@ use super::sessions::OpenSession;
 use super::{SmtpServer, fields, handing_in};
 use crate::auth::ApiKeyError;
 use crate::config::KEY_LENGTH;
-use crate::memory::in_time;
+use crate::memory::or_busy;
 use crate::received::Received;
 use crate::refusal::Refusal;
 
@@ -149,12 +149,12 @@ impl Session {
         let received = self.received(&envelope.sender);
         let memory = &self.server.memory;
         let octets = content.len();
-        let in_hand = memory.in_hand(&tenant, octets, envelope.recipients.len());
-        let in_hand = in_time(in_hand).await?;
+        let in_progress = memory.in_progress(&tenant, octets, envelope.recipients.len());
+        let in_progress = or_busy(in_progress).await?;
         self.message_memory = None;
         let request = request(envelope, content)?;
         let agent = &self.server.agent;
-        Ok(handing_in::hand_in(agent, &tenant, request, received, in_hand).await)
+        Ok(handing_in::hand_in(agent, &tenant, request, received, in_progress).await)
     }
 }
 

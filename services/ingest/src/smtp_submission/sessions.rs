@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_keep_nobody_out() {
+    fn unauthenticated_sessions_do_not_block_other_clients() {
         let (sessions, ends) = (Sessions::new(2), ends::<5>());
         let mut known = sessions.enter(&ends[0]).unwrap();
         known.keep(&"acme".parse().unwrap());

@@ -1,15 +1,16 @@
-//! Orders the messages of one call that have the same idempotency key: each waits for the one before, as in calls one after the other.
+//! Orders the messages of one call that share an idempotency key. Each waits for the previous one,
+//! as if they were consecutive calls.
 
 use std::collections::HashMap;
 
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::IN_HAND;
+use super::MAX_IN_PROGRESS;
 
-/// The most keys that are known at once. A stream may bring any number, so those of answered messages are forgotten.
-const MOST: usize = 2 * IN_HAND;
+/// With this many keys, those of answered messages are removed. A stream can have any number.
+const MAX_KEYS: usize = 2 * MAX_IN_PROGRESS;
 
-/// The idempotency keys of one call. Each has the receiver that tells when its latest message is answered.
+/// The idempotency keys of one call. A key's receiver resolves when its latest message is answered.
 #[derive(Default)]
 pub(super) struct KeyOrder(HashMap<String, oneshot::Receiver<()>>);
 
@@ -21,12 +22,12 @@ pub(super) struct Turn {
 }
 
 impl KeyOrder {
-    /// The turn of the next message. An empty `key` is none, and waits for nobody.
+    /// The turn of the next message. A message with an empty `key` never waits.
     pub(super) fn turn(&mut self, key: &str) -> Turn {
         if key.is_empty() {
             return Turn::default();
         }
-        if self.0.len() >= MOST {
+        if self.0.len() >= MAX_KEYS {
             self.0
                 .retain(|_, latest| latest.try_recv() == Err(TryRecvError::Empty));
         }
@@ -40,9 +41,9 @@ impl KeyOrder {
 
 impl Turn {
     /// Waits until the message before it with the same key is answered.
-    pub(super) async fn comes(&mut self) {
+    pub(super) async fn wait(&mut self) {
         if let Some(earlier) = &mut self.earlier {
-            // An error, because nothing is ever sent: the other turn was dropped.
+            // Nothing is ever sent. The error means that the previous turn was dropped.
             let _ = earlier.await;
         }
     }
@@ -59,24 +60,24 @@ mod tests {
         let mut order = KeyOrder::default();
         let [first, mut second, mut third] = ["a", "a", "a"].map(|key| order.turn(key));
         for key in ["b", "", ""] {
-            assert!(order.turn(key).comes().now_or_never().is_some(), "{key:?}");
+            assert!(order.turn(key).wait().now_or_never().is_some(), "{key:?}");
         }
-        assert!(second.comes().now_or_never().is_none());
+        assert!(second.wait().now_or_never().is_none());
         drop(first);
-        assert!(second.comes().now_or_never().is_some());
-        assert!(third.comes().now_or_never().is_none());
+        assert!(second.wait().now_or_never().is_some());
+        assert!(third.wait().now_or_never().is_none());
         drop(second);
-        assert!(third.comes().now_or_never().is_some());
+        assert!(third.wait().now_or_never().is_some());
     }
 
     #[test]
-    fn a_long_stream_keeps_only_the_keys_in_hand() {
+    fn a_long_stream_keeps_only_the_keys_in_progress() {
         let mut order = KeyOrder::default();
         let _first = order.turn("first");
-        for number in 0..3 * MOST {
+        for number in 0..3 * MAX_KEYS {
             drop(order.turn(&number.to_string()));
         }
-        assert!(order.0.len() <= MOST);
-        assert!(order.turn("first").comes().now_or_never().is_none());
+        assert!(order.0.len() <= MAX_KEYS);
+        assert!(order.turn("first").wait().now_or_never().is_none());
     }
 }

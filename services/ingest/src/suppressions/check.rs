@@ -67,7 +67,7 @@ pub(super) fn suppression(
         number => api::reason_from_wire(number),
     };
     if reason.is_none() {
-        violations.add("reason", format!("{} is no reason", asked.reason));
+        violations.add("reason", format!("{} is not a reason", asked.reason));
     }
     let scope = optional_scope(asked.scope, asked.list, &mut violations);
     if asked.note.chars().count() > NOTE_LIMIT || asked.note.chars().any(char::is_control) {
@@ -77,7 +77,10 @@ pub(super) fn suppression(
     let since = time("since", asked.since, &mut violations);
     let expires_at = time("expires_at", asked.expires_at, &mut violations);
     if expires_at.is_some_and(|end| end <= now) {
-        violations.add("expires_at", "is past; leave it out to suppress for good");
+        violations.add(
+            "expires_at",
+            "is in the past; leave it out to suppress permanently",
+        );
     }
     let suppression = recipient
         .zip(reason)
@@ -128,11 +131,11 @@ pub(super) fn optional_scope(
         violations.add("list", "is set; use it with SUPPRESSION_SCOPE_LIST alone");
     }
     if list.len() > LIST_LIMIT || list.chars().any(char::is_control) {
-        let problem = format!("must be at most {LIST_LIMIT} octets without control characters");
+        let problem = format!("must be at most {LIST_LIMIT} bytes without control characters");
         violations.add("list", problem);
     }
     if WireScope::try_from(number).is_err() {
-        violations.add("scope", format!("{number} is no scope"));
+        violations.add("scope", format!("{number} is not a scope"));
     }
     api::scope_from_wire(number, list)
 }

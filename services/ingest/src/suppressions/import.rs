@@ -16,8 +16,8 @@ use super::Writer;
 use super::check::{Whose, suppression, whose};
 use super::writer::{WriteError, make_room};
 use crate::admin::Caller;
-use crate::intake::Shares;
-use crate::memory::{Memory, Share};
+use crate::intake::MessagePermits;
+use crate::memory::{Memory, Permit};
 
 /// Addresses that are stored together, if they come together: each part writes every shard once.
 const PART: usize = 100_000;
@@ -41,7 +41,7 @@ pub(super) struct Import {
     caller: Caller,
     messages: Streaming<ImportSuppressionsRequest>,
     /// What was taken of the tenant's memory for each message.
-    shares: Shares,
+    permits: MessagePermits,
     tasks: Tasks,
     whose: Option<Whose>,
     is_dry_run: bool,
@@ -63,7 +63,7 @@ struct Part {
     refused: Vec<RefusedAddress>,
     is_last: bool,
     /// The right to gather it, until it is stored.
-    turn: Option<Share>,
+    turn: Option<Permit>,
 }
 
 impl Part {
@@ -79,12 +79,12 @@ impl Import {
         request: Request<Streaming<ImportSuppressionsRequest>>,
         tasks: Tasks,
     ) -> Self {
-        let shares = request.extensions().get::<Shares>().cloned();
+        let permits = request.extensions().get::<MessagePermits>().cloned();
         Self {
             writer,
             memory,
             caller: Caller::of(&request),
-            shares: shares.unwrap_or_default(),
+            permits: permits.unwrap_or_default(),
             messages: request.into_inner(),
             tasks,
             whose: None,
@@ -116,7 +116,7 @@ impl Import {
         let mut next = self.messages.message().await?;
         let until = Instant::now() + GATHERING;
         while let Some(message) = next {
-            let read = self.shares.next();
+            let read = self.permits.next();
             if part.turn.is_none() {
                 part.turn = self.turn().await;
             }
@@ -135,7 +135,7 @@ impl Import {
     }
 
     /// Waits until another part may be gathered. The administrator need not.
-    async fn turn(&self) -> Option<Share> {
+    async fn turn(&self) -> Option<Permit> {
         match &self.caller {
             Caller::Tenant(tenant) => Some(self.memory.import(tenant).await),
             Caller::Admin | Caller::Nobody => None,

@@ -4,7 +4,7 @@ use api::v1::SubmittedRecipient;
 use model::{Address, JobId};
 use suppression::{Mail, Suppressed};
 
-use crate::accept::{Acceptor, Earlier};
+use crate::accept::{Acceptor, EarlierCall};
 use crate::refusal::{Reason, Refusal};
 
 impl Acceptor {
@@ -13,10 +13,10 @@ impl Acceptor {
         &self,
         mail: &Mail<'_>,
         job: JobId,
-        earlier: Earlier,
+        earlier: EarlierCall,
     ) -> Option<Suppressed> {
         let found = self.suppressions.find(mail, self.clock.now())?;
-        let was_accepted = earlier != Earlier::None && self.is_known(mail.tenant, job).await;
+        let was_accepted = earlier != EarlierCall::None && self.has_history(mail.tenant, job).await;
         (!was_accepted).then_some(found)
     }
 }

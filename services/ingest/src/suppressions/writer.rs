@@ -34,12 +34,12 @@ pub(crate) enum WriteError {
     #[error("a part of the suppression list cannot be read: {0}; upgrade ingest")]
     Unreadable(#[from] api::DecodeError),
     /// Others changed the same shard again and again.
-    #[error("others changed the suppression list at the same time")]
+    #[error("another call changed the suppression list at the same time")]
     Outdated,
     /// The tenant has filled its share of a shard.
     #[error(
         "the tenant's suppressions take half of the suppression list (some 30 million addresses, fewer with notes), \
-         and it adds no more by itself; use the admin key, or remove some, which makes room after 30 days"
+         and its own keys cannot add more; use the admin key, or remove some, which makes room after 30 days"
     )]
     TooMany,
 }
@@ -151,7 +151,7 @@ impl Writer {
 
     async fn read(&self, number: u16) -> Result<(u64, SuppressionShard), WriteError> {
         let stored = self.store.read(number).await?;
-        let shard = api::decode_shard(stored.octets)?;
+        let shard = api::decode_shard(stored.bytes)?;
         Ok((stored.revision, shard))
     }
 }
@@ -184,7 +184,7 @@ mod tests {
     use crate::suppressions::check::{Whose, suppression};
 
     #[test]
-    fn only_the_administrator_adds_suppressions_without_end() {
+    fn only_the_administrator_may_exceed_the_suppression_limit() {
         let day = |day: i64| Timestamp::from_second(1_800_000_000 + day * 86_400).unwrap();
         let new = |tenant: &str, origin| {
             let tenant = Some(tenant.parse().unwrap());
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_are_told_to_try_again_only_if_that_helps() {
+    fn only_transient_errors_suggest_a_retry() {
         let too_new = api::DecodeError::TooNew {
             version: 2,
             readable: 1,

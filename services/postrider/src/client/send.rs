@@ -145,7 +145,7 @@ fn send_at(args: &SendArgs) -> anyhow::Result<Option<jiff::Timestamp>> {
     };
     let time = match moment_or_duration(text) {
         Ok(time) => time,
-        Err(remedy) => bail!("--send-at {text:?} is no time: {remedy}"),
+        Err(remedy) => bail!("--send-at {text:?} is not a valid time: {remedy}"),
     };
     // A repeated call would have another time, and so be another message under the same key.
     if args.idempotency_key.is_some() && moment(text).is_err() {

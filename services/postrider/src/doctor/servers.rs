@@ -1,7 +1,7 @@
 //! Checks NATS and Redis.
 
 use history::Persistence;
-use queue::{Condition, Queue, SetupError};
+use queue::{ClusterStatus, Queue, SetupError};
 
 use super::{Finding, Grade};
 use crate::config::Config;
@@ -27,7 +27,7 @@ pub(super) async fn nats(config: &Config) -> Vec<Finding> {
         Ok(condition) => findings.extend(conditions(config, &queue, &condition)),
         Err(error) => findings.push(told("nats sync", &error)),
     }
-    findings.push(copies(&queue).await);
+    findings.push(replicas(&queue).await);
     findings.push(clock(&queue).await);
     queue.close().await;
     findings
@@ -50,8 +50,8 @@ fn told(about: &'static str, error: &SetupError) -> Finding {
     Finding::new(about, Grade::Bad, error, remedy)
 }
 
-fn conditions(config: &Config, queue: &Queue, condition: &Condition) -> Vec<Finding> {
-    let sync = match (config.nats.is_lazy(), &condition.unasked) {
+fn conditions(config: &Config, queue: &Queue, condition: &ClusterStatus) -> Vec<Finding> {
+    let sync = match (config.nats.is_lazy(), &condition.unreachable) {
         (true, _) => Finding::new(
             "nats sync",
             Grade::Doubtful,
@@ -92,29 +92,29 @@ fn conditions(config: &Config, queue: &Queue, condition: &Condition) -> Vec<Find
         .collect()
 }
 
-async fn copies(queue: &Queue) -> Finding {
-    match queue.copies().await {
-        Ok(copies) if copies.streams == 0 => Finding::new(
+async fn replicas(queue: &Queue) -> Finding {
+    match queue.replica_status().await {
+        Ok(replicas) if replicas.streams == 0 => Finding::new(
             "nats copies",
             Grade::Doubtful,
             "the queue is not set up yet",
             "Start `postrider ingest` or `postrider delivery`: both create it.",
         ),
-        Ok(copies) if !copies.behind.is_empty() => {
+        Ok(replicas) if !replicas.degraded.is_empty() => {
             let found = format!(
                 "some copies are missing or lag behind: {}",
-                copies.behind.join(", ")
+                replicas.degraded.join(", ")
             );
             let remedy = "Start the nats-server that is down, and wait until it has caught up.";
             Finding::new("nats copies", Grade::Bad, found, remedy)
         }
-        Ok(copies) if copies.wanted == 1 => Finding::new(
+        Ok(replicas) if replicas.desired == 1 => Finding::new(
             "nats copies",
             Grade::Doubtful,
             "there is one copy of each stream, so mail is lost if the server's disk fails",
             "In production, run three nats-servers and set nats.replicas = 3.",
         ),
-        Ok(copies) => Finding::fine("nats copies", format!("{}, all current", copies.wanted)),
+        Ok(replicas) => Finding::fine("nats copies", format!("{}, all current", replicas.desired)),
         Err(error) => Finding::new("nats copies", Grade::Bad, error, ""),
     }
 }

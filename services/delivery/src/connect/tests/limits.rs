@@ -1,4 +1,5 @@
-//! One attempt dials twelve addresses and begins two sessions at most, whatever a domain has, and the next goes on with the others.
+//! One attempt dials at most twelve addresses and opens at most two sessions. The next attempt
+//! continues with the other hosts.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,51 +12,51 @@ use super::dns::Dns;
 use super::*;
 
 /// How many exchangers there are.
-const MANY: u8 = 15;
+const EXCHANGERS: u8 = 15;
 
-/// The address of one of them; the first is the most preferred.
+/// The address of exchanger number `at`. Number 1 is the most preferred.
 fn address(at: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 8, at)
 }
 
-/// What comes of as many attempts to connect to them on `port` as are needed, or `most`.
-async fn attempts(port: u16, most: usize) -> Vec<Result<String, NotConnected>> {
+/// Connects on `port` until it succeeds, at most `max_attempts` times. Returns every result.
+async fn attempts(port: u16, max_attempts: usize) -> Vec<Result<String, NotConnected>> {
     let record = |at| {
         let address = address(at);
         format!("many 60 IN MX {at} m{at}.test.\nm{at} 60 IN A {address}\n")
     };
-    let records = (1..=MANY).map(record);
+    let records = (1..=EXCHANGERS).map(record);
     let dns = Dns::serving(&records.collect::<String>()).await;
     let mut connector = connector(port);
     connector.routing = dns.routing();
     let domain = "many.test".parse().unwrap();
     let route = connector.routing.resolve(&domain).await.unwrap();
-    let mut ends = Vec::new();
-    while ends.len() < most && !ends.last().is_some_and(Result::is_ok) {
+    let mut results = Vec::new();
+    while results.len() < max_attempts && !results.last().is_some_and(Result::is_ok) {
         let connected = connector.connect(&route, transport(Security::Opportunistic));
-        ends.push(connected.await.map(|connection| connection.hop.mx_host));
+        results.push(connected.await.map(|connection| connection.hop.mx_host));
     }
-    ends
+    results
 }
 
-/// Why an attempt gets no connection to them on `port`.
+/// The failure of one attempt to connect on `port`.
 async fn refusal(port: u16) -> NotConnected {
     attempts(port, 1).await.remove(0).unwrap_err()
 }
 
 #[tokio::test]
-async fn twelve_addresses_are_dialled_and_no_more() {
-    // Held, so that nobody listens there.
-    let held = TcpSocket::new_v4().unwrap();
-    held.bind((address(1), 0).into()).unwrap();
-    let failure = refusal(held.local_addr().unwrap().port()).await;
+async fn an_attempt_dials_at_most_twelve_addresses() {
+    // Bind the port, so that no other test listens on it.
+    let bound = TcpSocket::new_v4().unwrap();
+    bound.bind((address(1), 0).into()).unwrap();
+    let failure = refusal(bound.local_addr().unwrap().port()).await;
     let last = "connect to m12.test [127.0.8.12:";
     assert!(failure.detail.starts_with(last), "{}", failure.detail);
 }
 
 #[tokio::test]
 async fn the_second_attempt_reaches_the_live_exchanger() {
-    let listener = TcpListener::bind((address(MANY), 0)).await.unwrap();
+    let listener = TcpListener::bind((address(EXCHANGERS), 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let serving = async {
         loop {
@@ -66,26 +67,26 @@ async fn the_second_attempt_reaches_the_live_exchanger() {
             stream.write_all(b"250 mx\r\n").await.unwrap();
         }
     };
-    let ends = tokio::select! {
-        ends = attempts(port, 5) => ends,
+    let results = tokio::select! {
+        results = attempts(port, 5) => results,
         () = serving => unreachable!("it serves for ever"),
     };
-    assert_eq!(ends.len(), 2, "{ends:?}");
+    assert_eq!(results.len(), 2, "{results:?}");
     assert!(
-        matches!(&ends[1], Ok(host) if host == "m15.test"),
-        "{ends:?}"
+        matches!(&results[1], Ok(host) if host == "m15.test"),
+        "{results:?}"
     );
 }
 
 #[tokio::test]
-async fn two_sessions_are_begun_and_no_more() {
+async fn an_attempt_opens_at_most_two_sessions() {
     let begun = AtomicUsize::new(0);
     let first = TcpListener::bind((address(1), 0)).await.unwrap();
     let port = first.local_addr().unwrap().port();
-    let others = (2..=MANY).map(|at| TcpListener::bind((address(at), port)));
+    let others = (2..=EXCHANGERS).map(|at| TcpListener::bind((address(at), port)));
     let others = join_all(others).await;
     let listeners: Vec<_> = std::iter::once(Ok(first)).chain(others).collect();
-    let turning_away = listeners.into_iter().map(async |listener| {
+    let refusing = listeners.into_iter().map(async |listener| {
         let listener = listener.unwrap();
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -95,7 +96,7 @@ async fn two_sessions_are_begun_and_no_more() {
     });
     let failure = tokio::select! {
         failure = refusal(port) => failure,
-        _ = join_all::<_>(turning_away) => unreachable!("they listen for ever"),
+        _ = join_all::<_>(refusing) => unreachable!("they listen for ever"),
     };
     assert_eq!(begun.load(Ordering::Relaxed), 2);
     assert_eq!(failure.refused_at, Some(Stage::Greeting), "{failure:?}");

@@ -46,7 +46,7 @@ async fn judge(dns: &impl Dns, policy: &str, include: &str) -> Finding {
     };
     if let Some(target) = walk.dangling {
         let remedy = match include.ends_with(&target) {
-            true => "whoever runs Postrider has to publish it",
+            true => "the operator of Postrider has to publish it",
             false => "publish one there, or remove the reference",
         };
         let advice = format!(
@@ -70,7 +70,7 @@ async fn judge(dns: &impl Dns, policy: &str, include: &str) -> Finding {
     match (walk.includes, walk.has_macros) {
         (true, _) => Finding::good(found).with_remark(ignored.unwrap_or_default()),
         (false, true) => Finding::good(found).with_remark(format!(
-            "it has a name with a macro (%), which is another for each sender and was not checked; make sure that it lets Postrider \
+            "it has a name with a macro (%), which differs for each sender and was not checked; make sure that it lets Postrider \
              send, or add {include}"
         )),
         (false, false) => {
@@ -181,7 +181,7 @@ fn mistake(word: &str) -> Option<String> {
     let qualifier = &word[..word.len() - bare.len()];
     let (name, value) = bare.split_at(bare.find([':', '/', '=']).unwrap_or(bare.len()));
     if bare.is_empty() || value == ":" || bare.eq_ignore_ascii_case(REDIRECT) {
-        return Some(format!("remove the space behind {word}"));
+        return Some(format!("remove the space after {word}"));
     }
     if value.starts_with('=') {
         return None;

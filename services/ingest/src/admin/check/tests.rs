@@ -211,7 +211,7 @@ async fn spf_records_are_followed_as_receivers_do() {
 }
 
 #[tokio::test]
-async fn a_word_that_spoils_an_spf_record_is_named() {
+async fn an_invalid_spf_term_is_named() {
     use RecordStatus::{Ok, Wrong};
     let name = "shop.example";
     let expected = (RecordPurpose::Spf, name, SPF);
@@ -220,13 +220,13 @@ async fn a_word_that_spoils_an_spf_record_is_named() {
         ("ipv6:2001:db8::1 -all", Wrong, "write ip6:2001:db8::1"),
         ("10.0.0.0/8 -all", Wrong, "write ip4:10.0.0.0/8"),
         ("2001:db8::/32 -all", Wrong, "write ip6:2001:db8::/32"),
-        ("~ all", Wrong, "remove the space behind ~"),
+        ("~ all", Wrong, "remove the space after ~"),
         ("ip4:10.0.0.1, -all", Wrong, "write ip4:10.0.0.1 instead"),
         ("\u{2013}all", Wrong, "write -all"),
         (
             "include: a.example -all",
             Wrong,
-            "remove the space behind include:",
+            "remove the space after include:",
         ),
         ("a.example -all", Wrong, "remove a.example"),
         ("exp=why.example x-own=1 a/24 ?all", Ok, ""),
@@ -238,7 +238,7 @@ async fn a_word_that_spoils_an_spf_record_is_named() {
 }
 
 #[tokio::test]
-async fn a_record_that_says_something_else_than_was_meant_is_told() {
+async fn likely_mistakes_in_a_record_get_advice() {
     use RecordStatus::{Ok, Wrong};
     let name = "shop.example";
     let expected = (RecordPurpose::Spf, name, SPF);
@@ -265,7 +265,7 @@ async fn a_record_that_says_something_else_than_was_meant_is_told() {
 }
 
 #[tokio::test]
-async fn a_dmarc_policy_may_be_the_one_above() {
+async fn a_dmarc_policy_may_come_from_a_parent_domain() {
     use RecordStatus::{Missing, Ok, Unknown, Wrong};
     let name = "_dmarc.news.shop.example";
     let (policy, strict) = ("v=DMARC1; p=none", "v=DMARC1; p=none; adkim=s");
@@ -312,7 +312,7 @@ async fn a_dmarc_policy_may_be_the_one_above() {
 }
 
 #[tokio::test]
-async fn bounces_have_to_come_back() {
+async fn the_return_path_needs_the_right_mx_record() {
     use RecordStatus::{Missing, Ok, Wrong};
     let name = "bounces.shop.example";
     let expected = (RecordPurpose::ReturnPathMx, name, "10 in.mail.example");

@@ -69,7 +69,7 @@ fn written(failures: &[Failure]) -> String {
 }
 
 #[test]
-fn a_sender_reads_who_got_nothing_and_why() {
+fn a_bounce_mail_lists_failed_recipients_and_reasons() {
     let mut late = failure("bob@yahoo.example", EventKind::Expired, None);
     late.event.detail = "no address of mx.yahoo.example answered".into();
     let ann = refused("ann@gmail.example", "no such user");
@@ -143,7 +143,7 @@ fn a_sender_reads_who_got_nothing_and_why() {
 }
 
 #[test]
-fn programs_read_the_same() {
+fn a_bounce_mail_parses_as_a_dsn() {
     let failures = [
         refused("ann+b@gmail.example", "kein Postfach f\u{fc}r sie"),
         refused("j\u{f6}rg@gmail.example", "no such user"),
@@ -170,7 +170,7 @@ fn programs_read_the_same() {
 }
 
 #[test]
-fn what_cannot_stand_in_a_mail_is_encoded() {
+fn unsafe_content_is_encoded() {
     let mut odd = refused("ann@gmail.example", "no such user");
     let long = "x".repeat(2000);
     odd.header = format!("Subject: Gep\u{e4}ck\r\nX-Long: {long}\r\n").into();

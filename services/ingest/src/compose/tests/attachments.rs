@@ -5,7 +5,7 @@ use api::v1::Attachment;
 use super::*;
 
 #[test]
-fn inline_images_stand_beside_the_html() {
+fn inline_images_are_grouped_with_the_html() {
     let mut parts = parts();
     parts.html = "<img src=\"cid:logo%40example.com\"> Placid: yes.".into();
     let attachment = |filename: &str, content_id: &str| Attachment {
@@ -36,7 +36,7 @@ fn inline_images_stand_beside_the_html() {
 
 /// Readers take it for the message that it is: encoded, they would show letters and digits.
 #[test]
-fn an_attached_message_stands_in_the_message_as_it_is() {
+fn an_attached_message_is_not_encoded() {
     let mut parts = parts();
     let attached = |content_type: &str, content: &str| Attachment {
         filename: "forwarded.eml".into(),
@@ -76,7 +76,7 @@ fn an_attached_message_stands_in_the_message_as_it_is() {
 }
 
 #[test]
-fn schemes_are_read_in_capitals() {
+fn the_cid_scheme_is_case_insensitive() {
     let mut parts = parts();
     parts.html = "<img src=\"CID:Logo\">".into();
     parts.attachments = vec![Attachment {
@@ -89,7 +89,7 @@ fn schemes_are_read_in_capitals() {
 }
 
 #[test]
-fn an_invitation_arrives_as_one_and_as_a_file() {
+fn an_invitation_is_both_a_calendar_part_and_an_attachment() {
     let mut parts = parts();
     parts.html = "<p>Come!</p>".into();
     let calendar = |lines: &str| Attachment {

@@ -5,7 +5,7 @@ use api::v1::Attachment;
 use super::*;
 
 #[test]
-fn fields_of_ones_own_may_be_repeated_and_known_ones_not() {
+fn custom_fields_may_repeat_and_standard_fields_may_not() {
     let tags = [("X-Tag", "receipt"), ("Keywords", "a"), ("X-Tag", "shop-7")];
     let made = composed(&with_fields(&tags)).unwrap();
     assert_eq!(fields(&made, "X-Tag"), ["receipt", "shop-7"]);
@@ -97,9 +97,13 @@ fn fields_that_must_be_ascii_are_refused() {
         ),
         ("List-Unsubscribe", "leave@shop.example", "<mailto:leave@"),
         ("List-Unsubscribe", "<leave@shop.example>", "<mailto:leave@"),
-        ("List-Unsubscribe-Post", "ü", "write it without"),
-        ("In-Reply-To", "<ü@example.com>", "write it without"),
-        ("List-ID", "Liste <ü.example>", "write it without"),
+        ("List-Unsubscribe-Post", "ü", "remove it, or write a name"),
+        (
+            "In-Reply-To",
+            "<ü@example.com>",
+            "remove it, or write a name",
+        ),
+        ("List-ID", "Liste <ü.example>", "remove it, or write a name"),
         (
             "Errors-To",
             "a@shop.example, Jörg <j@shop.example>",

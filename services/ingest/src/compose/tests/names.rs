@@ -100,7 +100,7 @@ fn no_encoded_word_begins_another_field() {
 }
 
 #[test]
-fn every_address_that_mail_can_have_may_stand_in_a_field() {
+fn header_fields_accept_every_valid_address() {
     for (from, name, address) in [
         (
             "\"front desk\"@shop.example",

@@ -78,7 +78,7 @@ fn a_greylisted_message_waits_for_its_next_attempt() {
 }
 
 #[test]
-fn a_planned_message_is_told_from_a_postponed_one() {
+fn planned_and_postponed_messages_get_different_explanations() {
     let status = JobStatus::default();
     let due_later = |last: &Event| {
         let (cause, expected, _) = explain(&Case {
@@ -122,7 +122,7 @@ fn a_message_behind_a_limit_says_which() {
 }
 
 #[test]
-fn without_a_worker_nothing_goes() {
+fn the_explanation_says_when_no_worker_runs() {
     let (status, last) = (JobStatus::default(), last(None, None));
     let (cause, _, explained) = explain(&Case {
         has_workers: false,
@@ -137,7 +137,7 @@ fn without_a_worker_nothing_goes() {
 }
 
 #[test]
-fn a_suspension_is_told_with_what_ends_it() {
+fn the_explanation_says_how_to_end_a_suspension() {
     let of_google = Selection {
         provider: Some(Provider::new("google")),
         ..Selection::default()

@@ -117,7 +117,7 @@ fn a_providers_row_has_all_its_domains_and_its_limit() {
 }
 
 #[test]
-fn a_tenant_sees_its_own_mail_alone() {
+fn a_tenant_sees_only_its_own_mail() {
     let found = snapshot();
     let of_acme = [
         "gmail.com [100, 60, 1] RATE detail",
@@ -129,7 +129,7 @@ fn a_tenant_sees_its_own_mail_alone() {
 }
 
 #[test]
-fn what_has_left_the_queue_is_not_made_up_for_by_others_mail() {
+fn a_tenants_waiting_count_excludes_other_tenants_mail() {
     let mut found = snapshot();
     let put_back = |tenant, scheduled| Traffic {
         scheduled,

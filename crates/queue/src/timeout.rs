@@ -1,0 +1,17 @@
+//! Limits how long a process waits for an answer of nats-server.
+
+use std::time::Duration;
+
+use crate::QueueError;
+
+/// Awaits `answer`, or returns an error after `limit`.
+pub(crate) async fn with_timeout<T>(
+    limit: Duration,
+    answer: impl Future<Output = T>,
+) -> Result<T, QueueError> {
+    let answered = tokio::time::timeout(limit, answer).await;
+    answered.map_err(|_| {
+        let seconds = limit.as_secs();
+        QueueError::Refused(format!("nats-server did not answer within {seconds} s"))
+    })
+}

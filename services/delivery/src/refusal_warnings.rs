@@ -1,0 +1,68 @@
+//! Warns the operator if mail waits because of a problem on our side. Warns once in a while, not for each message.
+
+use std::time::Duration;
+
+use model::{BounceClass, Provider, Reply};
+use moka::sync::Cache;
+
+/// The time before the same warning is repeated.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+/// The recent warnings. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct RefusalWarnings(Cache<(Provider, BounceClass), ()>);
+
+impl Default for RefusalWarnings {
+    fn default() -> Self {
+        let cache = Cache::builder()
+            .max_capacity(10_000)
+            .time_to_live(WARNING_INTERVAL);
+        Self(cache.build())
+    }
+}
+
+impl RefusalWarnings {
+    /// Warns that `provider` refused mail permanently for a reason other than the recipient. Does
+    /// not repeat a recent warning.
+    pub(crate) fn warn(&self, provider: &Provider, class: BounceClass, reply: &Reply) {
+        let key = (provider.clone(), class);
+        if self.0.entry(key).or_insert(()).is_fresh() {
+            let remedy = remedy(class, reply);
+            tracing::warn!(%provider, %reply, remedy, "mail waits: the server refuses this sender, not the recipient");
+        }
+    }
+}
+
+/// What an operator can do about the refusal.
+fn remedy(class: BounceClass, reply: &Reply) -> &'static str {
+    let text = reply.text().to_ascii_lowercase();
+    if text.contains("helo") || text.contains("ehlo") {
+        return "set delivery.ehlo_name to the reverse DNS name of the source address";
+    }
+    match class {
+        BounceClass::Reputation => {
+            "check whether the source address is on a blocklist, and check its reverse DNS name and delivery.ehlo_name"
+        }
+        BounceClass::RateLimited => "lower the provider's limits in delivery.providers",
+        BounceClass::AuthFailure => "check SPF, DKIM and DMARC of the sender's domain",
+        BounceClass::Policy => {
+            "check the sender's address and domain, and whether this server should accept mail from us"
+        }
+        _ => "the reply says what the server wants",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_for_our_name_says_which_setting_helps() {
+        let reply = Reply::new(
+            504,
+            None,
+            "<web1>: Helo command rejected: need fully-qualified hostname",
+        );
+        assert!(remedy(BounceClass::Reputation, &reply).contains("delivery.ehlo_name"));
+    }
+}
