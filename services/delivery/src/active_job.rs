@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::{Job, Sabotage, Timestamp};
-use queue::{Batching, JobLease, Stage};
+use queue::{JobLease, Stage};
 
 use crate::custody::Custody;
 use crate::duplicates::InProgress;
@@ -45,14 +45,10 @@ impl ActiveJob {
         !self.lease.is_valid() && !Sabotage::NoLeaseCheck.is_on()
     }
 
-    /// Whether the job's next schedule may join a batch. It may not if another worker may have
-    /// stored a schedule, because ours must replace that one.
-    pub(crate) fn batching(&self) -> Batching {
-        if self.custody() < Custody::MayBeElsewhere {
-            Batching::Allowed
-        } else {
-            Batching::Single
-        }
+    /// Whether the job must be locked before it is sent, because another worker may have it or a
+    /// duplicate.
+    pub(crate) fn needs_send_lock(&self) -> bool {
+        self.custody() != Custody::Sole || self.occupancy.lane_may_have_moved()
     }
 
     /// Gives the job back, for any worker to take at once. It was not attempted.

@@ -1,7 +1,23 @@
-//! Decides, when a job is pulled, whether another worker may have it, too.
+//! Decides, when a job is pulled, whether another worker may have it, too, and what follows from
+//! that for sending and settling it.
+
+use std::time::Duration;
 
 use model::Timestamp;
-use queue::{Pulled, Stage};
+use queue::{Batching, Pulled, Stage};
+
+/// The shortest TTL of a completion record. It is far longer than a redelivery takes.
+const MIN_COMPLETION_TTL: Duration = Duration::from_secs(15 * 60);
+
+/// The state of a job's send lock in this worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LockState {
+    /// The job needed no lock when it was prepared.
+    NotRequested,
+    Valid,
+    /// The lock has expired, or Redis has denied its renewal.
+    Lost,
+}
 
 /// How likely it is that another worker has the job. Each level includes the risks before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,5 +49,64 @@ impl Custody {
         } else {
             Self::Sole
         }
+    }
+
+    /// Whether this worker may send the final dot. A lost lock overrules the custody: after a lane
+    /// has moved, its new owner can have a duplicate of a job that was only ours at the pull.
+    pub(crate) fn allows_sending(self, lock: LockState) -> bool {
+        match lock {
+            LockState::NotRequested => self == Self::Sole,
+            LockState::Valid => true,
+            LockState::Lost => false,
+        }
+    }
+
+    /// Whether another worker may have the job in progress, or may have scheduled it.
+    pub(crate) fn is_contested(self) -> bool {
+        self >= Self::MayBeElsewhere
+    }
+
+    /// Whether the job's next schedule may join a batch. It may not if another worker may have
+    /// stored a schedule, because ours must replace that one.
+    pub(crate) fn batching(self) -> Batching {
+        match self.is_contested() {
+            true => Batching::Single,
+            false => Batching::Allowed,
+        }
+    }
+
+    /// The TTL of the completion record of a job that was pulled from `stage`. A duplicate of a
+    /// deferred or contested job can wait until the job expires, for example under a suspension.
+    pub(crate) fn completion_ttl(self, stage: Stage, remaining_lifetime: Duration) -> Duration {
+        match self.is_contested() || stage == Stage::Deferred {
+            true => MIN_COMPLETION_TTL.max(remaining_lifetime),
+            false => MIN_COMPLETION_TTL,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_sole_custody_needs_no_send_lock() {
+        assert!(Custody::Sole.allows_sending(LockState::NotRequested));
+        assert!(!Custody::MayHaveDuplicate.allows_sending(LockState::NotRequested));
+        assert!(Custody::WasElsewhere.allows_sending(LockState::Valid));
+    }
+
+    #[test]
+    fn a_lost_send_lock_overrules_sole_custody() {
+        assert!(!Custody::Sole.allows_sending(LockState::Lost));
+    }
+
+    #[test]
+    fn a_completion_record_outlives_a_waiting_duplicate() {
+        let lifetime = Duration::from_secs(72 * 3600);
+        let ttl = |custody: Custody, stage| custody.completion_ttl(stage, lifetime);
+        assert_eq!(ttl(Custody::MayBeElsewhere, Stage::Ready), lifetime);
+        assert_eq!(ttl(Custody::MayHaveDuplicate, Stage::Deferred), lifetime);
+        assert_eq!(ttl(Custody::Sole, Stage::Ready), MIN_COMPLETION_TTL);
     }
 }

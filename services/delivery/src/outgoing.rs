@@ -14,7 +14,7 @@ use crate::active_job::ActiveJob;
 use crate::attempt::Ended;
 use crate::bodies::{self, BodyError};
 use crate::connect::Connection;
-use crate::custody::Custody;
+use crate::custody::{Custody, LockState};
 use crate::judge::{Judge, Outcome};
 use crate::poison::{GuardDecision, GuardedAttempt};
 use crate::return_path::Tracking;
@@ -132,8 +132,12 @@ impl Outgoing {
 
     /// Whether only this worker may send the job: it has a valid send lock, or needs none.
     pub(crate) fn is_exclusive(&self) -> bool {
-        let is_locked = self.send_lock.as_ref().is_some_and(SendLock::is_valid);
-        is_locked || self.active.custody() == Custody::Sole
+        let lock = match &self.send_lock {
+            None => LockState::NotRequested,
+            Some(lock) if lock.is_valid() => LockState::Valid,
+            Some(_) => LockState::Lost,
+        };
+        self.active.custody().allows_sending(lock)
     }
 
     /// Renews the send lock if it expires soon.

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::active_job::ActiveJob;
 use crate::attempt::Ended;
-use crate::custody::Custody;
 
 /// The delay before a job is retried if another worker has its send lock.
 const LOCKED_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -82,18 +81,17 @@ impl SendLocks {
     /// lock is needed. If the lock is denied, the error says what to do with the job. Without
     /// Redis, both workers may send it.
     pub(crate) async fn acquire(&self, active: &ActiveJob) -> Result<Option<SendLock>, Ended> {
-        let custody = active.custody();
-        if custody == Custody::Sole && !active.occupancy.lane_may_have_moved() {
+        if !active.needs_send_lock() {
             return Ok(None);
         }
         let may_be_shared = active.lease.may_be_shared();
         let requested_at = Instant::now();
         // A whole campaign can come through an overflow lane, and its jobs already have their
         // tokens. If they waited for Redis here, they would leave in a burst.
-        let retry = if custody < Custody::MayBeElsewhere {
-            Retry::Never
-        } else {
+        let retry = if active.custody().is_contested() {
             Retry::Once
+        } else {
+            Retry::Never
         };
         let is_confirmed = match self.try_lock(&active.job, retry).await {
             Some(false) if may_be_shared => return Err(Ended::Leave),

@@ -43,11 +43,6 @@ pub(crate) const MAX_OVERFLOW_WRITES: usize = 96;
 /// A transactional job is postponed for at most this share of its remaining lifetime, so that it
 /// can still be attempted.
 const MAX_LIFETIME_SHARE: RangeInclusive<f64> = 0.8..=0.95;
-/// The TTL of a completion record if another worker may have the job. It exceeds the longest delay
-/// for a slow site.
-const SHARED_COMPLETION_TTL: Duration = Duration::from_secs(3 * 3600);
-/// How long a completion record lives for a job that was neither deferred nor redelivered: far beyond any redelivery.
-const COMPLETION_TTL: Duration = Duration::from_secs(15 * 60);
 
 /// Dropped when the completion record is written, or when none will be. This wakes the receiver.
 #[derive(Debug, Default)]
@@ -205,7 +200,7 @@ impl Settler {
         event: &Event,
         at: Timestamp,
     ) -> Result<(), QueueError> {
-        let batching = active.batching();
+        let batching = active.custody().batching();
         let ActiveJob { mut job, lease, .. } = active;
         job.attempt = event.attempt;
         if !self.schedule(&mut job, &lease, at, batching, None).await {
@@ -222,7 +217,7 @@ impl Settler {
         if !active.lease.is_valid() {
             return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
         }
-        let batching = active.batching();
+        let batching = active.custody().batching();
         let permits = active.overflowed.then_some(&self.overflow_permits);
         let ActiveJob { mut job, lease, .. } = active;
         let delay = match job.class {
@@ -371,24 +366,11 @@ impl Settler {
 
     /// The completion record for a job that ended with `event`.
     fn completion(&self, active: &ActiveJob, event: Vec<u8>) -> Completion {
+        let lifetime = self.remaining_lifetime(&active.job);
         Completion {
             job: active.job.id,
             event,
-            ttl: self.completion_ttl(active),
-        }
-    }
-
-    /// The TTL of a job's completion record. A deferred or redelivered job may have a duplicate in
-    /// the queue until it expires. If another worker may have the job, that worker may postpone it.
-    fn completion_ttl(&self, active: &ActiveJob) -> Duration {
-        match (active.stage, active.custody()) {
-            (Stage::Ready, Custody::Sole | Custody::MayHaveDuplicate | Custody::IsFromBefore) => {
-                COMPLETION_TTL
-            }
-            (Stage::Ready, Custody::MayBeElsewhere) => SHARED_COMPLETION_TTL,
-            (Stage::Ready, Custody::WasElsewhere) | (Stage::Deferred, _) => {
-                COMPLETION_TTL.max(self.remaining_lifetime(&active.job))
-            }
+            ttl: active.custody().completion_ttl(active.stage, lifetime),
         }
     }
 }
