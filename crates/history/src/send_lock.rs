@@ -7,6 +7,9 @@ use model::JobId;
 use crate::completion::milliseconds;
 use crate::{History, HistoryError};
 
+const ACQUIRE: &str = include_str!("acquire_send_lock.lua");
+const RELEASE: &str = include_str!("release_send_lock.lua");
+
 impl History {
     /// Acquires or renews the send lock of `job` for `ttl`. Returns true if this process has the
     /// lock and the job has not ended.
@@ -15,31 +18,20 @@ impl History {
         if inner.recent.get(job).is_some() {
             return Ok(false);
         }
-        let (key, ttl) = (inner.keys.send_lock(job), milliseconds(ttl));
+        let keys = [inner.keys.send_lock(job), inner.keys.done(job)];
         let mut acquire = redis::pipe();
-        let set = acquire.cmd("SET").arg(&key).arg(&inner.process);
-        set.arg("NX").arg("PX").arg(ttl);
-        acquire.cmd("GET").arg(&key);
-        // Check this last, to see a completion record that the lock's previous owner has written.
-        acquire.cmd("EXISTS").arg(inner.keys.done(job));
-        let (created, holder, has_ended): (Option<String>, Option<String>, bool) =
-            inner.link.run(&acquire).await?;
-        let mut is_ours = holder.as_deref() == Some(&*inner.process);
-        if is_ours && created.is_none() {
-            let mut renew = redis::pipe();
-            renew.cmd("PEXPIRE").arg(&key).arg(ttl);
-            (is_ours,) = inner.link.run(&renew).await?;
-        }
-        Ok(is_ours && !has_ended)
+        acquire.cmd("EVAL").arg(ACQUIRE).arg(keys.len()).arg(&keys);
+        acquire.arg(&inner.process).arg(milliseconds(ttl));
+        let (is_ours,) = inner.link.run(&acquire).await?;
+        Ok(is_ours)
     }
 
-    /// Releases the send lock of `job`. The caller must know that this process still has it.
+    /// Releases the send lock of `job`, if this process has it.
     pub async fn release_send_lock(&self, job: JobId) -> Result<(), HistoryError> {
-        let mut release = redis::pipe();
-        release
-            .cmd("DEL")
-            .arg(self.inner.keys.send_lock(job))
-            .ignore();
-        self.inner.link.run(&release).await
+        let (inner, mut release) = (&self.inner, redis::pipe());
+        let key = inner.keys.send_lock(job);
+        release.cmd("EVAL").arg(RELEASE).arg(1).arg(key);
+        release.arg(&inner.process).ignore();
+        inner.link.run(&release).await
     }
 }

@@ -41,3 +41,13 @@ async fn the_send_lock_of_an_ended_job_is_refused() {
     assert!(!one.acquire_send_lock(job, TTL).await.unwrap());
     assert!(!another.acquire_send_lock(job, TTL).await.unwrap());
 }
+
+#[tokio::test]
+async fn only_its_owner_releases_a_send_lock() {
+    let server = RedisServer::start();
+    let (owner, former) = (history(&server), history(&server));
+    let job = JobId::fresh();
+    assert!(owner.acquire_send_lock(job, TTL).await.unwrap());
+    former.release_send_lock(job).await.unwrap();
+    assert!(!former.acquire_send_lock(job, TTL).await.unwrap());
+}
