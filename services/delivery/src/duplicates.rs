@@ -95,6 +95,11 @@ impl InProgress {
     pub(crate) fn mark_sending(&self) {
         self.state.is_sending.store(true, Ordering::Relaxed);
     }
+
+    /// Marks the job as waiting again. It was not sent.
+    pub(crate) fn mark_waiting(&self) {
+        self.state.is_sending.store(false, Ordering::Relaxed);
+    }
 }
 
 impl Drop for InProgress {

@@ -172,6 +172,7 @@ impl Outgoing {
     pub(crate) async fn close_unsent(mut self, sender: &Sender) -> ActiveJob {
         let send_lock = self.send_lock.take();
         sender.send_locks.release(&self.active.job, send_lock).await;
+        self.active.in_progress.mark_waiting();
         self.close(sender).await
     }
 }
