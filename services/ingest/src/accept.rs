@@ -162,8 +162,8 @@ impl Acceptor {
     /// Claims the idempotency key. Returns the state of any earlier call, and the day of the key's
     /// first use.
     ///
-    /// If Redis does not answer, the request proceeds. Its ids derive from the key, so the queue
-    /// still deduplicates it for five minutes, within one UTC day.
+    /// If Redis does not answer, the request proceeds. Its ids derive from the key, so a
+    /// worker that has just sent the first message recognises the duplicate. This is not guaranteed.
     async fn claim_key(
         &self,
         tenant: &Tenant,
@@ -179,7 +179,7 @@ impl Acceptor {
                  key for another message",
             )),
             Err(error) => {
-                tracing::debug!(%error, "idempotency key lookup failed, relying on the queue's deduplication");
+                tracing::debug!(%error, "idempotency key lookup failed, a repeated call may be sent twice");
                 Ok((EarlierCall::Unknown, key.used.day))
             }
         }

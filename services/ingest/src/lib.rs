@@ -1,7 +1,7 @@
 //! Ingest: accepts messages over gRPC and SMTP, stores them durably, and answers what happened to them.
 //!
 //! Owns the public API. Never decides when or where a job is sent. Invariant: it answers OK only after the queue has
-//! acknowledged every job of the message.
+//! acknowledged every job in the answer.
 
 mod accept;
 mod admin;

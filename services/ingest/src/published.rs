@@ -23,9 +23,11 @@ pub(crate) struct Published {
     pub(crate) stored: Result<(), QueueError>,
 }
 
-/// Why none of the jobs was stored, if none was. Where one may be queued after all, that is what the caller has to know.
+/// Why no job was stored, if all of them failed. Suppressed recipients have no job. Prefers an error
+/// after which the job may be queued, because the client must know that.
 pub(crate) fn refused_by_all(published: &[Published]) -> Option<&QueueError> {
-    let errors = published.iter().map(|one| one.stored.as_ref().err());
+    let jobs = published.iter().filter(|one| one.suppressed.is_none());
+    let errors = jobs.map(|one| one.stored.as_ref().err());
     let errors: Vec<&QueueError> = errors.collect::<Option<_>>()?;
     let unsure = errors.iter().find(|error| error.is_transient());
     unsure.or(errors.first()).copied()
@@ -98,5 +100,36 @@ fn reason(error: &QueueError) -> Reason {
         QueueError::ScheduleNotStored | QueueError::Superseded | QueueError::Refused(_) => {
             Reason::QueueUnavailable
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{SuppressionReason, Timestamp};
+
+    use super::*;
+
+    fn job(stored: Result<(), QueueError>) -> Published {
+        Published {
+            recipient: "ann@gmail.example".parse().unwrap(),
+            job: JobId::fresh(),
+            suppressed: None,
+            stored,
+        }
+    }
+
+    #[test]
+    fn a_suppressed_recipient_does_not_hide_a_failed_call() {
+        let suppressed = || Published {
+            suppressed: Some(Suppressed {
+                reason: SuppressionReason::Complaint,
+                since: Timestamp::UNIX_EPOCH,
+            }),
+            ..job(Ok(()))
+        };
+        let failed = || job(Err(QueueError::NotKnown));
+        assert!(refused_by_all(&[suppressed(), failed()]).is_some());
+        assert!(refused_by_all(&[suppressed()]).is_none());
+        assert!(refused_by_all(&[job(Ok(())), failed()]).is_none());
     }
 }
