@@ -32,11 +32,14 @@ for line in "${caught_by[@]}"; do
   if ! run "" "$test" >"$log" 2>&1; then
     echo "VOID    $test fails without any sabotage: $log"
     failed=1
-  elif run "$sabotage" "$test" >/dev/null 2>&1; then
+  elif grep -q '^running 0 tests' "$log"; then
+    echo "VOID    no test is called $test"
+    failed=1
+  elif run "$sabotage" "$test" >"$log" 2>&1; then
     echo "MISSED  $sabotage by $test"
     failed=1
   else
-    echo "caught  $sabotage by $test"
+    echo "caught  $sabotage by $test: $log"
   fi
 done
 exit $failed
