@@ -8,7 +8,7 @@ use std::str::FromStr;
 pub struct Cursor {
     /// When the stream was created, in Unix milliseconds. A recreated stream reuses the sequences
     /// for other events.
-    pub(crate) created_at: Option<i64>,
+    pub(crate) created_at: i64,
     pub(crate) sequence: u64,
 }
 
@@ -23,10 +23,7 @@ impl Cursor {
 
 impl Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.created_at {
-            Some(created_at) => write!(f, "{}@{created_at}", self.sequence),
-            None => write!(f, "{}", self.sequence),
-        }
+        write!(f, "{}@{}", self.sequence, self.created_at)
     }
 }
 
@@ -34,12 +31,9 @@ impl FromStr for Cursor {
     type Err = std::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (sequence, created_at) = match text.split_once('@') {
-            Some((sequence, created_at)) => (sequence, Some(created_at.parse()?)),
-            None => (text, None),
-        };
+        let (sequence, created_at) = text.split_once('@').unwrap_or_default();
         Ok(Self {
-            created_at,
+            created_at: created_at.parse()?,
             sequence: sequence.parse()?,
         })
     }
@@ -51,12 +45,10 @@ mod tests {
 
     #[test]
     fn a_cursor_is_read_as_it_was_written() {
-        for text in ["17@1797956668123", "17"] {
-            assert_eq!(text.parse::<Cursor>().unwrap().to_string(), text);
-        }
         let cursor = "17@1797956668123".parse::<Cursor>().unwrap();
+        assert_eq!(cursor.to_string(), "17@1797956668123");
         assert_eq!(cursor.before().to_string(), "16@1797956668123");
-        for text in ["", "@", "17@", "@5", "now"] {
+        for text in ["", "@", "17", "17@", "@5", "now"] {
             assert!(text.parse::<Cursor>().is_err(), "{text}");
         }
     }

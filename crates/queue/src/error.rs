@@ -83,8 +83,7 @@ impl From<PublishError> for QueueError {
                     | ErrorCode::INSUFFICIENT_RESOURCES
                     | ErrorCode::ACCOUNT_RESOURCES_EXCEEDED,
                 ) => Self::StorageFull(error),
-                Some(_) => Self::Unacknowledged(error),
-                None => Self::Unacknowledged(error),
+                Some(_) | None => Self::Unacknowledged(error),
             },
         }
     }

@@ -200,9 +200,7 @@ impl EventReader {
             return Ok(true);
         };
         let events = self.stream_info().await?;
-        let is_same_stream = seen
-            .created_at
-            .is_none_or(|created_at| created_at == creation_time(&events));
+        let is_same_stream = seen.created_at == creation_time(&events);
         Ok(is_same_stream && seen.sequence.saturating_add(1) >= events.state.first_sequence)
     }
 
@@ -262,7 +260,7 @@ impl EventReader {
         let (created_at, last) = (creation_time(&events), events.state.last_sequence);
         let after = |sequence| {
             Since::Cursor(Cursor {
-                created_at: Some(created_at),
+                created_at,
                 sequence,
             })
         };
@@ -290,7 +288,7 @@ impl EventReader {
             let (sequence, stored_at) = (info.stream_sequence, timestamp(info.published)?);
             Ok(RecordedBatch {
                 cursor: Cursor {
-                    created_at: Some(created_at),
+                    created_at,
                     sequence,
                 },
                 stored_at,

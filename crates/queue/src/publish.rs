@@ -26,7 +26,7 @@ const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_millis(1500),
 ];
 
-/// Far below nats-server's limit of 50 batches for one stream.
+/// Unpacking a due batch purges its index. This limits the purges that nats-server gets at once.
 const UNPACK_CONCURRENCY: usize = 8;
 /// After an outage, thousands of publishes could start at once. nats-server would drop some, and
 /// their retries would add to the overload.

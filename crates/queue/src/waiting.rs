@@ -79,7 +79,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Removes a job's pending schedule, if it has one.
+    /// Removes a job's own pending schedule, if it has one. A job in a scheduled batch stays: it
+    /// finds its completion record when it is due.
     pub async fn purge_schedule(
         &self,
         class: Class,
