@@ -238,7 +238,10 @@ impl<T: Send + Sync + 'static> Directory<T> {
             .unwrap_or_else(PoisonError::into_inner)
             .clear_if_recreated(self.bucket, created_at);
         let mut is_current = bucket.state.messages == 0;
-        while !is_current && let Some(entry) = with_timeout(READ_TIMEOUT, entries.next()).await? {
+        while !is_current {
+            let Some(entry) = with_timeout(READ_TIMEOUT, entries.next()).await? else {
+                return Ok(());
+            };
             let entry = entry.map_err(QueueError::refused)?;
             is_current = entry.seen_current;
             self.apply_entry(entry);
