@@ -55,11 +55,12 @@ async fn an_expired_cursor_is_refused() -> anyhow::Result<()> {
     let mut events = api.messages().watch(WatchRequest::default()).await?;
     api.submit(letter("ann@gmail.example")).await?;
     let seen = events.get_mut().next().await.context("no event")??;
-    assert_eq!(refusal(&api, "0").await, None, "{seen:?}");
+    let before = seen.cursor.parse::<queue::Cursor>()?.before().to_string();
+    assert_eq!(refusal(&api, &before).await, None, "{seen:?}");
     broker::empty_stream(cluster.nats_url()?, "EVENTS").await?;
-    assert_eq!(refusal(&api, "0").await, Some(Code::OutOfRange));
+    assert_eq!(refusal(&api, &before).await, Some(Code::OutOfRange));
     assert_eq!(refusal(&api, &seen.cursor).await, None, "{seen:?}");
-    let printed = verbs.run(&["events", "--after", "0"]).await?;
+    let printed = verbs.run(&["events", "--after", &before]).await?;
     assert_eq!(printed.code, Some(2), "{printed:?}");
     assert!(printed.err.contains("start.since"), "{printed:?}");
     cluster.finish().await

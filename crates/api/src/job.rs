@@ -124,7 +124,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
             .parse()
             .map_err(|_| Field("egress_group"))?,
         sender,
-        recipient_key: recipient_key(&wire.recipient_key, &recipient),
+        recipient_key: RecipientKey::from_bytes(exactly(&wire.recipient_key, "recipient_key")?),
         recipient,
         attempt: wire.attempt,
         accepted_at: time(&wire.accepted_at).ok_or(Field("accepted_at"))?,
@@ -148,12 +148,6 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         packing,
         body_size: wire.body_size,
     })
-}
-
-/// The recipient's key as it was written, or else worked out.
-pub(crate) fn recipient_key(written: &[u8], recipient: &Address) -> RecipientKey {
-    let written = written.try_into().map(RecipientKey::from_bytes);
-    written.unwrap_or_else(|_| RecipientKey::of(recipient))
 }
 
 pub(crate) fn exactly<const N: usize>(
