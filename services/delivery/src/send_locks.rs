@@ -44,7 +44,8 @@ enum Retry {
 /// The right to send a job that other workers may have, too.
 #[derive(Debug)]
 pub(crate) struct SendLock {
-    valid_until: Mutex<Instant>,
+    /// `None` after Redis has denied a renewal.
+    valid_until: Mutex<Option<Instant>>,
     /// Whether Redis granted the lock when it was acquired. Without an answer, the worker assumes
     /// it.
     is_confirmed: bool,
@@ -58,10 +59,23 @@ impl SendLock {
 
     /// How much longer the lock is valid.
     fn remaining(&self) -> Duration {
-        self.valid_until().saturating_duration_since(Instant::now())
+        let remaining = |until: Instant| until.saturating_duration_since(Instant::now());
+        self.valid_until().map(remaining).unwrap_or_default()
     }
 
-    fn valid_until(&self) -> MutexGuard<'_, Instant> {
+    /// Extends the lock, unless it was denied before.
+    fn extend(&self, until: Instant) {
+        if let Some(valid_until) = &mut *self.valid_until() {
+            *valid_until = until;
+        }
+    }
+
+    /// Ends the lock for good: another worker has it, or the job has ended.
+    fn deny(&self) {
+        *self.valid_until() = None;
+    }
+
+    fn valid_until(&self) -> MutexGuard<'_, Option<Instant>> {
         self.valid_until
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -99,7 +113,7 @@ impl SendLocks {
             Some(true) => true,
             None => false,
         };
-        let valid_until = Mutex::new(self.valid_until(requested_at));
+        let valid_until = Mutex::new(Some(self.valid_until(requested_at)));
         Ok(Some(SendLock {
             valid_until,
             is_confirmed,
@@ -134,17 +148,16 @@ impl SendLocks {
 
     async fn renew(&self, job: &Job, send_lock: &SendLock) {
         let requested_at = Instant::now();
-        *send_lock.valid_until() = match self.history.acquire_send_lock(job.id, self.ttl).await {
-            // Another worker has the lock, or the job has ended.
-            Ok(false) => requested_at,
-            Ok(true) | Err(_) => self.valid_until(requested_at),
-        };
+        match self.history.acquire_send_lock(job.id, self.ttl).await {
+            Ok(false) => send_lock.deny(),
+            Ok(true) | Err(_) => send_lock.extend(self.valid_until(requested_at)),
+        }
     }
 
     /// Releases the lock of a job that was not sent.
     pub(crate) async fn release(&self, job: &Job, send_lock: Option<SendLock>) {
-        // An expired lock may belong to another worker by now.
-        if send_lock.is_some_and(|send_lock| send_lock.is_confirmed && send_lock.is_valid())
+        // Do not wait for a Redis that did not answer before.
+        if send_lock.is_some_and(|send_lock| send_lock.is_confirmed)
             && let Err(error) = self.history.release_send_lock(job.id).await
         {
             tracing::debug!(job = %job.id, %error, "send lock not released, it expires by itself");
@@ -182,5 +195,24 @@ impl SendLocks {
         }
         self.redis_is_down.store(answer.is_err(), Ordering::Relaxed);
         answer.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_denied_lock_stays_invalid() {
+        let lock = SendLock {
+            valid_until: Mutex::new(Some(Instant::now())),
+            is_confirmed: true,
+        };
+        let later = Instant::now() + Duration::from_secs(20);
+        lock.extend(later);
+        assert!(lock.is_valid());
+        lock.deny();
+        lock.extend(later);
+        assert!(!lock.is_valid());
     }
 }

@@ -18,6 +18,7 @@ async fn a_full_redis_still_returns_completion_records() {
         let other = JobId::fresh();
         assert!(reads.mark_done(other, b"bounced", ttl).await.is_err());
         assert!(reads.acquire_send_lock(JobId::fresh(), ttl).await.is_err());
+        assert!(!reads.acquire_send_lock(ended, ttl).await.unwrap());
         let event = reads.done(ended).await.unwrap();
         assert_eq!(event.as_deref(), Some(&b"delivered"[..]));
     }
