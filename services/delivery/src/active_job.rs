@@ -48,7 +48,7 @@ impl ActiveJob {
     /// Whether the job must be locked before it is sent, because another worker may have it or a
     /// duplicate.
     pub(crate) fn needs_send_lock(&self) -> bool {
-        self.custody() != Custody::Sole || self.occupancy.lane_may_have_moved()
+        self.custody().is_in_doubt() || self.occupancy.lane_may_have_moved()
     }
 
     /// Gives the job back, for any worker to take at once. It was not attempted.

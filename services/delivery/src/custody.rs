@@ -51,11 +51,26 @@ impl Custody {
         }
     }
 
+    /// Whether the job or a duplicate may have ended, or may be in progress in another worker.
+    pub(crate) fn is_in_doubt(self) -> bool {
+        self != Self::Sole
+    }
+
+    /// Whether an earlier run of the job may have stored a schedule for it.
+    pub(crate) fn may_have_run(self) -> bool {
+        self >= Self::IsFromBefore
+    }
+
+    /// Whether the queue has delivered the job before, or a repeated call stored it again.
+    pub(crate) fn was_elsewhere(self) -> bool {
+        self == Self::WasElsewhere
+    }
+
     /// Whether this worker may send the final dot. A lost lock overrules the custody: after a lane
     /// has moved, its new owner can have a duplicate of a job that was only ours at the pull.
     pub(crate) fn allows_sending(self, lock: LockState) -> bool {
         match lock {
-            LockState::NotRequested => self == Self::Sole,
+            LockState::NotRequested => !self.is_in_doubt(),
             LockState::Valid => true,
             LockState::Lost => false,
         }

@@ -186,14 +186,14 @@ impl Intake {
         if let Some(event) = self.history.ended_here(active.job.id) {
             return Some(Next::Ended(event));
         }
-        if active.initial_custody == Custody::Sole {
+        if !active.initial_custody.is_in_doubt() {
             return None;
         }
         self.wait_for_original(active).await;
         if let Some(event) = self.completion(active).await {
             return Some(Next::Ended(event));
         }
-        if active.initial_custody == Custody::MayHaveDuplicate {
+        if !active.initial_custody.may_have_run() {
             return None;
         }
         self.next_after_schedule(active).await
@@ -203,7 +203,7 @@ impl Intake {
     /// not know of this duplicate, and needs time to finish. A redelivered job is usually old
     /// enough not to wait.
     async fn wait_for_original(&self, active: &ActiveJob) {
-        if active.initial_custody == Custody::WasElsewhere {
+        if active.initial_custody.was_elsewhere() {
             let age = Duration::try_from(self.clock.now().duration_since(active.stored_at));
             tokio::time::sleep(DUPLICATE_DELAY.saturating_sub(age.unwrap_or_default())).await;
         }
@@ -213,7 +213,7 @@ impl Intake {
     /// an answer the job is sent, possibly for the second time.
     async fn completion(&self, active: &ActiveJob) -> Option<Bytes> {
         let job = active.job.id;
-        let is_duplicate_at_most = active.initial_custody == Custody::MayHaveDuplicate;
+        let is_duplicate_at_most = !active.initial_custody.may_have_run();
         let is_down = self.redis_is_down.load(atomic::Ordering::Relaxed);
         let pauses: &[Duration] = match is_duplicate_at_most && is_down {
             // Such jobs rarely have a record, and retries would stall a whole campaign in the

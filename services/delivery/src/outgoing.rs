@@ -14,7 +14,7 @@ use crate::active_job::ActiveJob;
 use crate::attempt::Ended;
 use crate::bodies::{self, BodyError};
 use crate::connect::Connection;
-use crate::custody::{Custody, LockState};
+use crate::custody::LockState;
 use crate::judge::{Judge, Outcome};
 use crate::poison::{GuardDecision, GuardedAttempt};
 use crate::return_path::Tracking;
@@ -273,7 +273,7 @@ async fn acquire_send_lock(sender: &Sender, active: &ActiveJob) -> Result<Option
 
 /// Writes the poison-message guard if the job was redelivered.
 async fn begin_guard(sender: &Sender, active: &ActiveJob) -> Result<Option<GuardedAttempt>, Ended> {
-    if active.initial_custody != Custody::WasElsewhere {
+    if !active.initial_custody.was_elsewhere() {
         return Ok(None);
     }
     match sender.poison.begin(&active.job).await {

@@ -19,7 +19,6 @@ use telemetry::Traces;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::active_job::ActiveJob;
-use crate::custody::Custody;
 use crate::failures::FailureRecorder;
 use crate::judge::Judgement;
 use crate::metrics::Tally;
@@ -156,7 +155,7 @@ impl Settler {
         }
         drop(signal);
         self.record_outcome(&active.job, &completion).await?;
-        if active.initial_custody == Custody::WasElsewhere {
+        if active.initial_custody.was_elsewhere() {
             // An earlier worker may have stored a schedule before it died. That would send the job
             // again.
             let (class, to) = (active.job.class, active.job.destination());
