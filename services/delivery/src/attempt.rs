@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use classify::Stage;
 use futures_util::FutureExt as _;
 use model::{BounceClass, Sabotage};
@@ -20,9 +21,11 @@ use crate::site::Site;
 /// How long a transaction may go on at shutdown, as long as its final dot is not sent.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
 
+type TransactionResult = Result<client::Outcome, SessionError>;
+
 /// What to do with the job after an attempt.
 pub(crate) enum Ended {
-    /// The attempt has an outcome.
+    /// Store the outcome or the next attempt.
     Settle(Box<Judgement>),
     /// Nothing was sent: the next connection of the site takes it.
     PutBack,
@@ -70,84 +73,111 @@ async fn send(
     next: Option<&Envelope>,
     is_first: IsFirst,
 ) -> Ended {
-    let active = &outgoing.active;
-    if let Some(judgement) = sender.screen.screen(&active.job) {
-        connection.session.withdraw().await;
-        return Ended::Settle(judgement);
-    }
-    let signatures = match outgoing.signature.fields().await {
+    let signatures = match check_sendable(sender, site, outgoing).await {
         Ok(signatures) => signatures,
-        Err(problem) => {
+        Err(ended) => {
+            // The envelope may have been pipelined behind the previous message.
             connection.session.withdraw().await;
-            return unsigned(sender, site, active, &problem);
+            return ended;
         }
     };
-    outgoing.refresh_send_lock(sender).await;
-    if active.is_lost() {
-        connection.session.withdraw().await;
-        return Ended::Leave;
-    }
-    if !outgoing.is_exclusive() {
-        // The job needs a send lock first. Withdraw its pipelined envelope.
-        connection.session.withdraw().await;
-        return Ended::PutBack;
-    }
     let was_ahead = connection.session.is_ahead();
     let result = transact(sender, connection, outgoing, &signatures, next).await;
+    update_host(sender, connection, &result);
     connection.has_answered_ahead |= was_ahead && result.is_ok();
-    if loses_commands(connection, &result) {
-        let host = &connection.hop.mx_host;
-        sender.connector.hosts.lost_commands(host);
+    if needs_new_connection(connection, &result, is_first) {
+        return Ended::PutBack;
+    }
+    let result = match attempt_result(sender, site, connection, outgoing, result) {
+        Ok(result) => result,
+        Err(ended) => return ended,
+    };
+    let (job, provider) = (&outgoing.active.job, &site.path.provider);
+    let (hop, now) = (Some(connection.hop.clone()), sender.clock.now());
+    let judgement = sender.judge.judge(job, provider, result, hop, now);
+    refused::reroute(sender, site, connection, outgoing, &judgement)
+        .unwrap_or_else(|| Ended::Settle(Box::new(judgement)))
+}
+
+/// Checks that this worker must and may still send the job. Returns its signature fields.
+async fn check_sendable(sender: &Sender, site: &Site, outgoing: &Outgoing) -> Result<Bytes, Ended> {
+    let active = &outgoing.active;
+    if let Some(judgement) = sender.screen.screen(&active.job) {
+        return Err(Ended::Settle(judgement));
+    }
+    let signatures = outgoing.signature.fields().await;
+    let signatures = signatures.map_err(|problem| unsigned(sender, site, active, &problem))?;
+    outgoing.refresh_send_lock(sender).await;
+    if active.is_lost() {
+        return Err(Ended::Leave);
+    }
+    if !outgoing.is_exclusive() {
+        // The job needs a send lock first.
+        return Err(Ended::PutBack);
+    }
+    Ok(signatures)
+}
+
+/// Records what a transaction shows about the mail exchanger.
+fn update_host(sender: &Sender, connection: &mut Connection, result: &TransactionResult) {
+    let (hosts, host) = (&sender.connector.hosts, &connection.hop.mx_host);
+    if matches!(result, Ok(client::Outcome::Delivered(_))) {
+        connection.delivered += 1;
+        hosts.succeeded(host);
+    } else if loses_commands(connection, result) {
+        hosts.lost_commands(host);
         tracing::info!(
             host,
             "server offers PIPELINING but loses commands, sending them one by one"
         );
-        return Ended::PutBack;
+    } else if has_stray_reply(connection, result) {
+        hosts.lost_commands(host);
     }
-    if has_stray_reply(connection, &result) {
-        sender
-            .connector
-            .hosts
-            .lost_commands(&connection.hop.mx_host);
-    }
-    // On a new connection this counts as an attempt. Otherwise the job could loop for ever.
-    if is_first == IsFirst::No && ended_between_messages(&result) {
-        return Ended::PutBack;
-    }
-    let outcome = match result {
-        Ok(client::Outcome::Delivered(reply)) => Outcome::Delivered { reply },
-        Ok(client::Outcome::Refused(refusal)) => Outcome::Refused {
+}
+
+/// Whether only the connection has failed, so that another can send the job without counting an
+/// attempt.
+fn needs_new_connection(
+    connection: &Connection,
+    result: &TransactionResult,
+    is_first: IsFirst,
+) -> bool {
+    // A new connection that ends counts as an attempt. Otherwise the job could loop for ever.
+    loses_commands(connection, result)
+        || (is_first == IsFirst::No && ended_between_messages(result))
+}
+
+/// The result to judge. If the transaction is no attempt, the error says what to do with the job.
+fn attempt_result(
+    sender: &Sender,
+    site: &Site,
+    connection: &mut Connection,
+    outgoing: &Outgoing,
+    result: TransactionResult,
+) -> Result<Outcome, Ended> {
+    match result {
+        Ok(client::Outcome::Delivered(reply)) => Ok(Outcome::Delivered { reply }),
+        Ok(client::Outcome::Refused(refusal)) => Ok(Outcome::Refused {
             by: refusal.by,
             is_second_choice: connection.is_second_choice,
             stage: stage(refusal.verb),
             reply: refusal.reply,
-        },
-        Err(SessionError::Fenced) if sender.shutdown().is_requested() => return Ended::GiveBack,
+        }),
+        Err(SessionError::Fenced) if sender.shutdown().is_requested() => Err(Ended::GiveBack),
         // The send lock is missing or has expired.
-        Err(SessionError::Fenced) if active.lease.is_valid() => return Ended::PutBack,
-        Err(SessionError::Fenced) => return Ended::Leave,
-        Err(error) => {
-            let moved = refused::try_other_exchanger(sender, site, connection, outgoing);
-            match moved.filter(|_| !error.is_ambiguous()) {
-                Some(moved) => return moved,
-                None => session_outcome(&error),
-            }
-        }
-    };
-    let hop = Some(connection.hop.clone());
-    let provider = &site.path.provider;
-    let judgement = sender
-        .judge
-        .judge(&active.job, provider, outcome, hop, sender.clock.now());
-    match refused::reroute(sender, site, connection, outgoing, &judgement) {
-        Some(elsewhere) => elsewhere,
-        None => Ended::Settle(Box::new(judgement)),
+        Err(SessionError::Fenced) if outgoing.active.lease.is_valid() => Err(Ended::PutBack),
+        Err(SessionError::Fenced) => Err(Ended::Leave),
+        // The host has failed in any case. But if it may have the message, the job does not move.
+        Err(error) => match refused::try_other_exchanger(sender, site, connection, outgoing) {
+            Some(moved) if !error.is_ambiguous() => Err(moved),
+            Some(_) | None => Ok(session_failure(&error)),
+        },
     }
 }
 
 /// Whether the server offers PIPELINING but mishandles it. The message was not delivered, and
 /// single commands may work. If pipelining has worked on this connection, we blame the network.
-fn loses_commands(connection: &Connection, result: &Result<client::Outcome, SessionError>) -> bool {
+fn loses_commands(connection: &Connection, result: &TransactionResult) -> bool {
     let is_about_commands = match result {
         Err(SessionError::Lost { .. }) => true,
         Err(SessionError::Timeout { verb }) => matches!(verb, Verb::Rcpt | Verb::Data),
@@ -160,10 +190,7 @@ fn loses_commands(connection: &Connection, result: &Result<client::Outcome, Sess
 
 /// Whether the server sent something unexpected between its replies to a message and to the next,
 /// pipelined envelope. It may have accepted the message. Without pipelining, such text is ignored.
-fn has_stray_reply(
-    connection: &Connection,
-    result: &Result<client::Outcome, SessionError>,
-) -> bool {
+fn has_stray_reply(connection: &Connection, result: &TransactionResult) -> bool {
     let is_about_message = matches!(
         result,
         Err(SessionError::Protocol {
@@ -175,7 +202,7 @@ fn has_stray_reply(
 }
 
 /// Whether the server ended the session between two messages. This says nothing about the second.
-fn ended_between_messages(result: &Result<client::Outcome, SessionError>) -> bool {
+fn ended_between_messages(result: &TransactionResult) -> bool {
     match result {
         Ok(client::Outcome::Delivered(_)) => false,
         Ok(client::Outcome::Refused(refusal)) => {
@@ -202,7 +229,7 @@ async fn transact(
     outgoing: &Outgoing,
     signatures: &[u8],
     next: Option<&Envelope>,
-) -> Result<client::Outcome, SessionError> {
+) -> TransactionResult {
     let active = &outgoing.active;
     let chunks = outgoing.chunks(signatures);
     // The content was checked to be canonical when the message was prepared.
@@ -234,7 +261,7 @@ async fn transact(
     }
 }
 
-fn session_outcome(error: &SessionError) -> Outcome {
+fn session_failure(error: &SessionError) -> Outcome {
     let class = match error {
         SessionError::Timeout { .. } => BounceClass::Timeout,
         SessionError::Tls(_) => BounceClass::Tls,

@@ -68,6 +68,14 @@ impl Outcome {
         }
     }
 
+    fn into_reply_and_detail(self) -> (Option<Reply>, String) {
+        match self {
+            Self::Delivered { reply } | Self::Refused { reply, .. } => (Some(reply), String::new()),
+            Self::NotConnected { reply, detail, .. } => (reply, detail),
+            Self::Failed { detail, .. } => (None, detail),
+        }
+    }
+
     /// The stage at which the server refused the message, if it did.
     fn refused_at(&self) -> Option<Stage> {
         match self {
@@ -84,16 +92,25 @@ impl Outcome {
     }
 }
 
-/// The event to record for a job, and the time of its next attempt, if any.
+/// The event to record for a job. If the job is retried, the event says when.
 #[derive(Debug)]
 pub(crate) struct Judgement {
     pub(crate) event: Event,
-    pub(crate) next_attempt_at: Option<Timestamp>,
     /// The stage at which the server refused the message, if it did.
     pub(crate) refused_at: Option<Stage>,
 }
 
-/// Judges outcomes.
+impl Judgement {
+    /// A judgement without a refusal by a server.
+    fn of(event: Event) -> Self {
+        Self {
+            event,
+            refused_at: None,
+        }
+    }
+}
+
+/// Judges the results of attempts.
 #[derive(Debug)]
 pub(crate) struct Judge {
     pub(crate) classifier: Classifier,
@@ -110,60 +127,18 @@ impl Judge {
         hop: Option<Hop>,
         now: Timestamp,
     ) -> Judgement {
-        let attempt = job.next_attempt();
         let event = |kind| Event {
-            hop: hop.clone(),
-            ..Event::of(job, kind, attempt, now)
+            hop,
+            ..Event::of(job, kind, job.next_attempt(), now)
         };
         let refused_at = outcome.refused_at();
-        let (verdict, reply, detail) = match outcome {
-            Outcome::Delivered { reply } => {
-                let event = Event {
-                    reply: Some(reply),
-                    ..event(EventKind::Delivered)
-                };
-                return Judgement {
-                    event,
-                    next_attempt_at: None,
-                    refused_at: None,
-                };
-            }
-            Outcome::Refused {
-                by,
-                is_second_choice,
-                stage,
+        let verdict = self.verdict(job, provider, &outcome);
+        let (reply, detail) = outcome.into_reply_and_detail();
+        let Some(verdict) = verdict else {
+            return Judgement::of(Event {
                 reply,
-            } => {
-                let verdict = self.classifier.judge(stage, &reply, provider);
-                let permanence = match by {
-                    Party::Peer => verdict.permanence,
-                    Party::Us if is_second_choice && attempt <= SECOND_CHOICE_RETRIES => {
-                        Permanence::Soft
-                    }
-                    Party::Us => Permanence::Hard,
-                };
-                let verdict = Verdict {
-                    permanence,
-                    ..verdict
-                };
-                (verdict, Some(reply), String::new())
-            }
-            Outcome::NotConnected {
-                class,
-                reply,
-                refused_at,
-                detail,
-            } => {
-                let class = match (refused_at, &reply) {
-                    (Some(stage), Some(reply)) => {
-                        self.classifier.judge(stage, reply, provider).class
-                    }
-                    (None, _) | (_, None) => class,
-                };
-                let permanence = Permanence::Soft;
-                (Verdict { class, permanence }, reply, detail)
-            }
-            Outcome::Failed { verdict, detail } => (verdict, None, detail),
+                ..event(EventKind::Delivered)
+            });
         };
         let next = self.next_attempt(job, reply.as_ref(), now);
         let (kind, next_attempt_at) = match (verdict.permanence, next) {
@@ -171,39 +146,73 @@ impl Judge {
             (Permanence::Soft, None) => (EventKind::Expired, None),
             (Permanence::Soft, Some(next)) => (EventKind::Deferred, Some(next)),
         };
-        let bounce_class = Some(verdict.class);
+        let refusal = refused_at.zip(reply.as_ref());
         let is_dead_address = kind == EventKind::Bounced
-            && refused_at
-                .zip(reply.as_ref())
-                .is_some_and(|(stage, reply)| {
-                    let refusal = Refusal::from_reply(stage, reply, provider);
-                    let found = self.classifier.diagnose(&refusal);
-                    // The recipient's domain resolved. So "host unknown" is about another domain,
-                    // such as the sender's.
-                    found.suppresses && found.reason != Reason::HostUnknown
-                });
-        Judgement {
-            event: Event {
-                reply,
-                detail,
-                bounce_class,
-                is_dead_address,
-                next_attempt_at,
-                ..event(kind)
-            },
+            && refusal.is_some_and(|(stage, reply)| self.is_dead_address(stage, reply, provider));
+        let event = Event {
+            reply,
+            detail,
+            bounce_class: Some(verdict.class),
+            is_dead_address,
             next_attempt_at,
-            refused_at,
+            ..event(kind)
+        };
+        Judgement { event, refused_at }
+    }
+
+    /// The class and permanence of a failure. `None` if the message was delivered.
+    fn verdict(&self, job: &Job, provider: &Provider, outcome: &Outcome) -> Option<Verdict> {
+        match outcome {
+            Outcome::Delivered { .. } => None,
+            Outcome::Refused {
+                by,
+                is_second_choice,
+                stage,
+                reply,
+            } => {
+                let Verdict { class, permanence } = self.classifier.judge(*stage, reply, provider);
+                let may_retry = *is_second_choice && job.next_attempt() <= SECOND_CHOICE_RETRIES;
+                let permanence = match by {
+                    Party::Peer => permanence,
+                    Party::Us if may_retry => Permanence::Soft,
+                    Party::Us => Permanence::Hard,
+                };
+                Some(Verdict { class, permanence })
+            }
+            Outcome::NotConnected {
+                class,
+                reply,
+                refused_at,
+                ..
+            } => {
+                let class = match refused_at.zip(reply.as_ref()) {
+                    Some((stage, reply)) => self.classifier.judge(stage, reply, provider).class,
+                    None => *class,
+                };
+                let permanence = Permanence::Soft;
+                Some(Verdict { class, permanence })
+            }
+            Outcome::Failed { verdict, .. } => Some(*verdict),
         }
+    }
+
+    /// Whether a final refusal says that the recipient's address cannot receive mail.
+    fn is_dead_address(&self, stage: Stage, reply: &Reply, provider: &Provider) -> bool {
+        let refusal = Refusal::from_reply(stage, reply, provider);
+        let diagnosis = self.classifier.diagnose(&refusal);
+        // The recipient's domain resolved. So "host unknown" is about another domain, such as the
+        // sender's.
+        diagnosis.suppresses && diagnosis.reason != Reason::HostUnknown
     }
 
     /// When to retry after the attempt that ended at `now`. `None` if the job expires first.
     fn next_attempt(&self, job: &Job, reply: Option<&Reply>, now: Timestamp) -> Option<Timestamp> {
         let attempt = job.next_attempt();
-        let pause = match reply {
+        let step = match reply {
             Some(reply) if reply.is_permanent() => attempt.max(PERMANENT_REPLY_BACKOFF_STEP),
             Some(_) | None => attempt,
         };
-        self.backoff.next(pause, now, job.expires_at)
+        self.backoff.next(step, now, job.expires_at)
     }
 
     /// Ends a job that expired before its next attempt.
@@ -213,21 +222,13 @@ impl Judge {
             detail,
             ..Event::of(job, EventKind::Expired, job.attempt, now)
         };
-        Judgement {
-            event,
-            next_attempt_at: None,
-            refused_at: None,
-        }
+        Judgement::of(event)
     }
 
     /// Ends a job that was cancelled.
     pub(crate) fn cancelled(job: &Job, now: Timestamp) -> Judgement {
         let event = Event::of(job, EventKind::Cancelled, job.attempt, now);
-        Judgement {
-            event,
-            next_attempt_at: None,
-            refused_at: None,
-        }
+        Judgement::of(event)
     }
 
     /// Ends a job whose recipient is suppressed.
@@ -237,11 +238,7 @@ impl Judge {
             detail: format!("the recipient is suppressed since {since}: {reason}"),
             ..Event::of(job, EventKind::Suppressed, job.attempt, now)
         };
-        Judgement {
-            event,
-            next_attempt_at: None,
-            refused_at: None,
-        }
+        Judgement::of(event)
     }
 
     /// Ends a job that is damaged or crashes workers.
@@ -250,11 +247,7 @@ impl Judge {
             detail,
             ..Event::of(job, EventKind::Quarantined, job.attempt, now)
         };
-        Judgement {
-            event,
-            next_attempt_at: None,
-            refused_at: None,
-        }
+        Judgement::of(event)
     }
 }
 
@@ -310,7 +303,7 @@ pub(crate) mod tests {
             classifier: Classifier::builtin().unwrap(),
             backoff: Backoff::new(delays.into()).unwrap(),
         };
-        let pause = |by, code, text: &str| {
+        let step = |by, code, text: &str| {
             let outcome = Outcome::Refused {
                 by,
                 is_second_choice: false,
@@ -319,7 +312,10 @@ pub(crate) mod tests {
             };
             let provider = Provider::new("b.example");
             let judged = judge.judge(&job(), &provider, outcome, None, at(0));
-            judged.next_attempt_at.map(|next| next.as_second() - NOW)
+            judged
+                .event
+                .next_attempt_at
+                .map(|next| next.as_second() - NOW)
         };
         let later = pause(Party::Peer, 451, "try again later").unwrap();
         assert!((48..=72).contains(&later), "{later}");

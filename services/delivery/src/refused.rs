@@ -10,7 +10,7 @@ use crate::outgoing::Outgoing;
 use crate::sender::Sender;
 use crate::site::Site;
 
-/// Updates the state of the host and the connection from `judgement`. Returns `Some` if the job
+/// Updates the state of the host and the connection after a refusal. Returns `Some` if the job
 /// should use another connection or exchanger instead of being settled.
 pub(crate) fn reroute(
     sender: &Sender,
@@ -20,11 +20,6 @@ pub(crate) fn reroute(
     judgement: &Judgement,
 ) -> Option<Ended> {
     let event = &judgement.event;
-    if event.kind == EventKind::Delivered {
-        connection.delivered += 1;
-        sender.connector.hosts.succeeded(&connection.hop.mx_host);
-        return None;
-    }
     let (stage, reply) = (judgement.refused_at?, event.reply.as_ref()?);
     let class = event.bounce_class?;
     if event.kind == EventKind::Bounced {

@@ -113,7 +113,7 @@ impl Settler {
             self.traffic
                 .record_cancelled(&active.job, event.occurred_at);
         }
-        let settled = match judgement.next_attempt_at {
+        let settled = match event.next_attempt_at {
             Some(at) => {
                 drop(signal);
                 Box::pin(self.defer(active, event, at)).await

@@ -96,19 +96,24 @@ impl Sites {
             .entry((route.site().clone(), transport))
             .or_insert_with(|| Arc::new(self.site(route, transport)));
         let delay = site.known_delay();
-        if delay.is_some() {
-            active.occupancy.move_to(&self.slow);
-        } else if is_backlog(site.waiting(), self.window, || {
-            !active.overflowed && self.has_room()
-        }) {
-            active.occupancy.try_move_to(&self.slow);
-        }
+        self.choose_window(site, &active, delay);
         site.push_back(active);
         if let Some(base) = delay {
             self.postpone_above_share(site, base);
         }
         if site.try_add_session() {
             self.open_session(Arc::clone(site));
+        }
+    }
+
+    /// Moves a job to the slow window if its site has a `delay` or a backlog. This frees the window
+    /// of its stream for other sites.
+    fn choose_window(&self, site: &Site, active: &ActiveJob, delay: Option<Duration>) {
+        let has_room = || !active.overflowed && self.has_room();
+        if delay.is_some() {
+            active.occupancy.move_to(&self.slow);
+        } else if is_backlog(site.waiting(), self.window, has_room) {
+            active.occupancy.try_move_to(&self.slow);
         }
     }
 
@@ -154,9 +159,7 @@ impl Sites {
                 let time = orders
                     .suspended_for(&active.job, provider)
                     .unwrap_or_default();
-                let settler = Arc::clone(&self.sender.settler);
-                let postponing = async move { settler.postpone(active, time).await };
-                self.tasks.spawn("postpone", postponing);
+                self.postpone(active, time);
             }
         }
     }
@@ -221,13 +224,16 @@ impl Sites {
         let shed = site.shed(base, self.min_delays());
         let postponed = shed.len();
         for (active, time) in shed {
-            let settler = Arc::clone(&self.sender.settler);
-            self.tasks.spawn(
-                "postpone",
-                async move { settler.postpone(active, time).await },
-            );
+            self.postpone(active, time);
         }
         postponed
+    }
+
+    /// Postpones a job in the background.
+    fn postpone(&self, active: ActiveJob, delay: Duration) {
+        let settler = Arc::clone(&self.sender.settler);
+        let postponing = async move { settler.postpone(active, delay).await };
+        self.tasks.spawn("postpone", postponing);
     }
 
     fn min_delays(&self) -> MinDelays {
