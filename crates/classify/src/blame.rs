@@ -3,24 +3,23 @@
 
 use model::{BounceClass, EnhancedCode, Reply};
 
-use crate::{Reason, Stage};
+use crate::{Reason, SmtpStage};
 
-/// Whether a refusal for good is about who sends or about the server itself, and says nothing of the recipient: how this
-/// installation speaks, where it sends from and how much, what the sender's domain says of that, or a fault of the server's.
-/// Whoever runs either side can mend it, so the message waits.
-pub(crate) fn waits(stage: Stage, reply: &Reply, reason: Reason) -> bool {
-    // The sender's address stays as wrong as it is.
+/// Whether a permanent refusal is retried (ADR 45). It is if an operator can fix the cause: our
+/// configuration, source address or rate, the DNS records of the sender, or a fault of the server.
+pub(crate) fn is_retried(stage: SmtpStage, reply: &Reply, reason: Reason) -> bool {
+    // A retry cannot fix a malformed sender address.
     if matches!(reply.enhanced(), Some(EnhancedCode(_, 1, 7))) {
         return false;
     }
     match reason {
         Reason::Rejected | Reason::NoRelaying | Reason::SecurityError => true,
         Reason::MailLoop => false,
-        _ => is_passing(stage, reply, reason.class()),
+        _ => is_fixable(stage, reply, reason.class()),
     }
 }
 
-fn is_passing(stage: Stage, reply: &Reply, class: BounceClass) -> bool {
+fn is_fixable(stage: SmtpStage, reply: &Reply, class: BounceClass) -> bool {
     match class {
         BounceClass::Reputation
         | BounceClass::RateLimited
@@ -34,7 +33,7 @@ fn is_passing(stage: Stage, reply: &Reply, class: BounceClass) -> bool {
         // 501 is about an argument: mostly the address.
         BounceClass::Protocol => reply.code() != 501,
         BounceClass::Policy if wants_authentication(reply) => true,
-        // Before RCPT a server knows only who sends.
+        // Before RCPT a server knows only the sender.
         BounceClass::Policy | BounceClass::Undetermined => !stage.knows_the_recipient(),
         BounceClass::InvalidRecipient
         | BounceClass::InactiveMailbox
@@ -50,12 +49,12 @@ fn wants_authentication(reply: &Reply) -> bool {
     matches!(reply.code(), 530 | 534 | 535 | 538)
 }
 
-/// Whether a refusal that may pass is about the server that gave it, so that another mail exchanger of the domain may take
-/// the message now (RFC 5321 section 5.1). A limit or a greylist is one of all of them.
-pub fn is_about_server(stage: Stage, reply: &Reply, class: BounceClass) -> bool {
+/// Whether a temporary refusal is about the server that gave it, so that another mail exchanger of the domain may take
+/// the message now (RFC 5321 section 5.1). Rate limits and greylisting apply to all exchangers.
+pub fn is_about_server(stage: SmtpStage, reply: &Reply, class: BounceClass) -> bool {
     // Without a code for the system or the network, an answer to RCPT is about the mailbox.
     let is_about_system = matches!(reply.enhanced(), Some(EnhancedCode(_, 3 | 4, _)));
-    let may_be = stage != Stage::RcptTo || is_about_system || reply.code() == 421;
+    let may_be = stage != SmtpStage::RcptTo || is_about_system || reply.code() == 421;
     match class {
         BounceClass::Dns
         | BounceClass::Connect
@@ -63,7 +62,7 @@ pub fn is_about_server(stage: Stage, reply: &Reply, class: BounceClass) -> bool 
         | BounceClass::Protocol
         | BounceClass::Undetermined
         | BounceClass::RemoteSystem => may_be,
-        // It does not relay for the domain, or wants to know who sends: the next one may be set up better.
+        // It does not relay for the domain, or requires authentication: the next one may be set up better.
         BounceClass::Policy => reply.is_permanent(),
         BounceClass::Reputation
         | BounceClass::RateLimited
@@ -96,7 +95,7 @@ mod tests {
     }
 
     /// Tells whether a reply is final.
-    fn judge() -> impl Fn(Stage, &str) -> Permanence {
+    fn judge() -> impl Fn(SmtpStage, &str) -> Permanence {
         let provider = Provider::new("example.com");
         let classifier = Classifier::builtin().unwrap();
         move |stage, line| classifier.judge(stage, &reply(line), &provider).permanence
@@ -124,9 +123,16 @@ mod tests {
             "503 5.5.1 Bad sequence of commands",
             "554 5.3.0 internal server error",
         ] {
-            assert_eq!(permanence(Stage::RcptTo, line), Permanence::Soft, "{line}");
+            assert_eq!(
+                permanence(SmtpStage::RcptTo, line),
+                Permanence::Soft,
+                "{line}"
+            );
         }
-        assert_eq!(permanence(Stage::MailFrom, "550 go away"), Permanence::Soft);
+        assert_eq!(
+            permanence(SmtpStage::MailFrom, "550 go away"),
+            Permanence::Soft
+        );
     }
 
     #[test]
@@ -145,11 +151,15 @@ mod tests {
             "550 5.7.0 Local Policy Violation",
             "550 no such luck",
         ] {
-            assert_eq!(permanence(Stage::Data, line), Permanence::Hard, "{line}");
+            assert_eq!(
+                permanence(SmtpStage::Data, line),
+                Permanence::Hard,
+                "{line}"
+            );
         }
         for line in ["552 5.3.4 too big", "553 5.1.7 Bad sender address syntax"] {
             assert_eq!(
-                permanence(Stage::MailFrom, line),
+                permanence(SmtpStage::MailFrom, line),
                 Permanence::Hard,
                 "{line}"
             );
@@ -162,26 +172,42 @@ mod tests {
         let classifier = Classifier::builtin().unwrap();
         for (stage, line, expected) in [
             (
-                Stage::MailFrom,
+                SmtpStage::MailFrom,
                 "452 4.3.1 insufficient system storage",
                 true,
             ),
-            (Stage::MailFrom, "451 4.3.0 queue file write error", true),
-            (Stage::MailFrom, "421 4.3.2 going down", true),
-            (Stage::MailFrom, "450 not now", true),
-            (Stage::Data, "451 4.3.5 server configuration error", true),
-            (Stage::EndOfData, "451 4.3.0 queue file write error", true),
-            (Stage::RcptTo, "452 4.3.1 insufficient system storage", true),
-            (Stage::RcptTo, "554 5.7.1 Relay access denied", true),
-            (Stage::RcptTo, "450 mailbox busy", false),
-            (Stage::RcptTo, "452 4.2.2 over quota", false),
-            (Stage::RcptTo, "450 4.2.0 Greylisted", false),
             (
-                Stage::MailFrom,
+                SmtpStage::MailFrom,
+                "451 4.3.0 queue file write error",
+                true,
+            ),
+            (SmtpStage::MailFrom, "421 4.3.2 going down", true),
+            (SmtpStage::MailFrom, "450 not now", true),
+            (
+                SmtpStage::Data,
+                "451 4.3.5 server configuration error",
+                true,
+            ),
+            (
+                SmtpStage::EndOfData,
+                "451 4.3.0 queue file write error",
+                true,
+            ),
+            (
+                SmtpStage::RcptTo,
+                "452 4.3.1 insufficient system storage",
+                true,
+            ),
+            (SmtpStage::RcptTo, "554 5.7.1 Relay access denied", true),
+            (SmtpStage::RcptTo, "450 mailbox busy", false),
+            (SmtpStage::RcptTo, "452 4.2.2 over quota", false),
+            (SmtpStage::RcptTo, "450 4.2.0 Greylisted", false),
+            (
+                SmtpStage::MailFrom,
                 "421 4.7.28 unusual rate of unsolicited mail",
                 false,
             ),
-            (Stage::MailFrom, "450 4.7.1 rate limit exceeded", false),
+            (SmtpStage::MailFrom, "450 4.7.1 rate limit exceeded", false),
         ] {
             let reply = reply(line);
             let class = classifier.judge(stage, &reply, &provider).class;

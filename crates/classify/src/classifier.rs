@@ -3,7 +3,7 @@
 use model::{Permanence, Provider, Reply, Verdict};
 
 use crate::rules::{Rule, Rules, plain};
-use crate::{Diagnosis, Reason, Refusal, RulesError, Stage, blame, codes};
+use crate::{Diagnosis, Reason, Refusal, RulesError, SmtpStage, blame, codes};
 
 /// Judges refusals by the rules and the codes.
 #[derive(Debug)]
@@ -19,12 +19,12 @@ impl Classifier {
     }
 
     /// Decides what delivery does about the refusal `reply` from `provider` at `stage`. Not for positive replies.
-    pub fn judge(&self, stage: Stage, reply: &Reply, provider: &Provider) -> Verdict {
+    pub fn judge(&self, stage: SmtpStage, reply: &Reply, provider: &Provider) -> Verdict {
         let reason = self
             .diagnose(&Refusal::from_reply(stage, reply, provider))
             .reason;
         let permanence = match codes::permanence(stage, reply) {
-            Permanence::Hard if blame::waits(stage, reply, reason) => Permanence::Soft,
+            Permanence::Hard if blame::is_retried(stage, reply, reason) => Permanence::Soft,
             permanence => permanence,
         };
         Verdict {
@@ -64,7 +64,7 @@ impl Classifier {
             reason => reason,
         };
         // A server that took the recipient and then calls it unknown may mean a filter, as mobile providers in Japan do.
-        let was_accepted = refusal.stage == Some(Stage::EndOfData);
+        let was_accepted = refusal.stage == Some(SmtpStage::EndOfData);
         let is_certain = is_certain
             && !was_accepted
             && !self.rules.is_doubtful(&line)
@@ -93,8 +93,8 @@ fn blames_recipient(reason: Reason) -> bool {
 }
 
 /// Before RCPT TO it is the sender that is refused, in whatever words.
-fn possible_at(stage: Option<Stage>, reason: Reason) -> Reason {
-    let knows_the_recipient = stage.is_none_or(Stage::knows_the_recipient);
+fn possible_at(stage: Option<SmtpStage>, reason: Reason) -> Reason {
+    let knows_the_recipient = stage.is_none_or(SmtpStage::knows_the_recipient);
     if blames_recipient(reason) && !knows_the_recipient {
         return Reason::Rejected;
     }
@@ -116,7 +116,7 @@ mod tests {
     fn judge(code: u16, enhanced: &str, text: &str) -> Verdict {
         let classifier = Classifier::builtin().unwrap();
         let reply = reply(code, enhanced, text);
-        classifier.judge(Stage::RcptTo, &reply, &somebody())
+        classifier.judge(SmtpStage::RcptTo, &reply, &somebody())
     }
 
     /// The first four classes.
@@ -266,7 +266,7 @@ mod tests {
         let classifier = Classifier::builtin().unwrap();
         for (code, enhanced, text, class) in SAMPLES {
             let reply = reply(code, enhanced, text);
-            let verdict = classifier.judge(Stage::RcptTo, &reply, &somebody());
+            let verdict = classifier.judge(SmtpStage::RcptTo, &reply, &somebody());
             assert_eq!(verdict.class, class, "{code} {enhanced} {text}");
         }
     }
@@ -317,11 +317,11 @@ mod tests {
     fn before_rcpt_nothing_speaks_of_the_address() {
         let classifier = Classifier::builtin().unwrap();
         for stage in [
-            Stage::Connect,
-            Stage::Greeting,
-            Stage::Hello,
-            Stage::StartTls,
-            Stage::MailFrom,
+            SmtpStage::Connect,
+            SmtpStage::Greeting,
+            SmtpStage::Hello,
+            SmtpStage::StartTls,
+            SmtpStage::MailFrom,
         ] {
             for (code, enhanced, text, _) in SAMPLES {
                 let reply = reply(code, enhanced, text);

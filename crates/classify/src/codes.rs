@@ -3,14 +3,14 @@
 
 use model::{EnhancedCode, Permanence, Reply};
 
-use crate::{Reason, Refusal, Stage};
+use crate::{Reason, Refusal, SmtpStage};
 
 /// Whether the first digit (RFC 5321 section 4.2.1) lets us try again. Whom a 5xx is about may, too: `blame`.
 ///
 /// A 5xx before MAIL FROM refuses the session, not the message: another host or another day may do. A 552 for a
 /// recipient is a 452 by another name (RFC 5321 section 4.5.3.1.10).
-pub(crate) fn permanence(stage: Stage, reply: &Reply) -> Permanence {
-    let is_552_for_recipient = stage == Stage::RcptTo && reply.code() == 552;
+pub(crate) fn permanence(stage: SmtpStage, reply: &Reply) -> Permanence {
+    let is_552_for_recipient = stage == SmtpStage::RcptTo && reply.code() == 552;
     if reply.is_permanent() && stage.knows_the_message() && !is_552_for_recipient {
         return Permanence::Hard;
     }
@@ -96,20 +96,20 @@ pub(crate) fn hint(refusal: &Refusal<'_>) -> Reason {
 }
 
 /// RFC 5321 section 4.2.3, RFC 7504 and the codes that servers made their own.
-fn basic(stage: Option<Stage>, code: u16) -> Reason {
+fn basic(stage: Option<SmtpStage>, code: u16) -> Reason {
     match (code, stage) {
-        (454, Some(Stage::StartTls)) | (523 | 534 | 538, _) => Reason::FailedStartTls,
+        (454, Some(SmtpStage::StartTls)) | (523 | 534 | 538, _) => Reason::FailedStartTls,
         (454 | 530 | 535, _) => Reason::SecurityError,
         (452, _) => Reason::SystemFull,
         (421 | 450 | 451, _) => Reason::SystemError,
         (455 | 555 | 500..=504, _) => Reason::SyntaxError,
-        (511 | 551, _) | (553, Some(Stage::RcptTo | Stage::Data)) => Reason::UserUnknown,
+        (511 | 551, _) | (553, Some(SmtpStage::RcptTo | SmtpStage::Data)) => Reason::UserUnknown,
         (512, _) => Reason::HostUnknown,
         (521 | 556, _) => Reason::NotAccept,
         (525, _) => Reason::Suspend,
-        (552, Some(Stage::RcptTo)) => Reason::MailboxFull,
+        (552, Some(SmtpStage::RcptTo)) => Reason::MailboxFull,
         (552, Some(stage)) if stage.knows_the_message() => Reason::MessageTooBig,
-        (554, Some(Stage::Connect | Stage::Greeting)) => Reason::Blocked,
+        (554, Some(SmtpStage::Connect | SmtpStage::Greeting)) => Reason::Blocked,
         (571, _) => Reason::PolicyViolation,
         (400..=599, _) => Reason::Undefined,
         _ => Reason::SyntaxError,
@@ -136,7 +136,7 @@ mod tests {
             } else {
                 Permanence::Hard
             };
-            for stage in [Stage::MailFrom, Stage::Data, Stage::EndOfData] {
+            for stage in [SmtpStage::MailFrom, SmtpStage::Data, SmtpStage::EndOfData] {
                 let reply = Reply::new(code, None, "");
                 assert_eq!(permanence(stage, &reply), expected, "{code}");
             }
@@ -146,18 +146,18 @@ mod tests {
     #[test]
     fn a_552_for_a_recipient_is_a_452() {
         let reply = Reply::new(552, None, "");
-        assert_eq!(permanence(Stage::RcptTo, &reply), Permanence::Soft);
-        assert_eq!(permanence(Stage::EndOfData, &reply), Permanence::Hard);
+        assert_eq!(permanence(SmtpStage::RcptTo, &reply), Permanence::Soft);
+        assert_eq!(permanence(SmtpStage::EndOfData, &reply), Permanence::Hard);
     }
 
     #[test]
     fn a_refused_session_is_no_refused_message() {
         let reply = Reply::new(554, None, "");
         for stage in [
-            Stage::Connect,
-            Stage::Greeting,
-            Stage::Hello,
-            Stage::StartTls,
+            SmtpStage::Connect,
+            SmtpStage::Greeting,
+            SmtpStage::Hello,
+            SmtpStage::StartTls,
         ] {
             assert_eq!(permanence(stage, &reply), Permanence::Soft, "{stage:?}");
         }
@@ -168,7 +168,7 @@ mod tests {
         for code in [0, 199, 250, 354, 600] {
             assert_eq!(hint(&refusal(code, None)), Reason::SyntaxError, "{code}");
             let reply = Reply::new(code, None, "");
-            assert_eq!(permanence(Stage::EndOfData, &reply), Permanence::Soft);
+            assert_eq!(permanence(SmtpStage::EndOfData, &reply), Permanence::Soft);
         }
     }
 

@@ -31,4 +31,4 @@ pub use diagnosis::Diagnosis;
 pub use reason::{Fault, Reason};
 pub use refusal::Refusal;
 pub use rules::RulesError;
-pub use stage::Stage;
+pub use stage::SmtpStage;

@@ -2,7 +2,7 @@
 
 use model::{EnhancedCode, Provider, Reply};
 
-use crate::Stage;
+use crate::SmtpStage;
 
 /// A refusal, with all that is known of how it came about.
 #[derive(Debug, Clone, Copy)]
@@ -14,7 +14,7 @@ pub struct Refusal<'a> {
     /// The words. They may have the codes in them.
     pub text: &'a str,
     /// The step of the session that was refused, if it is known.
-    pub stage: Option<Stage>,
+    pub stage: Option<SmtpStage>,
     /// The provider that refused, if it is known.
     pub provider: Option<&'a Provider>,
 }
@@ -23,7 +23,7 @@ impl<'a> Refusal<'a> {
     /// Reads the codes from a line such as "host mx.example.com said: 550 5.1.1 User unknown".
     pub fn read(text: &'a str) -> Self {
         Self {
-            stage: Stage::told_in(text),
+            stage: SmtpStage::told_in(text),
             ..Self::without_stage(text)
         }
     }
@@ -44,7 +44,7 @@ impl<'a> Refusal<'a> {
     }
 
     /// A reply that `provider` gave at `stage`.
-    pub fn from_reply(stage: Stage, reply: &'a Reply, provider: &'a Provider) -> Self {
+    pub fn from_reply(stage: SmtpStage, reply: &'a Reply, provider: &'a Provider) -> Self {
         Self {
             code: Some(reply.code()),
             enhanced: reply.enhanced(),

@@ -2,7 +2,7 @@
 
 use model::{EnhancedCode, Provider};
 
-use crate::{Classifier, Diagnosis, Reason, Refusal, Stage};
+use crate::{Classifier, Diagnosis, Reason, Refusal, SmtpStage};
 
 impl Classifier {
     /// Finds the reason why a recipient's mail was not delivered, from the texts of a report.
@@ -16,7 +16,7 @@ impl Classifier {
         status: Option<EnhancedCode>,
         provider: Option<&Provider>,
     ) -> Diagnosis {
-        let stage = said.iter().find_map(|said| Stage::told_in(said));
+        let stage = said.iter().find_map(|said| SmtpStage::told_in(said));
         let status_alone = Refusal {
             enhanced: status,
             provider,

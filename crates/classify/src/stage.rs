@@ -2,7 +2,7 @@
 
 /// The step of the session that the reply answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Stage {
+pub enum SmtpStage {
     /// Opened the connection, and heard nothing that was a greeting.
     Connect,
     /// Waited for the greeting.
@@ -22,41 +22,41 @@ pub enum Stage {
 }
 
 /// How mail servers say in their bounces what the other server refused.
-const TOLD: [(&str, Stage); 26] = [
+const TOLD: [(&str, SmtpStage); 26] = [
     // Postfix
-    ("in reply to end of DATA", Stage::EndOfData),
-    ("in reply to DATA", Stage::Data),
-    ("in reply to RCPT TO", Stage::RcptTo),
-    ("in reply to MAIL FROM", Stage::MailFrom),
-    ("in reply to EHLO", Stage::Hello),
-    ("in reply to HELO", Stage::Hello),
-    ("in reply to STARTTLS", Stage::StartTls),
+    ("in reply to end of DATA", SmtpStage::EndOfData),
+    ("in reply to DATA", SmtpStage::Data),
+    ("in reply to RCPT TO", SmtpStage::RcptTo),
+    ("in reply to MAIL FROM", SmtpStage::MailFrom),
+    ("in reply to EHLO", SmtpStage::Hello),
+    ("in reply to HELO", SmtpStage::Hello),
+    ("in reply to STARTTLS", SmtpStage::StartTls),
     // Exim
-    ("after end of data", Stage::EndOfData),
-    ("after DATA", Stage::Data),
-    ("after RCPT TO", Stage::RcptTo),
-    ("after MAIL FROM", Stage::MailFrom),
-    ("after EHLO", Stage::Hello),
-    ("after HELO", Stage::Hello),
-    ("after initial connection", Stage::Greeting),
+    ("after end of data", SmtpStage::EndOfData),
+    ("after DATA", SmtpStage::Data),
+    ("after RCPT TO", SmtpStage::RcptTo),
+    ("after MAIL FROM", SmtpStage::MailFrom),
+    ("after EHLO", SmtpStage::Hello),
+    ("after HELO", SmtpStage::Hello),
+    ("after initial connection", SmtpStage::Greeting),
     // 1&1, GMX
-    ("for TEXT command", Stage::EndOfData),
-    ("after RCPT command", Stage::RcptTo),
-    ("for RCPT TO command", Stage::RcptTo),
-    ("for MAIL FROM command", Stage::MailFrom),
+    ("for TEXT command", SmtpStage::EndOfData),
+    ("after RCPT command", SmtpStage::RcptTo),
+    ("for RCPT TO command", SmtpStage::RcptTo),
+    ("for MAIL FROM command", SmtpStage::MailFrom),
     // qmail
-    ("failed after I sent the message", Stage::EndOfData),
-    ("does not like recipient", Stage::RcptTo),
-    ("but sender was rejected", Stage::MailFrom),
-    ("but my name was rejected", Stage::Hello),
+    ("failed after I sent the message", SmtpStage::EndOfData),
+    ("does not like recipient", SmtpStage::RcptTo),
+    ("but sender was rejected", SmtpStage::MailFrom),
+    ("but my name was rejected", SmtpStage::Hello),
     // DragonFly Mail Agent
-    ("did not like our final DATA", Stage::EndOfData),
-    ("did not like our RCPT TO", Stage::RcptTo),
-    ("did not like our MAIL FROM", Stage::MailFrom),
-    ("did not like our EHLO", Stage::Hello),
+    ("did not like our final DATA", SmtpStage::EndOfData),
+    ("did not like our RCPT TO", SmtpStage::RcptTo),
+    ("did not like our MAIL FROM", SmtpStage::MailFrom),
+    ("did not like our EHLO", SmtpStage::Hello),
 ];
 
-impl Stage {
+impl SmtpStage {
     /// The first stage that a bounce says something about.
     pub(crate) fn told_in(text: &str) -> Option<Self> {
         let found = TOLD

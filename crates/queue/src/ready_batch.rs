@@ -57,7 +57,7 @@ impl Publisher {
         class: Class,
         jobs: Vec<ReadyJob>,
     ) -> Vec<Committed> {
-        let batches = sort(&jobs);
+        let batches = group_by_domain(&jobs);
         if let Some(average) = self.jobs_per_message.get(&lane.stream(class, Stage::Ready)) {
             batches
                 .iter()
@@ -108,7 +108,7 @@ impl Publisher {
 
 /// Groups jobs into messages, in order, and returns their positions in `jobs`. Jobs for the same
 /// domain share a message if they allow batching.
-fn sort(jobs: &[ReadyJob]) -> Vec<Vec<usize>> {
+fn group_by_domain(jobs: &[ReadyJob]) -> Vec<Vec<usize>> {
     let mut messages: Vec<Vec<usize>> = Vec::new();
     // For each domain: the position and size of the message that is being filled.
     let mut last: HashMap<&str, (usize, usize)> = HashMap::new();
@@ -186,16 +186,22 @@ mod tests {
     #[test]
     fn jobs_to_the_same_domain_share_a_message() {
         let mut jobs = ["a", "b", "a", "a", "b", "c"].map(|to| job(to, 10));
-        assert_eq!(sort(&jobs), [vec![0, 2, 3], vec![1, 4], vec![5]]);
+        assert_eq!(group_by_domain(&jobs), [vec![0, 2, 3], vec![1, 4], vec![5]]);
         jobs[2].batching = Batching::Single;
-        assert_eq!(sort(&jobs), [vec![0, 3], vec![1, 4], vec![2], vec![5]]);
+        assert_eq!(
+            group_by_domain(&jobs),
+            [vec![0, 3], vec![1, 4], vec![2], vec![5]]
+        );
     }
 
     #[test]
     fn a_message_is_bounded_by_jobs_and_bytes() {
         let sizes = |bytes: &[usize]| {
             let jobs: Vec<ReadyJob> = bytes.iter().map(|bytes| job("a", *bytes)).collect();
-            sort(&jobs).iter().map(Vec::len).collect::<Vec<_>>()
+            group_by_domain(&jobs)
+                .iter()
+                .map(Vec::len)
+                .collect::<Vec<_>>()
         };
         assert_eq!(sizes(&[10; 150]), [64, 64, 22]);
         assert_eq!(sizes(&[200 << 10; 5]), [2, 2, 1]);

@@ -75,7 +75,7 @@ impl Item for WaitingJob {
 
 /// Groups jobs into batches by domain and due time, and returns their positions in `jobs`. A job
 /// that matches no other, or does not allow batching, forms a batch of one.
-pub(crate) fn sort(jobs: &[WaitingJob], now: Timestamp) -> Vec<Vec<usize>> {
+pub(crate) fn group_by_schedule(jobs: &[WaitingJob], now: Timestamp) -> Vec<Vec<usize>> {
     let mut positions: Vec<usize> = (0..jobs.len()).collect();
     positions.sort_by_key(|position| {
         let job = &jobs[*position];
@@ -315,7 +315,7 @@ mod tests {
     }
 
     fn sizes(jobs: &[WaitingJob]) -> Vec<usize> {
-        let batches = sort(jobs, Timestamp::UNIX_EPOCH);
+        let batches = group_by_schedule(jobs, Timestamp::UNIX_EPOCH);
         batches.iter().map(Vec::len).collect()
     }
 
@@ -340,7 +340,7 @@ mod tests {
             job(61_001, 1),
         ];
         assert_eq!(
-            sort(&jobs, Timestamp::UNIX_EPOCH),
+            group_by_schedule(&jobs, Timestamp::UNIX_EPOCH),
             [vec![2, 0], vec![1], vec![3]],
             "a quarter of a second, or a sixty-fourth of the time until then"
         );

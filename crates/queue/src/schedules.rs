@@ -80,7 +80,7 @@ impl Publisher {
         jobs: Vec<WaitingJob>,
     ) -> Vec<Committed> {
         // nats-server fires schedules by real time, so use the system clock.
-        let mut batches = scheduled_batch::sort(&jobs, SystemClock.now());
+        let mut batches = scheduled_batch::group_by_schedule(&jobs, SystemClock.now());
         // Put batches last. Then the last entry is an index, and shows whether all were stored.
         batches.sort_by_key(|positions| positions.len() > 1);
         let has_batches = batches.last().is_some_and(|positions| positions.len() > 1);

@@ -54,7 +54,7 @@ pub(crate) struct Inner {
 }
 
 /// A refused request for a slot.
-enum Refusal {
+enum SlotDenial {
     /// Redis has not granted the slot.
     NotGranted(Wait),
     /// Redis has granted the slot, or may have before it failed. The slot must be released.
@@ -111,7 +111,7 @@ impl Throttle {
             Some(_) => slot.gate.spend(),
             None => None,
         };
-        let opened = self.open_with(&slot, limits, waiter, token_expiry).await;
+        let opened = self.acquire_slot(&slot, limits, waiter, token_expiry).await;
         if opened.is_err()
             && let Some(expires) = token_expiry
         {
@@ -119,28 +119,28 @@ impl Throttle {
         }
         match opened {
             Ok(()) => Ok(SlotGuard::granted(slot, path.clone(), Arc::clone(waiter))),
-            Err(Refusal::NotGranted(wait)) => {
+            Err(SlotDenial::NotGranted(wait)) => {
                 slot.withdraw();
                 Err(wait)
             }
-            Err(Refusal::MaybeGranted(wait)) => Err(wait),
+            Err(SlotDenial::MaybeGranted(wait)) => Err(wait),
         }
     }
 
     /// Requests `slot`. `token_expiry` is set if the caller already has a leased token.
-    async fn open_with(
+    async fn acquire_slot(
         &self,
         slot: &OwnedSlot,
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
         token_expiry: Option<Instant>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), SlotDenial> {
         let (gate, asked_at) = (&slot.gate, Instant::now());
         let share = self.inner.share(gate, limits);
         if self.inner.reconnected_recently()
             && gate.slot_table().len() >= share.connections() as usize
         {
-            return Err(Refusal::NotGranted(Wait::for_connection(Duration::MAX)));
+            return Err(SlotDenial::NotGranted(Wait::for_connection(Duration::MAX)));
         }
         let open_locally = |delay| gate.open_from_share(slot.id, waiter, &share, delay);
         let terms = match token_expiry {
@@ -171,24 +171,24 @@ impl Throttle {
             Ok(Decision::Granted { .. }) => {}
             Ok(Decision::RateLimited { wait }) => {
                 gate.reset_share();
-                return Err(Refusal::NotGranted(Wait::for_token(wait)));
+                return Err(SlotDenial::NotGranted(Wait::for_token(wait)));
             }
             // The slot is granted; without a token for it, it is given back.
             Ok(Decision::UseShare { time }) => {
                 gate.use_share_for(&share, time)
-                    .map_err(Refusal::MaybeGranted)?;
+                    .map_err(SlotDenial::MaybeGranted)?;
             }
             Ok(Decision::ConnectionsInUse { wait }) => {
                 return match self.inner.limits_slots_locally()
                     && open_locally(Duration::ZERO).is_ok()
                 {
                     true => Ok(()),
-                    false => Err(Refusal::NotGranted(Wait::for_connection(wait))),
+                    false => Err(SlotDenial::NotGranted(Wait::for_connection(wait))),
                 };
             }
             Err(Unavailable) => {
                 let delay = self.inner.settings.return_jitter;
-                return open_locally(delay).map_err(Refusal::MaybeGranted);
+                return open_locally(delay).map_err(SlotDenial::MaybeGranted);
             }
         }
         gate.slot_table().insert(slot.id, waiter, asked_at);

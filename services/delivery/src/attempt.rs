@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use classify::Stage;
+use classify::SmtpStage;
 use futures_util::FutureExt as _;
 use model::{BounceClass, Sabotage};
 use smtp::client::{self, Content, Envelope, Party, SessionError, Transaction, Verb};
 
 use crate::connect::Connection;
-use crate::judge::{Judgement, Outcome};
+use crate::judge::{AttemptResult, Judgement};
 use crate::open::error_chain;
 use crate::outgoing::{Outgoing, panicked, unsigned};
 use crate::refused;
@@ -24,7 +24,7 @@ const DRAIN_GRACE: Duration = Duration::from_secs(2);
 type TransactionResult = Result<client::Outcome, SessionError>;
 
 /// What to do with the job after an attempt.
-pub(crate) enum Ended {
+pub(crate) enum Disposition {
     /// Store the outcome or the next attempt.
     Settle(Box<Judgement>),
     /// Nothing was sent: the next connection of the site takes it.
@@ -50,10 +50,10 @@ pub(crate) async fn attempt(
     outgoing: &Outgoing,
     next: Option<&Envelope>,
     is_first: IsFirst,
-) -> Ended {
+) -> Disposition {
     let sending = AssertUnwindSafe(send(sender, site, connection, outgoing, next, is_first));
-    let ended = sending.catch_unwind().await;
-    ended.unwrap_or_else(|_| panicked(sender, &outgoing.active))
+    let disposition = sending.catch_unwind().await;
+    disposition.unwrap_or_else(|_| panicked(sender, &outgoing.active))
 }
 
 /// Whether the connection is new.
@@ -72,13 +72,13 @@ async fn send(
     outgoing: &Outgoing,
     next: Option<&Envelope>,
     is_first: IsFirst,
-) -> Ended {
+) -> Disposition {
     let signatures = match check_sendable(sender, site, outgoing).await {
         Ok(signatures) => signatures,
-        Err(ended) => {
+        Err(disposition) => {
             // The envelope may have been pipelined behind the previous message.
             connection.session.withdraw().await;
-            return ended;
+            return disposition;
         }
     };
     let was_ahead = connection.session.is_ahead();
@@ -86,34 +86,38 @@ async fn send(
     update_host(sender, connection, &result);
     connection.has_answered_ahead |= was_ahead && result.is_ok();
     if needs_new_connection(connection, &result, is_first) {
-        return Ended::PutBack;
+        return Disposition::PutBack;
     }
     let result = match attempt_result(sender, site, connection, outgoing, result) {
         Ok(result) => result,
-        Err(ended) => return ended,
+        Err(disposition) => return disposition,
     };
     let (job, provider) = (&outgoing.active.job, &site.path.provider);
     let (hop, now) = (Some(connection.hop.clone()), sender.clock.now());
     let judgement = sender.judge.judge(job, provider, result, hop, now);
     refused::reroute(sender, site, connection, outgoing, &judgement)
-        .unwrap_or_else(|| Ended::Settle(Box::new(judgement)))
+        .unwrap_or_else(|| Disposition::Settle(Box::new(judgement)))
 }
 
 /// Checks that this worker must and may still send the job. Returns its signature fields.
-async fn check_sendable(sender: &Sender, site: &Site, outgoing: &Outgoing) -> Result<Bytes, Ended> {
+async fn check_sendable(
+    sender: &Sender,
+    site: &Site,
+    outgoing: &Outgoing,
+) -> Result<Bytes, Disposition> {
     let active = &outgoing.active;
     if let Some(judgement) = sender.screen.screen(&active.job) {
-        return Err(Ended::Settle(judgement));
+        return Err(Disposition::Settle(judgement));
     }
     let signatures = outgoing.signature.fields().await;
     let signatures = signatures.map_err(|problem| unsigned(sender, site, active, &problem))?;
     outgoing.refresh_send_lock(sender).await;
     if active.is_lost() {
-        return Err(Ended::Leave);
+        return Err(Disposition::Leave);
     }
     if !outgoing.is_exclusive() {
         // The job needs a send lock first.
-        return Err(Ended::PutBack);
+        return Err(Disposition::PutBack);
     }
     Ok(signatures)
 }
@@ -154,19 +158,19 @@ fn attempt_result(
     connection: &mut Connection,
     outgoing: &Outgoing,
     result: TransactionResult,
-) -> Result<Outcome, Ended> {
+) -> Result<AttemptResult, Disposition> {
     match result {
-        Ok(client::Outcome::Delivered(reply)) => Ok(Outcome::Delivered { reply }),
-        Ok(client::Outcome::Refused(refusal)) => Ok(Outcome::Refused {
+        Ok(client::Outcome::Delivered(reply)) => Ok(AttemptResult::Delivered { reply }),
+        Ok(client::Outcome::Refused(refusal)) => Ok(AttemptResult::Refused {
             by: refusal.by,
             is_second_choice: connection.is_second_choice,
             stage: stage(refusal.verb),
             reply: refusal.reply,
         }),
-        Err(SessionError::Fenced) if sender.shutdown().is_requested() => Err(Ended::GiveBack),
+        Err(SessionError::Fenced) if sender.shutdown().is_requested() => Err(Disposition::GiveBack),
         // The send lock is missing or has expired.
-        Err(SessionError::Fenced) if outgoing.active.lease.is_valid() => Err(Ended::PutBack),
-        Err(SessionError::Fenced) => Err(Ended::Leave),
+        Err(SessionError::Fenced) if outgoing.active.lease.is_valid() => Err(Disposition::PutBack),
+        Err(SessionError::Fenced) => Err(Disposition::Leave),
         // The host has failed in any case. But if it may have the message, the job does not move.
         Err(error) => match refused::try_other_exchanger(sender, site, connection, outgoing) {
             Some(moved) if !error.is_ambiguous() => Err(moved),
@@ -255,13 +259,13 @@ async fn transact(
     };
     tokio::select! {
         biased;
-        outcome = sending => outcome,
+        result = sending => result,
         () = drained => Err(SessionError::Fenced),
         never = outgoing.keep_send_lock(sender) => match never {},
     }
 }
 
-fn session_failure(error: &SessionError) -> Outcome {
+fn session_failure(error: &SessionError) -> AttemptResult {
     let class = match error {
         SessionError::Timeout { .. } => BounceClass::Timeout,
         SessionError::Tls(_) => BounceClass::Tls,
@@ -276,18 +280,18 @@ fn session_failure(error: &SessionError) -> Outcome {
         }
         SessionError::Fenced => BounceClass::Undetermined,
     };
-    Outcome::soft(class, error_chain(error))
+    AttemptResult::soft(class, error_chain(error))
 }
 
 /// The classifier's stage for `verb`.
-pub(crate) fn stage(verb: Verb) -> Stage {
+pub(crate) fn stage(verb: Verb) -> SmtpStage {
     match verb {
-        Verb::Greeting => Stage::Greeting,
-        Verb::Ehlo | Verb::Helo => Stage::Hello,
-        Verb::StartTls | Verb::Handshake => Stage::StartTls,
-        Verb::Mail | Verb::Rset | Verb::Quit => Stage::MailFrom,
-        Verb::Rcpt => Stage::RcptTo,
-        Verb::Data => Stage::Data,
-        Verb::Content | Verb::EndOfData => Stage::EndOfData,
+        Verb::Greeting => SmtpStage::Greeting,
+        Verb::Ehlo | Verb::Helo => SmtpStage::Hello,
+        Verb::StartTls | Verb::Handshake => SmtpStage::StartTls,
+        Verb::Mail | Verb::Rset | Verb::Quit => SmtpStage::MailFrom,
+        Verb::Rcpt => SmtpStage::RcptTo,
+        Verb::Data => SmtpStage::Data,
+        Verb::Content | Verb::EndOfData => SmtpStage::EndOfData,
     }
 }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use classify::Stage;
+use classify::SmtpStage;
 use model::{BounceClass, Hop, Provider, Reply, Source};
 use routing::{Dialable, NotDialable, Route, Routing};
 use smtp::client::{Options, Session, SessionError, TlsDetails};
@@ -85,7 +85,7 @@ pub(crate) struct NotConnected {
     pub(crate) detail: String,
     pub(crate) reply: Option<Reply>,
     /// The stage at which a server refused, if it did. Its reply is then more exact than `class`.
-    pub(crate) refused_at: Option<Stage>,
+    pub(crate) refused_at: Option<SmtpStage>,
     pub(crate) hop: Option<Hop>,
 }
 

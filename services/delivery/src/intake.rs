@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use crate::active_job::ActiveJob;
 use crate::custody::Custody;
 use crate::duplicates::Duplicates;
-use crate::judge::{Judge, Judgement, Outcome};
+use crate::judge::{AttemptResult, Judge, Judgement};
 use crate::screen::Screen;
 use crate::settle::Settler;
 use crate::sites::Sites;
@@ -275,14 +275,14 @@ impl Intake {
             class: error.bounce_class(),
             permanence: error.permanence(),
         };
-        let outcome = Outcome::Failed {
+        let result = AttemptResult::Failed {
             verdict,
             detail: error.to_string(),
         };
         let provider = Provider::new(job.destination().as_str());
         let judgement = self
             .judge
-            .judge(job, &provider, outcome, None, self.clock.now());
+            .judge(job, &provider, result, None, self.clock.now());
         Next::Settle(Box::new(judgement))
     }
 

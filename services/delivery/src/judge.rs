@@ -1,6 +1,6 @@
-//! Decides what the outcome of an attempt means for the job. Has no clock and no queue.
+//! Decides what the result of an attempt means for the job. Has no clock and no queue.
 
-use classify::{Classifier, Reason, Refusal, Stage};
+use classify::{Classifier, Reason, Refusal, SmtpStage};
 use model::{
     BounceClass, Event, EventKind, Hop, Job, Permanence, Provider, Reply, Timestamp, Verdict,
 };
@@ -18,7 +18,7 @@ const PERMANENT_REPLY_BACKOFF_STEP: u32 = 4;
 
 /// How an attempt ended.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum AttemptResult {
     /// The server took the message.
     Delivered {
         /// Its reply to the end of the message.
@@ -31,7 +31,7 @@ pub(crate) enum Outcome {
         /// Whether the connection was a fallback, so that a later one may offer more extensions.
         is_second_choice: bool,
         /// The stage of the refusal.
-        stage: Stage,
+        stage: SmtpStage,
         /// The reply.
         reply: Reply,
     },
@@ -42,7 +42,7 @@ pub(crate) enum Outcome {
         /// The server's reply, if there was one.
         reply: Option<Reply>,
         /// The stage at which the server refused, if it did.
-        refused_at: Option<Stage>,
+        refused_at: Option<SmtpStage>,
         /// What happened, in words.
         detail: String,
     },
@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
     },
 }
 
-impl Outcome {
+impl AttemptResult {
     /// A temporary failure.
     pub(crate) fn soft(class: BounceClass, detail: impl std::fmt::Display) -> Self {
         let verdict = Verdict {
@@ -77,7 +77,7 @@ impl Outcome {
     }
 
     /// The stage at which the server refused the message, if it did.
-    fn refused_at(&self) -> Option<Stage> {
+    fn refused_at(&self) -> Option<SmtpStage> {
         match self {
             Self::Refused {
                 by: Party::Peer,
@@ -97,7 +97,7 @@ impl Outcome {
 pub(crate) struct Judgement {
     pub(crate) event: Event,
     /// The stage at which the server refused the message, if it did.
-    pub(crate) refused_at: Option<Stage>,
+    pub(crate) refused_at: Option<SmtpStage>,
 }
 
 impl Judgement {
@@ -118,12 +118,12 @@ pub(crate) struct Judge {
 }
 
 impl Judge {
-    /// Judges the `outcome` of the current attempt of `job`, which ended at `now`.
+    /// Judges the `result` of the current attempt of `job`, which ended at `now`.
     pub(crate) fn judge(
         &self,
         job: &Job,
         provider: &Provider,
-        outcome: Outcome,
+        result: AttemptResult,
         hop: Option<Hop>,
         now: Timestamp,
     ) -> Judgement {
@@ -131,9 +131,9 @@ impl Judge {
             hop,
             ..Event::of(job, kind, job.next_attempt(), now)
         };
-        let refused_at = outcome.refused_at();
-        let verdict = self.verdict(job, provider, &outcome);
-        let (reply, detail) = outcome.into_reply_and_detail();
+        let refused_at = result.refused_at();
+        let verdict = self.verdict(job, provider, &result);
+        let (reply, detail) = result.into_reply_and_detail();
         let Some(verdict) = verdict else {
             return Judgement::of(Event {
                 reply,
@@ -161,10 +161,10 @@ impl Judge {
     }
 
     /// The class and permanence of a failure. `None` if the message was delivered.
-    fn verdict(&self, job: &Job, provider: &Provider, outcome: &Outcome) -> Option<Verdict> {
-        match outcome {
-            Outcome::Delivered { .. } => None,
-            Outcome::Refused {
+    fn verdict(&self, job: &Job, provider: &Provider, result: &AttemptResult) -> Option<Verdict> {
+        match result {
+            AttemptResult::Delivered { .. } => None,
+            AttemptResult::Refused {
                 by,
                 is_second_choice,
                 stage,
@@ -179,7 +179,7 @@ impl Judge {
                 };
                 Some(Verdict { class, permanence })
             }
-            Outcome::NotConnected {
+            AttemptResult::NotConnected {
                 class,
                 reply,
                 refused_at,
@@ -192,12 +192,12 @@ impl Judge {
                 let permanence = Permanence::Soft;
                 Some(Verdict { class, permanence })
             }
-            Outcome::Failed { verdict, .. } => Some(*verdict),
+            AttemptResult::Failed { verdict, .. } => Some(*verdict),
         }
     }
 
     /// Whether a final refusal says that the recipient's address cannot receive mail.
-    fn is_dead_address(&self, stage: Stage, reply: &Reply, provider: &Provider) -> bool {
+    fn is_dead_address(&self, stage: SmtpStage, reply: &Reply, provider: &Provider) -> bool {
         let refusal = Refusal::from_reply(stage, reply, provider);
         let diagnosis = self.classifier.diagnose(&refusal);
         // The recipient's domain resolved. So "host unknown" is about another domain, such as the
@@ -303,15 +303,15 @@ pub(crate) mod tests {
             classifier: Classifier::builtin().unwrap(),
             backoff: Backoff::new(delays.into()).unwrap(),
         };
-        let step = |by, code, text: &str| {
-            let outcome = Outcome::Refused {
+        let pause = |by, code, text: &str| {
+            let result = AttemptResult::Refused {
                 by,
                 is_second_choice: false,
-                stage: Stage::RcptTo,
+                stage: SmtpStage::RcptTo,
                 reply: Reply::new(code, None, text),
             };
             let provider = Provider::new("b.example");
-            let judged = judge.judge(&job(), &provider, outcome, None, at(0));
+            let judged = judge.judge(&job(), &provider, result, None, at(0));
             judged
                 .event
                 .next_attempt_at
@@ -333,14 +333,14 @@ pub(crate) mod tests {
             backoff: Backoff::new(vec![Duration::from_secs(60)]).unwrap(),
         };
         let is_dead = |by, code, enhanced: &str, text: &str| {
-            let outcome = Outcome::Refused {
+            let result = AttemptResult::Refused {
                 by,
                 is_second_choice: false,
-                stage: Stage::RcptTo,
+                stage: SmtpStage::RcptTo,
                 reply: Reply::new(code, enhanced.parse().ok(), text),
             };
             let provider = Provider::new("b.example");
-            let judged = judge.judge(&job(), &provider, outcome, None, at(0));
+            let judged = judge.judge(&job(), &provider, result, None, at(0));
             judged.event.is_dead_address
         };
         assert!(is_dead(Party::Peer, 550, "5.1.1", "no such user"));

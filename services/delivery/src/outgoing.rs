@@ -11,11 +11,11 @@ use rand::RngExt as _;
 use smtp::client::{Content, ContentFacts, Envelope, NotCanonical};
 
 use crate::active_job::ActiveJob;
-use crate::attempt::Ended;
+use crate::attempt::Disposition;
 use crate::bodies::{self, BodyError};
 use crate::connect::Connection;
 use crate::custody::LockState;
-use crate::judge::{Judge, Outcome};
+use crate::judge::{AttemptResult, Judge};
 use crate::poison::{GuardDecision, GuardedAttempt};
 use crate::return_path::Tracking;
 use crate::send_locks::SendLock;
@@ -69,7 +69,7 @@ impl BodyEncoding {
 /// A job that could not be prepared, and what to do with it.
 pub(crate) struct Unsendable {
     pub(crate) active: ActiveJob,
-    pub(crate) ended: Ended,
+    pub(crate) disposition: Disposition,
 }
 
 impl Outgoing {
@@ -82,21 +82,32 @@ impl Outgoing {
         active: ActiveJob,
     ) -> Result<Self, Unsendable> {
         if active.is_lost() {
-            let ended = Ended::Leave;
-            return Err(Unsendable { active, ended });
+            let disposition = Disposition::Leave;
+            return Err(Unsendable {
+                active,
+                disposition,
+            });
         }
         let send_lock = match acquire_send_lock(sender, &active).await {
             Ok(send_lock) => send_lock,
-            Err(ended) => return Err(Unsendable { active, ended }),
+            Err(disposition) => {
+                return Err(Unsendable {
+                    active,
+                    disposition,
+                });
+            }
         };
         let guarded = match begin_guard(sender, &active).await {
             Ok(guarded) => guarded,
-            Err(ended) => {
+            Err(disposition) => {
                 sender.send_locks.release(&active.job, send_lock).await;
-                return Err(Unsendable { active, ended });
+                return Err(Unsendable {
+                    active,
+                    disposition,
+                });
             }
         };
-        let preparing = AssertUnwindSafe(prepare(sender, site, encoding, &active));
+        let preparing = AssertUnwindSafe(build(sender, site, encoding, &active));
         let preparing = preparing.catch_unwind().await;
         match preparing.unwrap_or_else(|_| Err(panicked(sender, &active))) {
             Ok(Prepared {
@@ -114,12 +125,15 @@ impl Outgoing {
                     guarded,
                 })
             }
-            Err(ended) => {
+            Err(disposition) => {
                 end_guard(sender, &active, guarded).await;
-                if !matches!(ended, Ended::Settle(_)) {
+                if !matches!(disposition, Disposition::Settle(_)) {
                     sender.send_locks.release(&active.job, send_lock).await;
                 }
-                Err(Unsendable { active, ended })
+                Err(Unsendable {
+                    active,
+                    disposition,
+                })
             }
         }
     }
@@ -192,20 +206,20 @@ struct Prepared {
     signature: Signature,
 }
 
-async fn prepare(
+async fn build(
     sender: &Sender,
     site: &Site,
     encoding: BodyEncoding,
     active: &ActiveJob,
-) -> Result<Prepared, Ended> {
+) -> Result<Prepared, Disposition> {
     let job = &active.job;
     // Screen again: the job may have waited long for a slow provider.
     if let Some(judgement) = sender.screen.screen(job) {
-        return Err(Ended::Settle(judgement));
+        return Err(Disposition::Settle(judgement));
     }
     let body = tokio::select! {
         body = body(sender, active) => body?,
-        () = sender.shutdown().requested() => return Err(Ended::GiveBack),
+        () = sender.shutdown().requested() => return Err(Disposition::GiveBack),
     };
     if let Some(hook) = &sender.hook {
         hook.before_attempt(job);
@@ -253,26 +267,35 @@ fn encode(
 }
 
 /// Ends the attempt with a soft failure, because the message must be signed and cannot be.
-pub(crate) fn unsigned(sender: &Sender, site: &Site, active: &ActiveJob, problem: &str) -> Ended {
+pub(crate) fn unsigned(
+    sender: &Sender,
+    site: &Site,
+    active: &ActiveJob,
+    problem: &str,
+) -> Disposition {
     let detail = format!("not sent, as it cannot be signed: {problem}");
-    let outcome = Outcome::soft(BounceClass::AuthFailure, detail);
+    let result = AttemptResult::soft(BounceClass::AuthFailure, detail);
     let (provider, now) = (&site.path.provider, sender.clock.now());
-    let judgement = sender
-        .judge
-        .judge(&active.job, provider, outcome, None, now);
-    Ended::Settle(Box::new(judgement))
+    let judgement = sender.judge.judge(&active.job, provider, result, None, now);
+    Disposition::Settle(Box::new(judgement))
 }
 
 /// Acquires the send lock if the job needs one. Gives up at shutdown.
-async fn acquire_send_lock(sender: &Sender, active: &ActiveJob) -> Result<Option<SendLock>, Ended> {
+async fn acquire_send_lock(
+    sender: &Sender,
+    active: &ActiveJob,
+) -> Result<Option<SendLock>, Disposition> {
     tokio::select! {
         send_lock = sender.send_locks.acquire(active) => send_lock,
-        () = sender.shutdown().requested() => Err(Ended::GiveBack),
+        () = sender.shutdown().requested() => Err(Disposition::GiveBack),
     }
 }
 
 /// Writes the poison-message guard if the job was redelivered.
-async fn begin_guard(sender: &Sender, active: &ActiveJob) -> Result<Option<GuardedAttempt>, Ended> {
+async fn begin_guard(
+    sender: &Sender,
+    active: &ActiveJob,
+) -> Result<Option<GuardedAttempt>, Disposition> {
     if !active.initial_custody.was_elsewhere() {
         return Ok(None);
     }
@@ -280,7 +303,7 @@ async fn begin_guard(sender: &Sender, active: &ActiveJob) -> Result<Option<Guard
         GuardDecision::Attempt(guarded) => Ok(Some(guarded)),
         GuardDecision::RetryLater => {
             let pause = rand::rng().random_range(ISOLATION_RETRY_SECONDS);
-            Err(Ended::GiveBackAfter(Duration::from_secs_f64(pause)))
+            Err(Disposition::GiveBackAfter(Duration::from_secs_f64(pause)))
         }
         GuardDecision::Quarantine => {
             tracing::error!(job = %active.job.id, "workers crashed on every attempt of this job, quarantining it");
@@ -319,7 +342,7 @@ fn envelope(job: &Job, from: Option<Address>, content: ContentFacts) -> Envelope
 
 /// Reads the body and verifies its checksum. A damaged inline body quarantines the job. A blob that
 /// is damaged or unavailable is retried, because a later read may succeed.
-async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Ended> {
+async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Disposition> {
     let job = &active.job;
     let name = match &job.body {
         Body::Inline(bytes) => {
@@ -342,12 +365,12 @@ async fn body(sender: &Sender, active: &ActiveJob) -> Result<Bytes, Ended> {
         Ok(_) => format!("body {name} does not match its checksum"),
         Err(BodyError::NoMemory) => {
             tracing::info!(job = %job.id, "no room in memory for a large message yet, job is tried later");
-            return Err(Ended::GiveBackAfter(BODY_RETRY_DELAY));
+            return Err(Disposition::GiveBackAfter(BODY_RETRY_DELAY));
         }
         Err(error) => format!("read body {name}: {error}"),
     };
     tracing::error!(job = %job.id, detail, "body not available, job is tried later");
-    Err(Ended::GiveBackAfter(BODY_RETRY_DELAY))
+    Err(Disposition::GiveBackAfter(BODY_RETRY_DELAY))
 }
 
 /// The body that was stored as `bytes`, if it can be unpacked.
@@ -362,7 +385,7 @@ fn matches_checksum(job: &Job, body: &Bytes) -> bool {
 }
 
 /// Quarantines a job whose attempt panicked.
-pub(crate) fn panicked(sender: &Sender, active: &ActiveJob) -> Ended {
+pub(crate) fn panicked(sender: &Sender, active: &ActiveJob) -> Disposition {
     tracing::error!(job = %active.job.id, "attempt panicked, quarantining the job");
     quarantined(
         sender,
@@ -372,7 +395,7 @@ pub(crate) fn panicked(sender: &Sender, active: &ActiveJob) -> Ended {
 }
 
 /// Ends the attempt by quarantining the job.
-pub(crate) fn quarantined(sender: &Sender, active: &ActiveJob, detail: &str) -> Ended {
+pub(crate) fn quarantined(sender: &Sender, active: &ActiveJob, detail: &str) -> Disposition {
     let judgement = Judge::quarantined(&active.job, detail.to_owned(), sender.clock.now());
-    Ended::Settle(Box::new(judgement))
+    Disposition::Settle(Box::new(judgement))
 }

@@ -1,9 +1,9 @@
 //! Decides whether a refused job can use another connection or server at once, without counting an attempt.
 
-use classify::{Stage, is_about_server};
+use classify::{SmtpStage, is_about_server};
 use model::{BounceClass, EnhancedCode, EventKind, Reply};
 
-use crate::attempt::Ended;
+use crate::attempt::Disposition;
 use crate::connect::Connection;
 use crate::judge::Judgement;
 use crate::outgoing::Outgoing;
@@ -18,7 +18,7 @@ pub(crate) fn reroute(
     connection: &mut Connection,
     outgoing: &Outgoing,
     judgement: &Judgement,
-) -> Option<Ended> {
+) -> Option<Disposition> {
     let event = &judgement.event;
     let (stage, reply) = (judgement.refused_at?, event.reply.as_ref()?);
     let class = event.bounce_class?;
@@ -27,7 +27,7 @@ pub(crate) fn reroute(
     }
     if connection.delivered > 0 && is_about_connection(stage, reply, class) {
         connection.is_retired = true;
-        return Some(Ended::PutBack);
+        return Some(Disposition::PutBack);
     }
     if is_about_server(stage, reply, class)
         && let Some(moved) = try_other_exchanger(sender, site, connection, outgoing)
@@ -49,23 +49,23 @@ pub(crate) fn try_other_exchanger(
     site: &Site,
     connection: &mut Connection,
     outgoing: &Outgoing,
-) -> Option<Ended> {
+) -> Option<Disposition> {
     let (hosts, host) = (&sender.connector.hosts, &connection.hop.mx_host);
     hosts.failed(host);
     if outgoing.active.was_moved || !hosts.has_other(&site.route, host) {
         return None;
     }
     connection.is_retired = true;
-    Some(Ended::Move)
+    Some(Disposition::Move)
 }
 
 /// Whether the reply looks like a limit per connection. Some servers accept three recipients and
 /// answer 452 to the fourth. A new connection may accept three more.
-fn is_about_connection(stage: Stage, reply: &Reply, class: BounceClass) -> bool {
+fn is_about_connection(stage: SmtpStage, reply: &Reply, class: BounceClass) -> bool {
     // X.1.X is about the address, and X.2.X about the mailbox (RFC 3463).
     let is_about_recipient = matches!(reply.enhanced(), Some(EnhancedCode(_, 1 | 2, _)));
     let is_about_number = class == BounceClass::RateLimited || matches!(reply.code(), 421 | 452);
-    let is_envelope = matches!(stage, Stage::MailFrom | Stage::RcptTo);
+    let is_envelope = matches!(stage, SmtpStage::MailFrom | SmtpStage::RcptTo);
     is_envelope && is_about_number && !is_about_recipient && class != BounceClass::MailboxFull
 }
 
@@ -84,11 +84,14 @@ mod tests {
             (reply(452, ""), BounceClass::MailboxFull, false),
             (reply(450, "4.2.0"), BounceClass::Greylisted, false),
         ] {
-            let actual = is_about_connection(Stage::RcptTo, &reply, class);
+            let actual = is_about_connection(SmtpStage::RcptTo, &reply, class);
             assert_eq!(actual, expected, "{reply}");
         }
-        let after_final_dot =
-            is_about_connection(Stage::EndOfData, &reply(452, ""), BounceClass::RemoteSystem);
+        let after_final_dot = is_about_connection(
+            SmtpStage::EndOfData,
+            &reply(452, ""),
+            BounceClass::RemoteSystem,
+        );
         assert!(!after_final_dot);
     }
 }

@@ -13,7 +13,7 @@ use model::Job;
 use tokio::time::Instant;
 
 use crate::active_job::ActiveJob;
-use crate::attempt::Ended;
+use crate::attempt::Disposition;
 
 /// The delay before a job is retried if another worker has its send lock.
 const LOCKED_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -94,7 +94,10 @@ impl SendLocks {
     /// Acquires the lock if another worker may have the job or a duplicate. Returns `None` if no
     /// lock is needed. If the lock is denied, the error says what to do with the job. Without
     /// Redis, both workers may send it.
-    pub(crate) async fn acquire(&self, active: &ActiveJob) -> Result<Option<SendLock>, Ended> {
+    pub(crate) async fn acquire(
+        &self,
+        active: &ActiveJob,
+    ) -> Result<Option<SendLock>, Disposition> {
         if !active.needs_send_lock() {
             return Ok(None);
         }
@@ -108,8 +111,8 @@ impl SendLocks {
             Retry::Never
         };
         let is_confirmed = match self.try_lock(&active.job, retry).await {
-            Some(false) if may_be_shared => return Err(Ended::Leave),
-            Some(false) => return Err(Ended::GiveBackAfter(LOCKED_RETRY_DELAY)),
+            Some(false) if may_be_shared => return Err(Disposition::Leave),
+            Some(false) => return Err(Disposition::GiveBackAfter(LOCKED_RETRY_DELAY)),
             Some(true) => true,
             None => false,
         };

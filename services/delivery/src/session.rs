@@ -7,7 +7,7 @@ use model::Timestamp;
 use throttle::{Reason, SlotGuard, Waiter};
 
 use crate::connect::{Connection, NotConnected};
-use crate::judge::Outcome;
+use crate::judge::AttemptResult;
 use crate::sender::Sender;
 use crate::sessions::SessionState;
 use crate::site::Site;
@@ -108,7 +108,7 @@ fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
             refused_at,
             hop,
         } = failure.clone();
-        let outcome = Outcome::NotConnected {
+        let result = AttemptResult::NotConnected {
             class,
             reply,
             refused_at,
@@ -117,7 +117,7 @@ fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
         let now = sender.clock.now();
         let judgement = sender
             .judge
-            .judge(&active.job, &site.path.provider, outcome, hop, now);
+            .judge(&active.job, &site.path.provider, result, hop, now);
         sender.settle(active, Box::new(judgement));
     }
 }

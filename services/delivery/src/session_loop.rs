@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use classify::Stage;
+use classify::SmtpStage;
 use model::{EventKind, Timestamp};
 use throttle::SlotGuard;
 use tokio::sync::oneshot;
 
 use crate::active_job::ActiveJob;
-use crate::attempt::{Ended, IsFirst, attempt};
+use crate::attempt::{Disposition, IsFirst, attempt};
 use crate::connect::Connection;
 use crate::outgoing::{BodyEncoding, Outgoing, Unsendable};
 use crate::sender::Sender;
@@ -42,9 +42,9 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
         if !is_last {
             session_loop.look_ahead().await;
         }
-        let ended = session_loop.send(&outgoing).await;
-        session_loop.update_site(&ended);
-        session_loop.conclude(outgoing, ended).await;
+        let disposition = session_loop.send(&outgoing).await;
+        session_loop.update_site(&disposition);
+        session_loop.conclude(outgoing, disposition).await;
         if is_last || !session_loop.can_continue() {
             break;
         }
@@ -71,7 +71,7 @@ impl SessionLoop<'_> {
     async fn next_message(&mut self) -> Option<Outgoing> {
         let outgoing = match self.following.take() {
             Some(outgoing) => outgoing,
-            None => next_message(self.sender, self.site, self.encoding(), &self.slot).await?,
+            None => wait_for_message(self.sender, self.site, self.encoding(), &self.slot).await?,
         };
         self.sent += 1;
         Some(outgoing)
@@ -97,7 +97,7 @@ impl SessionLoop<'_> {
 
     /// Sends a message, followed by the envelope of the next one. Releases the next one if the
     /// session stalls or shutdown begins.
-    async fn send(&mut self, outgoing: &Outgoing) -> Ended {
+    async fn send(&mut self, outgoing: &Outgoing) -> Disposition {
         let (sender, site, is_first) = (self.sender, self.site, self.is_first());
         self.sending = sender.clock.now();
         let next = self.following.as_ref();
@@ -112,10 +112,10 @@ impl SessionLoop<'_> {
         tokio::pin!(sending);
         tokio::select! {
             biased;
-            ended = &mut sending => ended,
-            next_ended = stall_or_shutdown(sender) => {
+            disposition = &mut sending => disposition,
+            next_disposition = stall_or_shutdown(sender) => {
                 let _stalled = site.count_session(SessionState::Stalled);
-                let releasing = release_next(sender, site, self.following.take(), next_ended);
+                let releasing = release_next(sender, site, self.following.take(), next_disposition);
                 tokio::join!(sending, releasing, outgoing.clear_suspicion(sender)).0
             }
         }
@@ -132,8 +132,8 @@ impl SessionLoop<'_> {
     /// breaker. The breaker opens if the connection ended without a reply or with 421. Any other
     /// reply is about the message. So is a 421 after the final dot, if the site accepts other
     /// messages (ADR 11).
-    fn update_site(&self, ended: &Ended) {
-        let (Ended::Settle(judgement), site) = (ended, self.site) else {
+    fn update_site(&self, disposition: &Disposition) {
+        let (Disposition::Settle(judgement), site) = (disposition, self.site) else {
             return;
         };
         if judgement.event.kind == EventKind::Delivered {
@@ -142,7 +142,7 @@ impl SessionLoop<'_> {
         if self.is_first() == IsFirst::No {
             return;
         }
-        let was_read = judgement.refused_at == Some(Stage::EndOfData);
+        let was_read = judgement.refused_at == Some(SmtpStage::EndOfData);
         let reply = judgement.event.reply.as_ref();
         let is_about_message = reply.is_some_and(|reply| reply.code() != 421)
             || was_read && site.has_delivered_recently();
@@ -154,10 +154,10 @@ impl SessionLoop<'_> {
         }
     }
 
-    /// Applies `ended` to the job. Puts the next message back if the connection cannot continue.
-    async fn conclude(&mut self, outgoing: Outgoing, ended: Ended) {
-        let mut active = match ended {
-            Ended::Settle(_) => outgoing.close(self.sender).await,
+    /// Applies `disposition` to the job. Puts the next message back if the connection cannot continue.
+    async fn conclude(&mut self, outgoing: Outgoing, disposition: Disposition) {
+        let mut active = match disposition {
+            Disposition::Settle(_) => outgoing.close(self.sender).await,
             _ => outgoing.close_unsent(self.sender).await,
         };
         active.times.sending = Some(self.sending);
@@ -166,9 +166,9 @@ impl SessionLoop<'_> {
             // The next job goes back first, so that the order stays the same if the current job
             // goes back, too.
             let next = self.following.take();
-            release_next(self.sender, self.site, next, Ended::PutBack).await;
+            release_next(self.sender, self.site, next, Disposition::PutBack).await;
         }
-        if let Some(written) = conclude(self.sender, self.site, active, ended).await {
+        if let Some(written) = dispose(self.sender, self.site, active, disposition).await {
             // The signal is the drop of the sender, so the error is expected.
             let _ = written.await;
         }
@@ -193,18 +193,23 @@ impl SessionLoop<'_> {
     }
 }
 
-/// Applies `ended` to the next message, which this connection will not send.
-async fn release_next(sender: &Sender, site: &Site, next: Option<Outgoing>, ended: Ended) {
+/// Applies `disposition` to the next message, which this connection will not send.
+async fn release_next(
+    sender: &Sender,
+    site: &Site,
+    next: Option<Outgoing>,
+    disposition: Disposition,
+) {
     if let Some(next) = next {
-        conclude(sender, site, next.close_unsent(sender).await, ended).await;
+        dispose(sender, site, next.close_unsent(sender).await, disposition).await;
     }
 }
 
 /// Resolves when the session stalls or shutdown begins. Returns what to do with the next message.
-async fn stall_or_shutdown(sender: &Sender) -> Ended {
+async fn stall_or_shutdown(sender: &Sender) -> Disposition {
     tokio::select! {
-        () = tokio::time::sleep(STALLED_AFTER) => Ended::PutBack,
-        () = sender.shutdown().requested() => Ended::GiveBack,
+        () = tokio::time::sleep(STALLED_AFTER) => Disposition::PutBack,
+        () = sender.shutdown().requested() => Disposition::GiveBack,
     }
 }
 
@@ -213,7 +218,7 @@ async fn stall_or_shutdown(sender: &Sender) -> Ended {
 ///
 /// Under a low rate limit, a token may take longer than the server keeps an idle connection. The
 /// session then ends, and a new one connects when it has a token.
-async fn next_message(
+async fn wait_for_message(
     sender: &Sender,
     site: &Site,
     encoding: BodyEncoding,
@@ -252,7 +257,7 @@ async fn first_sendable<'site>(
 ) -> Option<Outgoing> {
     let mut next = Some(turn);
     while let Some(turn) = next {
-        if let Some(outgoing) = prepare(sender, site, encoding, turn.take()?).await {
+        if let Some(outgoing) = prepare_or_dispose(sender, site, encoding, turn.take()?).await {
             return Some(outgoing);
         }
         let can_continue = !sender.shutdown().is_requested() && !slot.is_wanted();
@@ -274,10 +279,10 @@ async fn try_next_message(
     let turn = site.turn()?;
     slot.take(&site.limits.shared()).await.ok()?;
     let active = turn.take()?;
-    prepare(sender, site, encoding, active).await
+    prepare_or_dispose(sender, site, encoding, active).await
 }
 
-async fn prepare(
+async fn prepare_or_dispose(
     sender: &Sender,
     site: &Site,
     encoding: BodyEncoding,
@@ -286,36 +291,39 @@ async fn prepare(
     active.times.taken = Some(sender.clock.now());
     match Outgoing::prepare(sender, site, encoding, active).await {
         Ok(outgoing) => Some(outgoing),
-        Err(Unsendable { active, ended }) => {
-            conclude(sender, site, active, ended).await;
+        Err(Unsendable {
+            active,
+            disposition,
+        }) => {
+            dispose(sender, site, active, disposition).await;
             None
         }
     }
 }
 
-/// Applies `ended` to a job. If that settles the job, returns the receiver of [`Sender::settle`].
-async fn conclude(
+/// Applies `disposition` to a job. If that settles the job, returns the receiver of [`Sender::settle`].
+async fn dispose(
     sender: &Sender,
     site: &Site,
     mut active: ActiveJob,
-    ended: Ended,
+    disposition: Disposition,
 ) -> Option<oneshot::Receiver<()>> {
-    match ended {
-        Ended::Settle(judgement) => return Some(sender.settle(active, judgement)),
-        Ended::PutBack => site.put_back(active),
-        Ended::Move => {
+    match disposition {
+        Disposition::Settle(judgement) => return Some(sender.settle(active, judgement)),
+        Disposition::PutBack => site.put_back(active),
+        Disposition::Move => {
             active.was_moved = true;
             site.put_back(active);
         }
-        Ended::GiveBack => {
+        Disposition::GiveBack => {
             site.not_sent();
             active.give_back().await;
         }
-        Ended::GiveBackAfter(delay) => {
+        Disposition::GiveBackAfter(delay) => {
             site.not_sent();
             active.give_back_after(delay).await;
         }
-        Ended::Leave => {
+        Disposition::Leave => {
             site.not_sent();
             tracing::info!(job = %active.job.id, "another worker may have the job, leaving it to that worker");
         }

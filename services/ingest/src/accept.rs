@@ -281,7 +281,10 @@ impl Acceptor {
         let is_stored =
             earlier == EarlierCall::Unknown && self.has_history(&job.tenant, job.id).await;
         if !is_stored {
-            self.make_durable(job, earlier, copies).await?;
+            match job.send_at {
+                Some(at) => self.schedule(job, at, earlier, copies).await?,
+                None => self.make_ready(job, earlier, copies).await?,
+            }
         }
         let accepted = Event {
             next_attempt_at: job.send_at,
@@ -293,32 +296,26 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Stores a job in the queue, to be sent now or at its time.
-    async fn make_durable(
+    /// Stores a job that is to be sent at the time `at`.
+    async fn schedule(
         &self,
         job: &Job,
+        at: Timestamp,
         earlier: EarlierCall,
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
-        match job.send_at {
-            Some(at) => {
-                let (publisher, to) = (&self.publisher, job.destination());
-                let lane = self.lanes.own_lane(job);
-                let _permit = copies
-                    .acquire(size(job), lane.stream(job.class, Stage::Deferred))
-                    .await;
-                let payload = api::encode_job(job).into();
-                let batching = match earlier {
-                    EarlierCall::Unknown => Batching::Single,
-                    EarlierCall::None | EarlierCall::Accepted => Batching::Allowed,
-                };
-                let stored = publisher.schedule(job.class, to, job.id, at, payload, batching);
-                Box::pin(stored)
-                    .await
-                    .map_err(QueueError::for_scheduled_job)
-            }
-            None => self.make_ready(job, earlier, copies).await,
-        }
+        let (publisher, to) = (&self.publisher, job.destination());
+        let lane = self.lanes.regular_lane(job);
+        let stream = lane.stream(job.class, Stage::Deferred);
+        let _permit = copies.acquire(size(job), stream).await;
+        let payload = api::encode_job(job).into();
+        let batching = match earlier {
+            EarlierCall::Unknown => Batching::Single,
+            EarlierCall::None | EarlierCall::Accepted => Batching::Allowed,
+        };
+        let storing = publisher.schedule(job.class, to, job.id, at, payload, batching);
+        let stored = Box::pin(storing).await;
+        stored.map_err(QueueError::for_scheduled_job)
     }
 
     /// Passes an event to the recorder, and waits if its buffer is full. After a timeout, events
@@ -348,7 +345,7 @@ impl Acceptor {
         copies: &Copies<'_>,
     ) -> Result<(), QueueError> {
         let lane = match earlier {
-            EarlierCall::Unknown => self.lanes.own_lane(job),
+            EarlierCall::Unknown => self.lanes.regular_lane(job),
             EarlierCall::None | EarlierCall::Accepted => self.lanes.choose(job),
         };
         let _permit = copies

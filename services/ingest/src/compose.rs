@@ -86,7 +86,7 @@ fn readable(field: &str, text: &str, violations: &mut Violations) -> Option<Stri
 fn check_length(field: &str, text: &str, violations: &mut Violations) -> bool {
     let length = text.len();
     if length > TEXT_LIMIT {
-        let problem = format!("has {length} octets, more than {TEXT_LIMIT}; shorten it");
+        let problem = format!("has {length} bytes, more than {TEXT_LIMIT}; shorten it");
         violations.add(field, problem);
     }
     length <= TEXT_LIMIT
@@ -110,7 +110,7 @@ fn check_line(field: &str, text: &str, violations: &mut Violations) -> bool {
     let longest = words.map(str::len).max().unwrap_or_default();
     if longest > WORD_LIMIT {
         let problem =
-            format!("has {longest} octets without a space, more than {WORD_LIMIT}; shorten it");
+            format!("has {longest} bytes without a space, more than {WORD_LIMIT}; shorten it");
         violations.add(field, problem);
     }
     longest <= WORD_LIMIT

@@ -147,7 +147,7 @@ impl LaneChooser {
     }
 
     /// The regular lane of `job`, regardless of its backlog.
-    pub(crate) fn own_lane(&self, job: &Job) -> &Lane {
+    pub(crate) fn regular_lane(&self, job: &Job) -> &Lane {
         self.lanes.lane(job.destination(), job.id)
     }
 

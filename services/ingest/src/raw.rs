@@ -136,7 +136,7 @@ fn check_header_size(header: &[u8]) -> Result<(), String> {
     if header.len() > HEADER_LIMIT {
         let length = header.len();
         return Err(format!(
-            "has a header section of {length} octets, more than {HEADER_LIMIT}; shorten its fields"
+            "has a header section of {length} bytes, more than {HEADER_LIMIT}; shorten its fields"
         ));
     }
     Ok(())

@@ -12,9 +12,9 @@ use super::world::{NEIGHBOURS, told_later};
 use crate::books::Books;
 use crate::reconcile::{Findings, Reconciliation};
 
-/// One provider's line.
+/// One provider's row.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Line {
+pub(crate) struct Row {
     pub(crate) accepted: usize,
     pub(crate) delivered: usize,
     pub(crate) deferred: usize,
@@ -25,8 +25,8 @@ pub(crate) struct Line {
 }
 
 /// A line for each provider, in the order of the world.
-pub(crate) fn lines(books: &Books) -> Vec<(&'static str, Line)> {
-    let mut lines: BTreeMap<&str, Line> = BTreeMap::new();
+pub(crate) fn lines(books: &Books) -> Vec<(&'static str, Row)> {
+    let mut lines: BTreeMap<&str, Row> = BTreeMap::new();
     for (_, page) in books.pages() {
         let domain = page.recipient.rsplit('@').next().unwrap_or_default();
         let line = lines.entry(domain).or_default();
@@ -157,7 +157,7 @@ impl Believed {
 /// The end of the demo.
 #[derive(Debug)]
 pub(crate) struct Balance {
-    lines: Vec<(&'static str, Line)>,
+    lines: Vec<(&'static str, Row)>,
     returned: Returned,
     believed: Believed,
     duplicates: usize,
@@ -187,7 +187,7 @@ impl fmt::Display for Balance {
             "\n{:<18}{:>9}{:>10}{:>9}{:>8}{:>9}{:>9}",
             titles[0], titles[1], titles[2], titles[3], titles[4], titles[5], titles[6]
         )?;
-        let mut total = Line::default();
+        let mut total = Row::default();
         for (domain, line) in &self.lines {
             write_line(f, domain, line)?;
             total.accepted += line.accepted;
@@ -231,8 +231,8 @@ impl fmt::Display for Balance {
     }
 }
 
-fn write_line(f: &mut fmt::Formatter<'_>, name: &str, line: &Line) -> fmt::Result {
-    let Line {
+fn write_line(f: &mut fmt::Formatter<'_>, name: &str, line: &Row) -> fmt::Result {
+    let Row {
         accepted,
         delivered,
         deferred,

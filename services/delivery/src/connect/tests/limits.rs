@@ -99,5 +99,5 @@ async fn an_attempt_opens_at_most_two_sessions() {
         _ = join_all::<_>(refusing) => unreachable!("they listen for ever"),
     };
     assert_eq!(begun.load(Ordering::Relaxed), 2);
-    assert_eq!(failure.refused_at, Some(Stage::Greeting), "{failure:?}");
+    assert_eq!(failure.refused_at, Some(SmtpStage::Greeting), "{failure:?}");
 }
