@@ -78,23 +78,29 @@ async fn is_sent_although_it_waits(
     cluster.finish().await
 }
 
-/// A worker postponed the job and died before acknowledging it. So the schedule is newer than the
-/// job.
+/// A worker postponed the job and died before acknowledging it. The next worker sends the job
+/// although it has a newer schedule. When that fires, a third worker finds the completion record.
 #[tokio::test]
-async fn a_newer_schedule_drops_the_duplicate() -> anyhow::Result<()> {
+async fn only_a_completion_record_drops_a_job() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
     let api = cluster.api(0)?;
-    api.submit(letter("ann@gmail.example")).await?;
+    let mut books = Books::default();
+    books.accepted(api.submit(letter("ann@gmail.example")).await?);
     let url = cluster.nats_url()?.to_owned();
     let waiting = PulledJob::of_the_job(&url).await?;
     waiting.come_due().await?;
     waiting.schedule().await?;
 
     cluster.stack()?.start_worker("worker-1")?;
-    cluster
-        .logged("worker-1", "job is already scheduled for its next attempt")
-        .await?;
-    assert_eq!(cluster.ledger()?.len(), 0);
+    let mut events = api.events().await?;
+    books.read_until_ended(1, &mut events, PATIENCE).await?;
+    cluster.take("worker-1")?.stop(PATIENCE).await?;
+
+    waiting.fire_schedule().await?;
+    cluster.stack()?.start_worker("worker-2")?;
+    cluster.logged("worker-2", "job had ended before").await?;
+    drained(&url).await?;
+    assert_eq!(cluster.ledger()?.len(), 1);
     cluster.finish().await
 }
 
@@ -186,6 +192,14 @@ impl PulledJob {
             "it waits alone"
         );
         Ok(())
+    }
+
+    /// Makes its schedule due now.
+    async fn fire_schedule(&self) -> anyhow::Result<()> {
+        let job = api::decode_job(self.payload.clone())?.id;
+        let (publisher, now) = (self.queue.publisher(), SystemClock.now());
+        let hastening = publisher.hasten(CLASS, &self.domain, job, now, Instant::now());
+        Ok(hastening.await?)
     }
 
     /// Stores it as one that has come due.

@@ -11,7 +11,6 @@ use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use tokio::sync::oneshot;
 
-use crate::PendingSchedule;
 use crate::acks::Delivery;
 use crate::job_leases::LeaseHandle;
 use crate::ready_batch::Requeuer;
@@ -131,16 +130,6 @@ impl JobLease {
     /// Whether all other jobs of the same message are settled.
     pub fn is_last(&self) -> bool {
         self.message.unsettled.load(Ordering::Acquire) == 1
-    }
-
-    /// Whether `pending` was stored after the job, in the same stream. Then it is not the schedule
-    /// that this job came from.
-    ///
-    /// If a stream has replicas, one server delivers jobs, and another can answer reads. That one
-    /// may lag behind, and still show the schedule that the job came from. A killed server can show
-    /// it, too, until it fires again.
-    pub fn is_followed_by(&self, pending: &PendingSchedule) -> bool {
-        self.message.lease.is_followed_by(pending)
     }
 
     /// A handle to check whether the lease is still valid.

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::acks::{Acks, Delivery, PulledStream};
 use crate::connection::{Connection, Connections, MAX_CLOCK_SKEW};
 use crate::job_lease::JobLease;
-use crate::{PendingSchedule, QueueError, Settings, Untaken};
+use crate::{QueueError, Settings, Untaken};
 
 /// A lease is relied on only while more than 1/`MARGIN` of `ack_wait` is left.
 const MARGIN: u32 = 3;
@@ -323,11 +323,6 @@ impl LeaseHandle {
         let entries = self.leases.lock();
         let entry = self.entry(&entries);
         entry.is_some_and(|entry| entry.was_forgotten || self.leases.may_be_forgotten(entry))
-    }
-
-    /// Whether `pending` was stored after the message, in the same stream.
-    pub(crate) fn is_followed_by(&self, pending: &PendingSchedule) -> bool {
-        *self.key.stream == *pending.stream && self.key.sequence < pending.sequence
     }
 
     pub(crate) fn acks(&self) -> &Acks {

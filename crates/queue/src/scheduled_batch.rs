@@ -4,8 +4,8 @@
 //! about the same time share a schedule. When it fires, the worker that pulls it gets a lease for each job, as with a
 //! batch of ready jobs.
 //!
-//! A small message next to each batch lists the ids of its jobs. With this index a single job can be found, after a
-//! redelivery or for a cancellation.
+//! A small message next to each batch lists the ids of its jobs. With this index a single job can be found, for a
+//! cancellation or for `postrider why`.
 
 use std::sync::Arc;
 use std::time::Duration;

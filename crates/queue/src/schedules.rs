@@ -118,8 +118,7 @@ impl Publisher {
 
     /// Stores `entries`, which end with the batch index on the subject `index`.
     ///
-    /// If the commit is not confirmed, checks whether this index exists. A worker that gets one of
-    /// the jobs again also checks the indexes, and drops a job that is already scheduled.
+    /// If the commit is not confirmed, checks whether this index exists.
     ///
     /// nats-server stores in order, and stops if its storage fills up. Then the index is missing,
     /// and the callers store all jobs again, including those that were stored.

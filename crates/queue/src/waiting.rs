@@ -20,8 +20,7 @@ use crate::scheduled_batch::{self, StoredBatch};
 use crate::schedules::{last, schedule_headers};
 use crate::{Lane, Publisher, QueueError, Stage};
 
-/// The maximum age of the cached batch indexes when a redelivered job is looked up. It must be less
-/// than `ack_wait`.
+/// The maximum age of the cached batch indexes when a pending schedule is looked up.
 const MAX_INDEX_AGE: Duration = Duration::from_secs(3);
 
 /// The schedule of a waiting job: its own, or a shared one.
@@ -31,8 +30,6 @@ pub struct PendingSchedule {
     pub payload: Bytes,
     /// When the schedule fires.
     pub due_at: Option<Timestamp>,
-    pub(crate) stream: String,
-    pub(crate) sequence: u64,
 }
 
 /// Whether a job waits in the lane that was searched.
@@ -43,10 +40,8 @@ enum Lookup {
 }
 
 impl Publisher {
-    /// Finds the pending schedule of a job, if there is one. A schedule that has just fired may still be found
-    /// ([`JobLease::is_followed_by`]). A shared schedule that was just stored may be missed.
-    ///
-    /// [`JobLease::is_followed_by`]: crate::JobLease::is_followed_by
+    /// Finds the pending schedule of a job, for display only. A schedule that has just fired may
+    /// still be found, and a shared schedule that was just stored may be missed.
     pub async fn pending_schedule(
         &self,
         class: Class,
@@ -117,34 +112,23 @@ struct JobLocation<'a> {
 
 impl JobLocation<'_> {
     async fn pending(&self) -> Result<Option<PendingSchedule>, QueueError> {
-        let found = match self.last(&self.schedule_subject(self.job)).await? {
-            Some(own) => Some((due_at(&own.headers), own.payload, own.sequence)),
-            None => self.pending_in_batch().await?,
-        };
-        Ok(found.map(|(due_at, payload, sequence)| PendingSchedule {
-            payload,
-            due_at,
-            stream: self.lane.stream(self.class, Stage::Deferred),
-            sequence,
-        }))
+        match self.last(&self.schedule_subject(self.job)).await? {
+            Some(own) => Ok(Some(PendingSchedule {
+                due_at: due_at(&own.headers),
+                payload: own.payload,
+            })),
+            None => self.pending_in_batch().await,
+        }
     }
 
-    /// Finds the job in a scheduled batch. Returns the due time, the job's payload and the sequence
-    /// of the batch index. The batch gets a new sequence when a job is removed, but its index does
-    /// not.
-    async fn pending_in_batch(
-        &self,
-    ) -> Result<Option<(Option<Timestamp>, Bytes, u64)>, QueueError> {
+    async fn pending_in_batch(&self) -> Result<Option<PendingSchedule>, QueueError> {
         let now = Instant::now();
-        // A job is usually redelivered long after its schedule was stored. If it comes sooner, the
-        // cache may miss the schedule, and the job may get a duplicate.
         let since = now.checked_sub(MAX_INDEX_AGE).unwrap_or(now);
         let Some(batch) = self.batch(since).await? else {
             return Ok(None);
         };
-        let index = self.last(&self.index_subject(batch.id)).await?;
-        let due_at = due_at(&batch.headers);
-        Ok(index.and_then(|index| Some((due_at, batch.payload(self.job)?, index.sequence))))
+        let (payload, due_at) = (batch.payload(self.job), due_at(&batch.headers));
+        Ok(payload.map(|payload| PendingSchedule { payload, due_at }))
     }
 
     /// The batch that the job waits in, according to indexes read at `since` or later.

@@ -90,10 +90,10 @@ impl Custody {
         }
     }
 
-    /// The TTL of the completion record of a job that was pulled from `stage`. A duplicate of a
-    /// deferred or contested job can wait until the job expires, for example under a suspension.
+    /// The TTL of the completion record of a job that was pulled from `stage`. If the job may
+    /// have run before, a duplicate can wait in a schedule until the job expires.
     pub(crate) fn completion_ttl(self, stage: Stage, remaining_lifetime: Duration) -> Duration {
-        match self.is_contested() || stage == Stage::Deferred {
+        match self.may_have_run() || stage == Stage::Deferred {
             true => MIN_COMPLETION_TTL.max(remaining_lifetime),
             false => MIN_COMPLETION_TTL,
         }
@@ -120,6 +120,7 @@ mod tests {
     fn a_completion_record_outlives_a_waiting_duplicate() {
         let lifetime = Duration::from_secs(72 * 3600);
         let ttl = |custody: Custody, stage| custody.completion_ttl(stage, lifetime);
+        assert_eq!(ttl(Custody::IsFromBefore, Stage::Ready), lifetime);
         assert_eq!(ttl(Custody::MayBeElsewhere, Stage::Ready), lifetime);
         assert_eq!(ttl(Custody::MayHaveDuplicate, Stage::Deferred), lifetime);
         assert_eq!(ttl(Custody::Sole, Stage::Ready), MIN_COMPLETION_TTL);

@@ -1,16 +1,18 @@
 //! Screens a pulled job, finds its route and passes it to its site.
+//!
+//! Invariant: only a completion record makes the worker drop a job. A schedule of the same job does
+//! not, because a nats-server can show a schedule that no longer exists (ADR 4).
 
-use std::cmp::Ordering;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{self, AtomicBool};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use history::History;
 use model::{Clock, Job, Provider, Timestamp, Verdict};
-use queue::{Publisher, Pulled, QueueError, ScheduledBatch, Stage};
+use queue::{Publisher, Pulled, QueueError, ScheduledBatch};
 use routing::{Route, RouteError, Routing};
 use tokio::sync::watch;
 
@@ -27,7 +29,7 @@ use crate::window::Occupancy;
 /// The delay before an unreadable job is redelivered. A newer build may be able to read it.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
-/// The delay before a job is redelivered if the outcome of its earlier run is not yet known.
+/// The delay before a job is redelivered if a duplicate of it is in progress in this worker.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The minimum age of a possible duplicate before its completion record is looked up.
 const DUPLICATE_DELAY: Duration = Duration::from_secs(3);
@@ -65,10 +67,6 @@ enum Next {
     Settle(Box<Judgement>),
     /// An earlier run of it had ended with this event.
     Ended(Bytes),
-    /// An earlier run already scheduled the job for later, so this is a duplicate.
-    DropDuplicate,
-    /// The outcome of an earlier run is unknown for now. The queue redelivers the job soon.
-    GiveBack,
     /// It is not due yet, or it is suspended.
     Postpone(Duration),
 }
@@ -108,18 +106,13 @@ impl Intake {
                 tracing::info!(%job, "job had ended before, recording its outcome again");
                 log_unsettled(Box::pin(self.settler.settle_again(active, event.to_vec())).await);
             }
-            Next::DropDuplicate => {
-                tracing::info!(%job, "job is already scheduled for its next attempt");
-                active.lease.settle();
-            }
-            Next::GiveBack => Box::pin(active.give_back_after(RETRY_DELAY)).await,
             Next::Postpone(delay) => Box::pin(self.settler.postpone(active, delay)).await,
         }
     }
 
     async fn decide(&self, active: &ActiveJob) -> Next {
-        if let Some(next) = self.earlier_outcome(active).await {
-            return next;
+        if let Some(event) = self.earlier_outcome(active).await {
+            return Next::Ended(event);
         }
         if let Some(judgement) = self.screen.screen(&active.job) {
             return Next::Settle(judgement);
@@ -180,23 +173,17 @@ impl Intake {
         })
     }
 
-    /// Looks for the result of an earlier run of the job: a completion record or a schedule.
-    async fn earlier_outcome(&self, active: &ActiveJob) -> Option<Next> {
+    /// The event that ended an earlier run of the job, if there is a completion record.
+    async fn earlier_outcome(&self, active: &ActiveJob) -> Option<Bytes> {
         // If Redis lost its data, a call repeated under its idempotency key stores its jobs as new.
         if let Some(event) = self.history.ended_here(active.job.id) {
-            return Some(Next::Ended(event));
+            return Some(event);
         }
         if !active.initial_custody.is_in_doubt() {
             return None;
         }
         self.wait_for_original(active).await;
-        if let Some(event) = self.completion(active).await {
-            return Some(Next::Ended(event));
-        }
-        if !active.initial_custody.may_have_run() {
-            return None;
-        }
-        self.next_after_schedule(active).await
+        self.completion(active).await
     }
 
     /// Waits if a repeated call has just stored the job again. The worker with the original does
@@ -214,7 +201,7 @@ impl Intake {
     async fn completion(&self, active: &ActiveJob) -> Option<Bytes> {
         let job = active.job.id;
         let is_duplicate_at_most = !active.initial_custody.may_have_run();
-        let is_down = self.redis_is_down.load(atomic::Ordering::Relaxed);
+        let is_down = self.redis_is_down.load(Ordering::Relaxed);
         let pauses: &[Duration] = match is_duplicate_at_most && is_down {
             // Such jobs rarely have a record, and retries would stall a whole campaign in the
             // window.
@@ -229,45 +216,8 @@ impl Intake {
             completion = self.history.done(job).await;
         }
         self.redis_is_down
-            .store(completion.is_err(), atomic::Ordering::Relaxed);
+            .store(completion.is_err(), Ordering::Relaxed);
         completion.unwrap_or_default()
-    }
-
-    /// What to do if an earlier run may have scheduled the job for later. `None` if it has not.
-    async fn next_after_schedule(&self, active: &ActiveJob) -> Option<Next> {
-        match Box::pin(self.has_later_schedule(active)).await {
-            Ok(true) => Some(Next::DropDuplicate),
-            Ok(false) => None,
-            Err(error) => {
-                tracing::debug!(job = %active.job.id, %error, "schedule lookup failed, retrying the job later");
-                Some(Next::GiveBack)
-            }
-        }
-    }
-
-    /// Whether an earlier run deferred or postponed this job before it died. The schedule that
-    /// produced this job may still be visible. It must not count, or the job would be dropped and
-    /// lost.
-    async fn has_later_schedule(&self, active: &ActiveJob) -> Result<bool, QueueError> {
-        let job = &active.job;
-        let pending = self
-            .publisher
-            .pending_schedule(job.class, job.destination(), job.id)
-            .await?;
-        let Some(pending) = pending else {
-            return Ok(false);
-        };
-        let Ok(scheduled) = api::decode_job(pending.payload.clone()) else {
-            return Ok(false);
-        };
-        Ok(match scheduled.attempt.cmp(&job.attempt) {
-            Ordering::Less => false,
-            // Either the job was postponed, or this is the schedule that produced it.
-            Ordering::Equal => {
-                active.stage == Stage::Ready || active.lease.is_followed_by(&pending)
-            }
-            Ordering::Greater => true,
-        })
     }
 
     fn unroutable(&self, job: &Job, error: &RouteError) -> Next {

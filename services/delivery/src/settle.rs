@@ -4,7 +4,7 @@
 //! - A deferral: next schedule, event, acknowledgement.
 //!
 //! If the worker dies between two steps, the job is redelivered. The next worker finds the
-//! completion record or the schedule, and continues from there.
+//! completion record and continues from there, or else attempts the job again.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -206,7 +206,7 @@ impl Settler {
             return Ok(());
         }
         self.record(api::encode_event(event)).await?;
-        // Acknowledge at once: a redelivery must find the schedule, which may fire soon.
+        // Acknowledge at once: a redelivery would be a duplicate of the scheduled job.
         lease.settle_now().await;
         Ok(())
     }
@@ -274,7 +274,7 @@ impl Settler {
                     self.traffic.record_scheduled(job, left.unwrap_or_default());
                     return true;
                 }
-                // A retry could schedule the job twice. The redelivery checks for the schedule.
+                // The job may be scheduled already. Its redelivery counts as a possible duplicate.
                 Err(QueueError::NotKnown) => {
                     tracing::info!(job = %job.id, "not known whether the job is scheduled, leaving it to redelivery");
                     return false;
@@ -344,7 +344,7 @@ impl Settler {
     }
 
     /// Waits until an event is stored, or until the flush deadline at shutdown. If the event is not
-    /// stored, the job is redelivered and finds its completion record or schedule.
+    /// stored, the job is redelivered and the next worker records an event.
     async fn record(&self, event: Vec<u8>) -> Result<(), QueueError> {
         let recording = async {
             let recorded = self.events.record(event).await?;
