@@ -130,6 +130,7 @@ impl Members {
                 entry = entries.next() => {
                     let Some(entry) = entry else { return Ok(()) };
                     let entry = entry.map_err(QueueError::refused)?;
+                    last_revision = last_revision.max(entry.revision);
                     let Some(member) = self.member(&entry.key) else { continue };
                     match entry.operation {
                         Operation::Put => drop(last_seen.insert(member, Instant::now())),
