@@ -10,6 +10,7 @@ use tokio::process::{Child, ChildStderr};
 use tokio::time::timeout;
 
 use super::PROGRAM;
+use super::embedded_mode_survives_restarts::STARTING;
 
 struct Running {
     process: Child,
@@ -56,6 +57,7 @@ impl Running {
 
 #[tokio::test]
 async fn a_second_interrupt_leaves_no_server_behind() -> anyhow::Result<()> {
+    let _starting = STARTING.lock().await;
     let cluster = Setup::new(PROGRAM).start().await?;
     let verbs = cluster.verbs()?;
     let dir = cluster.file("all");

@@ -6,16 +6,21 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::{PATIENCE, eventually, install};
 use tokio::process::{Child, Command};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::PROGRAM;
 use super::the_demo_leaves_nothing_behind::running_in;
+
+/// Embedded mode takes port 2525 if it is free, and binds it a moment later. So only one test at a
+/// time may start it.
+pub(crate) static STARTING: Mutex<()> = Mutex::const_new(());
 
 /// One machine: a data directory, and the log of all starts.
 struct Machine(TempDir);
@@ -35,6 +40,7 @@ impl Machine {
 
     /// Starts it as `env` does with `signals`, and waits until it works. All that there is to log is logged.
     async fn start(&self, signals: &str) -> anyhow::Result<Child> {
+        let _starting = STARTING.lock().await;
         let log = self.0.path().join("log");
         let lines = || std::fs::read_to_string(&log).unwrap_or_default();
         let starts = |log: &str| {
@@ -44,7 +50,7 @@ impl Machine {
         };
         let before = starts(&lines());
         let file = File::options().create(true).append(true).open(&log)?;
-        let child = Command::new("env")
+        let mut child = Command::new("env")
             .args([
                 signals,
                 PROGRAM,
@@ -65,6 +71,9 @@ impl Machine {
             .kill_on_drop(true)
             .spawn()?;
         eventually("it works", PATIENCE, async || {
+            if let Some(status) = child.try_wait()? {
+                bail!("it has ended with {status}: {}", lines());
+            }
             Ok((starts(&lines()) > before).then_some(()))
         })
         .await?;
