@@ -43,7 +43,7 @@ dashboards: ## Write docs/metrics.md, the dashboards, the alerts and their runbo
 
 # Most tests wait most of the time: for a lease, a retry, a provider that is slow. So more run at once than there are cores.
 test: tools ## Run all tests, with small numbers of messages
-	RUST_TEST_THREADS=4 cargo test --workspace
+	RUST_TEST_THREADS=6 cargo test --workspace
 
 # The files of the cluster tests that have a larger size for `make proof` (tests/src/fault.rs). `make test` runs the others in full.
 LARGE_TESTS = grep -lE '([^:._a-z]|tests::)(sized|messages|standstill|backlog|Pair::start)\(' tests/e2e/*.rs
