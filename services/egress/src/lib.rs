@@ -1,0 +1,1 @@
+//! A SOCKS5 proxy for the machines that hold the sending addresses.
