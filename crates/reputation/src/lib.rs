@@ -1,0 +1,12 @@
+//! Rules that protect a sender's reputation: when a share of bad results is too high ([`Line`]), and how much a new
+//! address may send each day ([`WarmUp`]).
+//!
+//! Invariant: no I/O and no clock. The same results in the same order always give the same state.
+
+mod line;
+mod warm_up;
+
+pub use line::{Line, Standing};
+pub use warm_up::progress::{Outcome, Progress, Results, Signal, Step};
+pub use warm_up::schedule::{Schedule, ScheduleError};
+pub use warm_up::{Change, Day, OTHER_PROVIDERS, WarmUp, provider_group};

@@ -1,0 +1,76 @@
+//! Decides whether a share of bad results is too high.
+//!
+//! A plain share condemns good senders: one complaint among the first 100 messages is 1 %. So a line counts as passed
+//! only if the lower bound of the share's Wilson score interval is above it.
+
+/// The width of the interval, in standard deviations.
+const Z: f64 = 3.0;
+/// Fewer events prove nothing.
+const MIN_EVENTS: u64 = 5;
+
+/// The highest share of some bad result that mailbox providers tolerate.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Line(f64);
+
+/// Where a share lies in relation to a [`Line`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// The share is not above the line.
+    Below,
+    /// The share is above the line, but that may be chance.
+    Unclear,
+    /// The share is above the line beyond reasonable doubt.
+    Above,
+}
+
+impl Line {
+    /// Bounces of addresses that do not exist: 5 %, at which Amazon SES reviews an account.
+    pub const DEAD_ADDRESSES: Self = Self(0.05);
+    /// Complaints: 0.3 %, the limit in Gmail's sender guidelines.
+    pub const COMPLAINTS: Self = Self(0.003);
+    /// Refusals because of the sender's reputation: 5 %.
+    pub const BLOCKS: Self = Self(0.05);
+
+    /// Judges `events` bad results among `messages`.
+    pub fn judge(self, events: u64, messages: u64) -> Standing {
+        let total = messages.max(events) as f64;
+        let share = events as f64 / total;
+        if events == 0 || share <= self.0 {
+            Standing::Below
+        } else if events >= MIN_EVENTS && lower_bound(share, total) > self.0 {
+            Standing::Above
+        } else {
+            Standing::Unclear
+        }
+    }
+}
+
+/// The lower bound of the Wilson score interval for a `share` that was observed in `total` trials.
+fn lower_bound(share: f64, total: f64) -> f64 {
+    let weight = Z * Z / total;
+    let spread = Z * ((share * (1.0 - share) + weight / 4.0) / total).sqrt();
+    (share + weight / 2.0 - spread) / (1.0 + weight)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_passed_only_with_enough_evidence() {
+        for (line, events, messages, expected) in [
+            (Line::COMPLAINTS, 0, 0, Standing::Below),
+            (Line::COMPLAINTS, 3, 1_000, Standing::Below),
+            (Line::COMPLAINTS, 4, 4, Standing::Unclear),
+            (Line::COMPLAINTS, 5, 100, Standing::Above),
+            (Line::COMPLAINTS, 8, 1_000, Standing::Unclear),
+            (Line::COMPLAINTS, 9, 1_000, Standing::Above),
+            (Line::DEAD_ADDRESSES, 11, 100, Standing::Unclear),
+            (Line::DEAD_ADDRESSES, 12, 100, Standing::Above),
+            (Line::DEAD_ADDRESSES, 5, 0, Standing::Above),
+        ] {
+            let judged = line.judge(events, messages);
+            assert_eq!(judged, expected, "{events} of {messages}");
+        }
+    }
+}
