@@ -69,6 +69,23 @@ delivery:
   affinity: {}
   priorityClassName: ""
 
+# SOCKS5 proxies on the nodes that hold your sending addresses, so that workers can run anywhere. Needs config.egress.clients. Workers reach
+# a proxy at RELEASE-egress-NAME:1080. A proxy can override every value below it.
+egress:
+  passwordSecret: ""     # an existing Secret with the key `password`
+  proxies: []
+    # - name: eu-1
+    #   nodeSelector: { mail: eu-1 }
+    #   sourceAddresses: [203.0.113.5, 203.0.113.6]     # with hostNetwork, on a node that has several addresses
+  hostNetwork: false     # "restricted" and "baseline" namespaces forbid it
+  resources:
+    requests: { cpu: 100m, memory: 64Mi }
+    limits: { memory: 512Mi }
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+
 # The service that receives bounces and complaints. Needs config.domains.
 feedback:
   enabled: false

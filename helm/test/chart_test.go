@@ -21,7 +21,7 @@ import (
 )
 
 // Values that need what "restricted" namespaces forbid.
-var unrestricted = map[string]bool{"host-network": true}
+var unrestricted = map[string]bool{"host-network": true, "egress": true}
 
 func TestValueFiles(t *testing.T) {
 	for name, values := range valueFiles(t) {

@@ -7,12 +7,15 @@ The pod template of a Postrider service. Takes:
   graceSeconds            how long the pod may take to end
   preStopSeconds          how long it goes on as before, until nobody is sent to it any more
   env                     variables of its own
+  ownConfig               its configuration, if that is in the Secret named after the component
   test                    the arguments of a command that runs once, in place of the service
 */}}
 {{- define "postrider.pod" -}}
 {{- $values := .root.Values -}}
 {{- $config := include "postrider.config" .root | fromJson -}}
-{{- if ne .component "ingest" -}}
+{{- if .ownConfig -}}
+{{- $config = .ownConfig -}}
+{{- else if ne .component "ingest" -}}
 {{- /* Only ingest reads API keys, so a new key restarts nothing else. */ -}}
 {{- $_ := unset $config.ingest "api_keys" -}}
 {{- end -}}
@@ -92,7 +95,7 @@ spec:
   volumes:
     - name: config
       secret:
-        secretName: {{ include "postrider.fullname" .root }}
+        secretName: {{ include "postrider.fullname" .root }}{{ if .ownConfig }}-{{ .component }}{{ end }}
     {{- /* Numbered, because a Secret's name may have dots and be longer than a volume's. */}}
     {{- range $number, $_ := $values.secrets }}
     - name: secret-{{ $number }}

@@ -24,6 +24,10 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "postrider.selector" (dict "root" $root) | nindent 14 }}
+            {{- if ($root.Values.egress).proxies }}
+            matchExpressions:
+              - { key: app.kubernetes.io/component, operator: NotIn, values: [egress] }
+            {{- end }}
         {{- with $root.Values.networkPolicy.from }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -45,7 +49,7 @@ spec:
     matchLabels:
       {{- include "postrider.selector" $scope | nindent 6 }}
     matchExpressions:
-      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback] }
+      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, egress] }
   policyTypes: [Ingress]
   ingress:
     - ports:
