@@ -1,5 +1,6 @@
 //! End-to-end tests against real servers. Each file tests one promise of Postrider.
 
+mod egress;
 mod faults;
 mod feedback;
 mod limits;

@@ -74,6 +74,8 @@ enum Service {
     Delivery,
     /// Receive bounces and complaints. This is the feedback service, which turns them into events.
     Feedback,
+    /// Let workers send from this machine's addresses. This is a SOCKS5 proxy for mail. It needs neither NATS nor Redis.
+    Egress,
     /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
     Unread,
     /// Simulate mailbox providers and their DNS on loopback.
@@ -89,6 +91,7 @@ impl Service {
             Self::Ingest => "postrider-ingest",
             Self::Delivery => "postrider-delivery",
             Self::Feedback => "postrider-feedback",
+            Self::Egress => "postrider-egress",
             Self::Unread => "postrider-unread",
             Self::Mailsim => "postrider-mailsim",
             Self::All(_) => "postrider",
@@ -105,6 +108,7 @@ impl Service {
         match self {
             Self::Ingest => config.ingest.check_listeners(),
             Self::Feedback => config.domains.check_returns(),
+            Self::Egress => config.required_egress().map(drop),
             Self::All(args) if !args.embedded => config.ingest.check_listeners(),
             Self::All(_) | Self::Delivery | Self::Unread | Self::Mailsim => Ok(()),
         }
@@ -250,6 +254,7 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
             Service::Ingest => serve::ingest(config, observed, shutdown).await,
             Service::Delivery => serve::delivery(config, observed, additions, shutdown).await,
             Service::Feedback => serve::feedback(config, observed, shutdown).await,
+            Service::Egress => serve::egress(config, observed, shutdown).await,
             Service::Unread => unread::run(&config).await,
             Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
             Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,
@@ -318,6 +323,7 @@ mod tests {
             ("ingest", "ingest.tls.certificate"),
             ("all", "ingest.tls.certificate"),
             ("feedback", "domains.return_path_host"),
+            ("egress", "egress.listen"),
         ] {
             let refused = service(verb).check(&config).unwrap_err().to_string();
             assert!(refused.contains(key), "{verb}: {refused}");

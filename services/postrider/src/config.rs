@@ -51,6 +51,8 @@ pub struct RawConfig {
     pub delivery: delivery::config::RawConfig,
     /// The service that receives bounces and complaints. `domains.return_path_host` is its host name.
     pub feedback: feedback::config::RawConfig,
+    /// The SOCKS5 proxy for machines that hold sending addresses.
+    pub egress: egress::config::RawConfig,
     /// The simulator.
     pub mailsim: mailsim::config::RawConfig,
 }
@@ -78,6 +80,8 @@ pub struct Config {
     pub delivery: delivery::config::Config,
     /// The service that receives bounces and complaints.
     pub feedback: feedback::config::Config,
+    /// The proxy, if `egress.listen` is set.
+    pub egress: Option<egress::config::Config>,
     /// The simulator.
     pub mailsim: mailsim::config::Config,
 }
@@ -93,6 +97,13 @@ impl Config {
             shared.insert("domains.secret".to_owned(), sealer.name());
         }
         shared
+    }
+
+    /// The proxy's section, or an error that says what the proxy needs.
+    pub(crate) fn required_egress(&self) -> anyhow::Result<&egress::config::Config> {
+        let remedy = "egress.listen: the proxy needs an address; write \"0.0.0.0:1080\", and set \
+                      egress.clients and egress.password_file";
+        self.egress.as_ref().ok_or_else(|| anyhow::anyhow!(remedy))
     }
 }
 
@@ -112,6 +123,7 @@ impl TryFrom<RawConfig> for Config {
         let ingest = keep(&mut faults, raw.ingest.try_into());
         let delivery = keep(&mut faults, raw.delivery.try_into());
         let feedback = keep(&mut faults, raw.feedback.try_into());
+        let egress = keep(&mut faults, raw.egress.validate());
         let mailsim = keep(&mut faults, raw.mailsim.try_into());
         let config = || {
             Some(Self {
@@ -125,6 +137,7 @@ impl TryFrom<RawConfig> for Config {
                 ingest: ingest?,
                 delivery: delivery?,
                 feedback: feedback?,
+                egress: egress?,
                 mailsim: mailsim?,
             })
         };

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use delivery::Delivery;
+use egress::Egress;
 use feedback::Feedback;
 use ingest::Ingest;
 use mailsim::Mailsim;
@@ -121,6 +122,16 @@ pub(crate) async fn feedback(
     ended
 }
 
+/// Runs the proxy.
+pub(crate) async fn egress(
+    config: Config,
+    observed: Observed,
+    shutdown: Shutdown,
+) -> anyhow::Result<()> {
+    let egress = Egress::bind(config.required_egress()?, &observed.metrics).await?;
+    egress.run(observed.health.of("egress"), shutdown).await
+}
+
 /// Runs the simulator.
 pub(crate) async fn mailsim(
     config: Config,
@@ -193,6 +204,12 @@ async fn services(
         config.delivery.dialable = vec!["127.0.0.0/8".parse().context("read the loopback range")?];
         let until = background.shutdown().clone();
         background.spawn_vital("mailsim", mailsim.run(until));
+    }
+    if let Some(egress) = &config.egress {
+        // It ends after the worker, which may still send through it.
+        let egress = Egress::bind(egress, &observed.metrics).await?;
+        let until = background.shutdown().clone();
+        background.spawn_vital("egress", egress.run(observed.health.of("egress"), until));
     }
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let ingest_deps = deps::ingest(&config, &queue, &suppressions, &observed, &shutdown).await?;

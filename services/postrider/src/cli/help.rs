@@ -28,7 +28,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Set up",
         &["init", "doctor", "config-reference", "completions"],
     ),
-    ("Run services", &["all", "ingest", "delivery", "feedback"]),
+    (
+        "Run services",
+        &["all", "ingest", "delivery", "feedback", "egress"],
+    ),
     (
         "Test and troubleshoot",
         &["demo", "load", "verify", "mailsim", "classify", "unread"],
