@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{DirectoryRecord, api_key_prefix, domain_prefix, removal_prefix, tenant_prefix};
+use model::{
+    DirectoryRecord, OUTAGE_PREFIX, SOURCES_KEY, api_key_prefix, domain_prefix, removal_prefix,
+    tenant_prefix,
+};
 
 use crate::sending_domain::decode_domain;
+use crate::sources::{decode_outage, decode_source_plan};
 use crate::tenant::{decode_api_key, decode_removal, decode_tenant};
 
 /// Decodes the directory's record for `key`, or says why this build cannot read it.
@@ -18,6 +22,10 @@ pub fn read_record(key: &str, bytes: &Bytes) -> Result<DirectoryRecord, String> 
         decode_api_key(bytes).map(|key| DirectoryRecord::Key(Arc::new(key)))
     } else if key.starts_with(&removal_prefix()) {
         decode_removal(bytes).map(DirectoryRecord::Removal)
+    } else if key == SOURCES_KEY {
+        decode_source_plan(bytes).map(|plan| DirectoryRecord::Sources(Arc::new(plan)))
+    } else if key.starts_with(OUTAGE_PREFIX) {
+        decode_outage(bytes).map(DirectoryRecord::Outage)
     } else {
         return Err("is of a kind that this build does not know".to_owned());
     };

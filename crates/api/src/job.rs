@@ -11,7 +11,7 @@ use crate::internal;
 ///
 /// Give a higher version only to jobs that use a new field, so that older workers can still send
 /// all other jobs during an upgrade.
-pub const JOB_VERSION: u32 = 1;
+pub const JOB_VERSION: u32 = 2;
 
 /// Why bytes are not a job or an event that this build can act on.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,10 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         Packing::Lz4 => internal::Packing::Lz4,
     };
     let wire = internal::Job {
-        version: JOB_VERSION,
+        version: match job.pool.is_some() || job.from_domain.is_some() {
+            true => 2,
+            false => 1,
+        },
         id: Bytes::copy_from_slice(job.id.as_bytes()),
         message_id: Bytes::copy_from_slice(job.message_id.as_bytes()),
         tenant: job.tenant.to_string(),
@@ -78,7 +81,16 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         campaign: job.labels.campaign.clone(),
         list: job.labels.list.clone(),
         engagement: job.engagement,
-        pool: String::new(),
+        pool: job
+            .pool
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        from_domain: job
+            .from_domain
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
         route: None,
         dsn: dsn_to_wire(&job.dsn),
         require_tls: job.require_tls,
@@ -102,10 +114,6 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     let wire = internal::Job::decode(bytes)?;
     check_supported(&wire, size)?;
     let time = |time: &Option<prost_types::Timestamp>| time.as_ref().and_then(timestamp_from_wire);
-    let sender = match wire.sender.as_str() {
-        "" => None,
-        text => Some(text.parse().map_err(|_| Field("sender"))?),
-    };
     let packing = match internal::Packing::try_from(wire.packing) {
         Ok(internal::Packing::Unspecified) => Packing::Plain,
         Ok(internal::Packing::Lz4) => Packing::Lz4,
@@ -126,7 +134,9 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
             .egress_group
             .parse()
             .map_err(|_| Field("egress_group"))?,
-        sender,
+        pool: optional(&wire.pool, "pool")?,
+        from_domain: optional(&wire.from_domain, "from_domain")?,
+        sender: optional(&wire.sender, "sender")?,
         recipient_key: RecipientKey::from_bytes(exactly(&wire.recipient_key, "recipient_key")?),
         recipient,
         attempt: wire.attempt,
@@ -151,6 +161,14 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     })
 }
 
+fn optional<T: std::str::FromStr>(
+    text: &str,
+    field: &'static str,
+) -> Result<Option<T>, DecodeError> {
+    let parsed = (!text.is_empty()).then(|| text.parse());
+    parsed.transpose().map_err(|_| DecodeError::Field(field))
+}
+
 pub(crate) fn exactly<const N: usize>(
     bytes: &[u8],
     field: &'static str,
@@ -163,9 +181,7 @@ pub(crate) fn exactly<const N: usize>(
 fn check_supported(wire: &internal::Job, size: usize) -> Result<(), DecodeError> {
     DecodeError::check_version(wire.version, JOB_VERSION)?;
     let route = wire.route.as_ref().and_then(|route| route.kind.as_ref());
-    let unsupported = if !wire.pool.is_empty() {
-        "a pool"
-    } else if matches!(route, Some(internal::route::Kind::SmartHost(_))) {
+    let unsupported = if matches!(route, Some(internal::route::Kind::SmartHost(_))) {
         "a smart host"
     } else if wire.encoded_len() < size {
         "an unknown field"
@@ -222,6 +238,8 @@ mod tests {
             tenant: "acme".parse().unwrap(),
             class: Class::Bulk,
             egress_group: EgressGroup::default(),
+            pool: None,
+            from_domain: None,
             sender: None,
             recipient: "ann@example.com".parse().unwrap(),
             recipient_key: RecipientKey::of(&"ann@example.com".parse().unwrap()),
@@ -258,6 +276,23 @@ mod tests {
     }
 
     #[test]
+    fn only_a_job_for_pools_needs_a_newer_worker() {
+        let pooled = Job {
+            pool: "warm".parse().ok(),
+            from_domain: "shop.example".parse().ok(),
+            ..job()
+        };
+        for (job, version) in [(job(), 1), (pooled, 2)] {
+            let bytes = Bytes::from(encode_job(&job));
+            assert_eq!(
+                internal::Job::decode(bytes.clone()).unwrap().version,
+                version
+            );
+            assert_eq!(decode_job(bytes).unwrap(), job);
+        }
+    }
+
+    #[test]
     fn a_job_of_a_newer_schema_is_told_apart_from_garbage() {
         let newer = internal::Job {
             version: JOB_VERSION + 1,
@@ -286,12 +321,8 @@ mod tests {
         let relayed = route(internal::route::Kind::SmartHost(internal::SmartHost {
             name,
         }));
-        let pooled = internal::Job {
-            pool: "warm".into(),
-            ..internal::Job::default()
-        };
         let field_1000 = vec![0xc0, 0x3e, 1];
-        for more in [relayed.encode_to_vec(), pooled.encode_to_vec(), field_1000] {
+        for more in [relayed.encode_to_vec(), field_1000] {
             assert!(matches!(with(&more), Err(DecodeError::Unsupported(_))));
         }
         // Earlier builds wrote this route into every job.

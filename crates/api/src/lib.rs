@@ -17,6 +17,7 @@ mod job;
 pub mod json;
 mod order;
 mod sending_domain;
+mod sources;
 mod suppression;
 mod tenant;
 
@@ -33,6 +34,10 @@ pub use job::{DecodeError, JOB_VERSION, decode_job, encode_job};
 pub use order::{encode_order, read_order, selection_to_wire};
 pub use sending_domain::{
     algorithm_from_wire, algorithm_to_wire, encode_domain, encode_domain_event, state_to_wire,
+};
+pub use sources::{
+    FieldError, encode_source_plan, outage_to_wire, pool_from_wire, pool_to_wire, rule_from_wire,
+    rule_to_wire, source_from_wire, source_to_wire,
 };
 pub use suppression::{
     decode_shard, encode_shard, reason_from_wire, reason_to_wire, recipient_event, scope_from_wire,

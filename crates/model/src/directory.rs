@@ -2,15 +2,19 @@
 
 pub(crate) mod api_key;
 pub(crate) mod order;
+pub(crate) mod pool;
 pub(crate) mod removal;
 pub(crate) mod sending_domain;
+pub(crate) mod source;
 pub(crate) mod tenant_record;
 
 use std::sync::Arc;
 
-use crate::{ApiKey, Domain, KeyName, Removal, SendingDomain, Tenant, TenantRecord};
+use crate::{
+    ApiKey, Domain, KeyName, Removal, SendingDomain, SourceOutage, SourcePlan, Tenant, TenantRecord,
+};
 
-/// A record of the directory: a tenant, an API key, a sending domain, or the removal of a tenant.
+/// A record of the directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirectoryRecord {
     /// A domain that a tenant sends from.
@@ -21,6 +25,10 @@ pub enum DirectoryRecord {
     Key(Arc<ApiKey>),
     /// The last removal of a tenant with this name.
     Removal(Removal),
+    /// All sources, pools and rules.
+    Sources(Arc<SourcePlan>),
+    /// A source that does not work.
+    Outage(SourceOutage),
 }
 
 impl DirectoryRecord {
@@ -28,7 +36,7 @@ impl DirectoryRecord {
     pub fn domain(&self) -> Option<&SendingDomain> {
         match self {
             Self::Domain(domain) => Some(domain),
-            Self::Tenant(_) | Self::Key(_) | Self::Removal(_) => None,
+            _ => None,
         }
     }
 

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::tenant::{NameError, check_name};
-use crate::{Address, Domain, JobId, MessageId, Packing, RecipientKey, Tenant};
+use crate::{Address, Domain, JobId, MessageId, Packing, PoolName, RecipientKey, Tenant};
 
 /// The class of a message. The two classes never share a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -123,6 +123,10 @@ pub struct Job {
     pub class: Class,
     /// Which workers may send it.
     pub egress_group: EgressGroup,
+    /// The pool that the message names. `None`: the rules choose.
+    pub pool: Option<PoolName>,
+    /// The domain in From, if rules may need it and `sender` has another.
+    pub from_domain: Option<Domain>,
     /// The envelope sender; `None` is the null reverse-path.
     pub sender: Option<Address>,
     /// The envelope recipient.
@@ -165,6 +169,12 @@ impl Job {
     /// The recipient's domain.
     pub fn destination(&self) -> &Domain {
         self.recipient.domain()
+    }
+
+    /// The domain that pool rules match as the sender's.
+    pub fn sender_domain(&self) -> Option<&Domain> {
+        let of_envelope = self.sender.as_ref().map(Address::domain);
+        self.from_domain.as_ref().or(of_envelope)
     }
 
     /// The number of the next attempt, from 1.

@@ -25,9 +25,16 @@ pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
 pub use directory::api_key::{ApiKey, EscalationError, KeyName, Scope, ScopeError, parse_network};
 pub use directory::order::{Action, Issuer, Order, Selectable, Selection, order_key};
+pub use directory::pool::{
+    DEFAULT_NAME, Fallback, Pool, PoolMember, PoolName, PoolRule, SOURCES_KEY, SourcePlan,
+};
 pub use directory::removal::Removal;
 pub use directory::sending_domain::{
     DkimAlgorithm, DkimKey, DomainState, KeyStage, LabelError, ReturnPathLabel, SendingDomain,
+};
+pub use directory::source::{
+    Endpoint, EndpointError, Login, OUTAGE_PREFIX, RelayTls, SourceOutage, SourceRecord, Way,
+    outage_key,
 };
 pub use directory::tenant_record::{Quotas, TenantRecord};
 pub use directory::{

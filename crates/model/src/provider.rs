@@ -34,7 +34,7 @@ impl fmt::Display for Provider {
     }
 }
 
-/// An address we send from, by the name it has in the configuration.
+/// The name of a source: an address that we send from, or a relay.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Source(Arc<str>);
 

@@ -10,5 +10,6 @@ pub(crate) mod failures;
 pub(crate) mod large_bodies;
 mod removals;
 pub(crate) mod reports;
+mod sources;
 pub(crate) mod streams;
 pub(crate) mod suppressions;

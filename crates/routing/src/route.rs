@@ -77,6 +77,19 @@ impl Route {
         })
     }
 
+    /// The route to a relay, which is its own provider.
+    pub fn to_relay(host: &str) -> Self {
+        let exchangers = vec![Exchanger {
+            preference: 0,
+            host: host.to_owned(),
+        }];
+        Self {
+            provider: Provider::new(host),
+            site: Site::of(&exchangers),
+            exchangers,
+        }
+    }
+
     /// The provider that runs the mailboxes.
     pub fn provider(&self) -> &Provider {
         &self.provider

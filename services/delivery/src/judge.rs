@@ -314,6 +314,8 @@ pub(crate) mod tests {
             expires_at: at(1_000_000),
             labels: Labels::default(),
             engagement: 0,
+            pool: None,
+            from_domain: None,
             dsn: Dsn::default(),
             require_tls: false,
             wants_bounce_mail: false,

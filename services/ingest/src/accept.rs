@@ -10,6 +10,7 @@ mod idempotency;
 pub(crate) mod lane_chooser;
 pub(crate) mod large_bodies;
 pub(crate) mod origin;
+mod pool;
 mod published;
 pub(crate) mod quotas;
 pub(crate) mod readiness;
@@ -97,6 +98,7 @@ impl Acceptor {
         if earlier == EarlierCall::Accepted {
             return Ok(replay(&draft));
         }
+        pool::check(&self.directory, &mut draft)?;
         let (warning, charge) = match &origin {
             Origin::Api => (
                 self.check_domains(&draft)?,

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
+use api::v1::sources_server::SourcesServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
 use axum::Router;
@@ -38,6 +39,7 @@ use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Overview};
+use crate::control::sources::SourcesService;
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::{admin, suppressions};
 use crate::grpc::admission::{self, Admission};
@@ -216,6 +218,7 @@ async fn start_services(
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
         .add_service(submission(agent.clone(), largest_call, tasks))
+        .add_service(sources(deps, directory.clone()))
         .add_service(messages(memory, deps, directory, tasks).await?)
         .add_service(AdminServer::new(AdminService {
             domains,
@@ -335,6 +338,14 @@ async fn operations(
             classifier,
             tenants,
         },
+    })
+}
+
+fn sources(deps: &Deps, directory: Directory<DirectoryRecord>) -> SourcesServer<SourcesService> {
+    SourcesServer::new(SourcesService {
+        directory,
+        sealer: deps.domains.sealer.clone(),
+        clock: Arc::clone(&deps.clock),
     })
 }
 

@@ -49,6 +49,9 @@ pub enum SessionError {
     /// TLS was required or started, and could not be established.
     #[error(transparent)]
     Tls(#[from] TlsFailure),
+    /// The login was not tried, for this reason.
+    #[error("cannot log in: {0}")]
+    NoLogin(&'static str),
     /// The fence refused, so the connection was dropped before the final dot.
     #[error("dropped before the final dot: the lease on the message was not confirmed")]
     Fenced,
@@ -82,6 +85,7 @@ impl SessionError {
             | Self::Protocol { verb, .. } => *verb == Verb::EndOfData,
             Self::Refused { .. }
             | Self::Tls(_)
+            | Self::NoLogin(_)
             | Self::Fenced
             | Self::Stale { .. }
             | Self::Lost { .. }
@@ -109,6 +113,7 @@ impl SessionError {
             | Self::Protocol { verb, .. }
             | Self::Refused { verb, .. } => Some(*verb),
             Self::Tls(failure) => Some(failure.verb()),
+            Self::NoLogin(_) => Some(Verb::Auth),
             Self::Fenced => Some(Verb::Content),
             Self::Stale { .. } | Self::Lost { .. } | Self::Unusable => None,
         }
@@ -122,6 +127,7 @@ impl SessionError {
             Self::Tls(TlsFailure::Refused(reply)) => Some(reply),
             Self::Protocol { violation, .. } => violation.reply(),
             Self::Tls(_)
+            | Self::NoLogin(_)
             | Self::Timeout { .. }
             | Self::Closed { .. }
             | Self::Io { .. }
@@ -143,6 +149,7 @@ impl SessionError {
                 violation,
             },
             other @ (Self::Refused { .. }
+            | Self::NoLogin(_)
             | Self::Tls(_)
             | Self::Fenced
             | Self::Stale { .. }

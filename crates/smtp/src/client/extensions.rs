@@ -12,6 +12,10 @@ pub struct Extensions {
     pub pipelining: bool,
     /// RFC 3207.
     pub starttls: bool,
+    /// RFC 4954: AUTH with the mechanism PLAIN.
+    pub auth_plain: bool,
+    /// RFC 4954: AUTH with the mechanism LOGIN.
+    pub auth_login: bool,
     /// RFC 6152.
     pub eight_bit_mime: bool,
     /// RFC 6531.
@@ -51,6 +55,15 @@ impl Extensions {
         match keyword {
             "PIPELINING" => self.pipelining = true,
             "STARTTLS" => self.starttls = true,
+            "AUTH" => {
+                let has = |name| {
+                    parameters
+                        .split(' ')
+                        .any(|one| one.eq_ignore_ascii_case(name))
+                };
+                self.auth_plain |= has("PLAIN");
+                self.auth_login |= has("LOGIN");
+            }
             "8BITMIME" => self.eight_bit_mime = true,
             "SMTPUTF8" => self.smtputf8 = true,
             "CHUNKING" => self.chunking = true,
@@ -103,6 +116,8 @@ mod tests {
             Extensions {
                 pipelining: true,
                 starttls: true,
+                auth_plain: false,
+                auth_login: true,
                 eight_bit_mime: true,
                 smtputf8: true,
                 chunking: true,

@@ -1,4 +1,4 @@
-//! Opens a session on a new connection: greeting, EHLO, STARTTLS, EHLO.
+//! Opens a session on a new connection: greeting, EHLO, STARTTLS, EHLO, AUTH.
 
 use std::collections::HashSet;
 
@@ -41,6 +41,12 @@ impl Session {
             };
             tls = Some(details);
         }
+        if let Some(credentials) = &options.credentials {
+            let logging_in = credentials.log_in(&mut opening.wire, &extensions, tls.as_ref());
+            if let Err(error) = logging_in.await {
+                return Err(opening.leave(error).await);
+            }
+        }
         Ok(Self {
             wire: opening.wire,
             peer: peer.clone(),
@@ -65,6 +71,9 @@ struct Opening<'a> {
 impl Opening<'_> {
     /// Runs the plaintext phase. Returns the extensions, and whether the TLS handshake follows.
     async fn begin(&mut self) -> Result<(Extensions, bool), SessionError> {
+        if self.options.tls == TlsMode::Implicit {
+            return Ok((Extensions::default(), true));
+        }
         self.greeting().await?;
         let extensions = self.hello().await?;
         match self.start_tls(&extensions).await? {
@@ -84,7 +93,12 @@ impl Opening<'_> {
     /// Repeats EHLO over TLS and returns the new extensions. Fails first if the certificate is not
     /// acceptable.
     async fn begin_encrypted(&mut self, tls: &TlsDetails) -> Result<Extensions, SessionError> {
-        if let (TlsMode::Required, Err(why)) = (self.options.tls, &tls.verification) {
+        if self.options.tls == TlsMode::Implicit {
+            self.greeting().await?;
+        }
+        if let (TlsMode::Required | TlsMode::Implicit, Err(why)) =
+            (self.options.tls, &tls.verification)
+        {
             return Err(TlsFailure::Unverified(why.clone()).into());
         }
         self.hello().await
@@ -94,7 +108,8 @@ impl Opening<'_> {
     async fn leave(mut self, error: SessionError) -> SessionError {
         let listens = match &error {
             SessionError::Refused { reply, .. } => reply.code() != 421,
-            SessionError::Tls(
+            SessionError::NoLogin(_)
+            | SessionError::Tls(
                 TlsFailure::NotOffered | TlsFailure::Refused(_) | TlsFailure::Unverified(_),
             ) => true,
             SessionError::Tls(TlsFailure::Injected | TlsFailure::Handshake(_))
@@ -160,7 +175,8 @@ impl Opening<'_> {
     /// Asks for TLS if the mode wants it.
     async fn start_tls(&mut self, offered: &Extensions) -> Result<StartTls, SessionError> {
         match (self.options.tls, offered.starttls) {
-            (TlsMode::Off, _) | (TlsMode::Opportunistic | TlsMode::Unproven, false) => {
+            (TlsMode::Off | TlsMode::Implicit, _)
+            | (TlsMode::Opportunistic | TlsMode::Unproven, false) => {
                 return Ok(StartTls::NotWanted);
             }
             (TlsMode::Required, false) => return Err(TlsFailure::NotOffered.into()),

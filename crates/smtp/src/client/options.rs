@@ -1,6 +1,6 @@
 //! The options of a session.
 
-use super::{HostName, Timeouts, TlsSettings};
+use super::{Credentials, HostName, Timeouts, TlsSettings};
 
 /// Whether the session is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -16,6 +16,8 @@ pub enum TlsMode {
     /// With a certificate that verifies for the peer's name, or not at all: no MAIL is ever sent in
     /// plaintext.
     Required,
+    /// As `Required`, but TLS begins before the greeting (RFC 8314).
+    Implicit,
 }
 
 /// How content is framed.
@@ -83,6 +85,8 @@ pub struct Options {
     pub eight_bit: EightBit,
     /// Whether commands are pipelined.
     pub pipelining: Pipelining,
+    /// The login for a relay. The session then needs TLS with a verified certificate.
+    pub credentials: Option<Credentials>,
 }
 
 impl Options {
@@ -97,6 +101,7 @@ impl Options {
             framing: Framing::Data,
             eight_bit: EightBit::Reencode,
             pipelining: Pipelining::Offered,
+            credentials: None,
         }
     }
 }

@@ -53,7 +53,7 @@ impl Timeouts {
     pub fn of(&self, verb: Verb) -> Duration {
         match verb {
             Verb::Greeting => self.greeting,
-            Verb::Ehlo | Verb::Helo | Verb::StartTls => self.hello,
+            Verb::Ehlo | Verb::Helo | Verb::StartTls | Verb::Auth => self.hello,
             Verb::Handshake => self.handshake,
             Verb::Mail | Verb::Rset => self.mail,
             Verb::Rcpt => self.rcpt,

@@ -87,7 +87,9 @@ impl TlsSettings {
         let name = peer.server_name();
         let config = match mode {
             TlsMode::Unproven => &self.unproven,
-            TlsMode::Off | TlsMode::Opportunistic | TlsMode::Required => &self.config,
+            TlsMode::Off | TlsMode::Opportunistic | TlsMode::Required | TlsMode::Implicit => {
+                &self.config
+            }
         };
         let connector = TlsConnector::from(Arc::clone(config));
         let stream = connector.connect(name.clone(), stream).await?;

@@ -15,6 +15,8 @@ pub enum Verb {
     StartTls,
     /// The TLS handshake.
     Handshake,
+    /// AUTH, and the answers to its challenges.
+    Auth,
     /// MAIL FROM.
     Mail,
     /// RCPT TO.
@@ -40,6 +42,7 @@ impl Verb {
             Self::Helo => "HELO",
             Self::StartTls => "STARTTLS",
             Self::Handshake => "TLS handshake",
+            Self::Auth => "AUTH",
             Self::Mail => "MAIL",
             Self::Rcpt => "RCPT",
             Self::Data => "DATA",

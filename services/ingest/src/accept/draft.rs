@@ -7,7 +7,7 @@ use api::v1::{SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
     Address, Body, Class, Domain, EgressGroup, Event, EventKind, Job, JobId, Labels, MessageId,
-    Packing, RecipientKey, Tenant, Timestamp,
+    Packing, PoolName, RecipientKey, Tenant, Timestamp,
 };
 use suppression::Mail;
 
@@ -42,6 +42,10 @@ pub(crate) struct Draft {
     pub(crate) sender: Option<Address>,
     /// The domain in From.
     pub(crate) author: Domain,
+    /// The pool that the message names.
+    pub(crate) pool: Option<PoolName>,
+    /// `author`, if the jobs must have it for pool rules.
+    pub(crate) from_domain: Option<Domain>,
     /// The valid recipients, without duplicates.
     pub(crate) recipients: Vec<Address>,
     /// Maps each recipient in the request to its answer.
@@ -98,6 +102,8 @@ impl Draft {
         );
         let lifetime = lifetime(request.lifetime_seconds, config, &mut violations);
         let send_at = send_at(request.send_at, config, now, &mut violations);
+        let pool = (!request.pool.is_empty()).then(|| request.pool.parse());
+        let pool = violations.check("pool", pool.transpose());
         let dated = send_at.map_or(Dated::Now(now), Dated::Scheduled);
         let given = (request.content, request.sender.as_str());
         let mut content = content(given, class, id, dated, config, &mut violations);
@@ -120,6 +126,8 @@ impl Draft {
                 class: class?,
                 sender: sender?,
                 author: content.from.domain().clone(),
+                pool: pool?,
+                from_domain: None,
                 recipients,
                 requested,
                 labels,
@@ -200,6 +208,8 @@ impl Draft {
             tenant: self.tenant.clone(),
             class: self.class,
             egress_group: EgressGroup::default(),
+            pool: self.pool.clone(),
+            from_domain: self.from_domain.clone(),
             sender: self.sender.clone(),
             recipient: recipient.clone(),
             recipient_key: RecipientKey::of(recipient),

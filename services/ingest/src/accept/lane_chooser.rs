@@ -191,6 +191,8 @@ mod tests {
             expires_at: Timestamp::UNIX_EPOCH,
             labels: Labels::default(),
             engagement: 0,
+            pool: None,
+            from_domain: None,
             dsn: Dsn::default(),
             require_tls: false,
             wants_bounce_mail: false,

@@ -182,9 +182,7 @@ impl QuotaMeter {
         }
         match &*self.directory.get(&tenant_key(tenant))?.value.ok()? {
             DirectoryRecord::Tenant(tenant) => Some(tenant.quotas),
-            DirectoryRecord::Domain(_) | DirectoryRecord::Key(_) | DirectoryRecord::Removal(_) => {
-                None
-            }
+            _ => None,
         }
     }
 

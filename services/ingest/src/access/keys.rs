@@ -215,9 +215,7 @@ fn created(directory: &Directory<DirectoryRecord>) -> Vec<Arc<ApiKey>> {
     let mut keys: Vec<Arc<ApiKey>> = records
         .filter_map(|(_, record)| match &*record.value.ok()? {
             DirectoryRecord::Key(key) => Some(Arc::clone(key)),
-            DirectoryRecord::Domain(_)
-            | DirectoryRecord::Tenant(_)
-            | DirectoryRecord::Removal(_) => None,
+            _ => None,
         })
         .collect();
     keys.sort_by_key(|key| key.created_at);

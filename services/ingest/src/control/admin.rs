@@ -2,7 +2,7 @@
 //!
 //! Stores nothing itself: the data is in the directory, which every process follows.
 
-mod change;
+pub(super) mod change;
 mod domains;
 mod keys;
 mod page;

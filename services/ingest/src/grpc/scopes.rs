@@ -36,6 +36,13 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         }
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
+        "Sources/ListSources"
+        | "Sources/SetSource"
+        | "Sources/RemoveSource"
+        | "Sources/ListPools"
+        | "Sources/SetPool"
+        | "Sources/RemovePool"
+        | "Sources/SetPoolRules" => &[],
         _ => &Scope::ALL,
     }
 }

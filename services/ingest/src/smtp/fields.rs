@@ -106,6 +106,7 @@ fn read(name: &str, field: &[u8], request: &mut SubmitRequest, violations: &mut 
             }
         }
         "campaign" => request.campaign = text,
+        "pool" => request.pool = text,
         "list" => request.list = text,
         "idempotency-key" => request.idempotency_key = text,
         "send-at" => match time(&text) {
@@ -117,7 +118,7 @@ fn read(name: &str, field: &[u8], request: &mut SubmitRequest, violations: &mut 
         },
         _ => violations.add(
             name,
-            "is not known; use X-Postrider-Class, -Tags, -Campaign, -List, -Idempotency-Key and -Send-At",
+            "is not known; use X-Postrider-Class, -Tags, -Campaign, -List, -Pool, -Idempotency-Key and -Send-At",
         ),
     }
 }

@@ -344,9 +344,7 @@ fn found(path: String, record: Record<DirectoryRecord>) -> Result<Found, Status>
             key: Arc::clone(key),
             revision,
         }),
-        Ok(
-            DirectoryRecord::Domain(_) | DirectoryRecord::Tenant(_) | DirectoryRecord::Removal(_),
-        ) => Err(unreadable(&path, "is not an API key record")),
+        Ok(_) => Err(unreadable(&path, "is not an API key record")),
         Err(problem) => Err(unreadable(&path, problem)),
     }
 }

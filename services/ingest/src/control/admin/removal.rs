@@ -1,6 +1,6 @@
 //! Removes a tenant, so that a later tenant with the same name inherits nothing.
 //!
-//! Permanent data is erased: keys, domains, orders and suppressions. Events, timelines and counters
+//! Permanent data is erased: keys, domains, orders, suppressions and pool rules. Events, timelines and counters
 //! expire by themselves. Until then, a [`Removal`] in the directory hides them.
 //!
 //! Invariant: the tenant's own record is removed last, so an interrupted removal can be repeated.
@@ -17,6 +17,7 @@ use tonic::Status;
 use super::Tenants;
 use super::change::not_changed;
 use crate::control::operations::Orders;
+use crate::control::sources::forget_tenant;
 use crate::control::suppressions::Writer;
 
 /// How long it takes until every ingest refuses a revoked key, and has finished the calls that had begun.
@@ -45,6 +46,7 @@ impl Remover {
         let removal = self.record_removal(name, Duration::ZERO).await?;
         self.orders.close(&removal).await?;
         self.suppressions.erase(name).await?;
+        forget_tenant(&self.tenants.directory, name).await?;
         self.remove_records(name).await?;
         tracing::info!(tenant = %name, "tenant removed");
         Ok(())

@@ -218,6 +218,14 @@ impl Case<'_> {
                 format!("A connection to {name}. The last attempt failed{failure}"),
                 self.connection_remedy(),
             ),
+            Limit::Source if self.is_tenant => (
+                "A working source. Those of its pool are down.".to_owned(),
+                "Ask the operator.".to_owned(),
+            ),
+            Limit::Source => (
+                format!("A working source. Those of its pool are down: {detail}"),
+                "Fix the problem that `postrider source list` names. The source then returns by itself.".to_owned(),
+            ),
             Limit::Provider => (
                 format!("{name}, which is deferring mail{failure}"),
                 "Fix any problem that the reply names. If it is about the sending rate, lower limits.rate \

@@ -190,7 +190,9 @@ impl TopQuery {
             limit: limit.into(),
             // The provider's reply may be about another tenant's mail.
             detail: match limit {
-                Limit::CircuitBreaker | Limit::Provider | Limit::Suspended if is_own => {
+                Limit::CircuitBreaker | Limit::Provider | Limit::Suspended | Limit::Source
+                    if is_own =>
+                {
                     String::new()
                 }
                 _ => detail,
@@ -310,6 +312,7 @@ fn limit(
     };
     match provider.limit() {
         Limit::CircuitBreaker => (refusal(provider), provider.failure.clone()),
+        Limit::Source => (Limit::Source, provider.detail.clone()),
         _ if is_refused => (refusal(provider), provider.failure.clone()),
         Limit::Unspecified => nothing,
         limit => (limit, provider.detail.clone()),

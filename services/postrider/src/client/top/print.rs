@@ -65,7 +65,7 @@ fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
         let tone = match row.limit() {
             Limit::Unspecified | Limit::Time => Tone::Plain,
             Limit::Rate | Limit::Connections | Limit::Suspended => Tone::Warning,
-            Limit::CircuitBreaker | Limit::Provider | Limit::NoWorker => Tone::Bad,
+            Limit::CircuitBreaker | Limit::Provider | Limit::NoWorker | Limit::Source => Tone::Bad,
         };
         table.row([
             Cell::new(&row.name),
@@ -111,6 +111,7 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
             ))
         }
         Limit::Provider => with("deferred by the provider"),
+        Limit::Source => with("no source works"),
         Limit::Suspended => with("suspended"),
         Limit::Time => "scheduled for later".to_owned(),
         Limit::NoWorker => "no worker is running; start `postrider delivery`".to_owned(),

@@ -1,0 +1,35 @@
+//! Checks the pool that a message names. Workers choose the pool, so that changes apply to waiting mail.
+
+use model::{Address, DirectoryRecord};
+use queue::Directory;
+
+use super::draft::Draft;
+use crate::refusal::Refusal;
+use crate::refusal::violations::Violations;
+
+/// Refuses a pool that the tenant may not name, and keeps the From domain for the rules.
+pub(super) fn check(
+    directory: &Directory<DirectoryRecord>,
+    draft: &mut Draft,
+) -> Result<(), Refusal> {
+    let (plan, revision) = directory.source_plan().unwrap_or_default();
+    let tenant = &draft.tenant;
+    if let Some(pool) = draft
+        .pool
+        .as_ref()
+        .filter(|pool| !plan.allows(tenant, pool))
+    {
+        // The answer does not say whether the pool exists: its name may reveal another tenant.
+        let problem = format!(
+            "the tenant {tenant} may not use a pool named {pool}; remove the field, or ask the administrator to allow it"
+        );
+        let mut violations = Violations::default();
+        violations.add("pool", problem);
+        return Err(violations.into_refusal());
+    }
+    // Workers from before pools cannot read this field. So it is set only once there are sources.
+    if revision > 0 && draft.sender.as_ref().map(Address::domain) != Some(&draft.author) {
+        draft.from_domain = Some(draft.author.clone());
+    }
+    Ok(())
+}
