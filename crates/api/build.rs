@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "suppressions",
         "operations",
         "sources",
+        "warm_up",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [
@@ -20,6 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "worker",
         "report",
         "failure",
+        "source_check",
         "sources",
     ]
     .map(|name| format!("postrider/internal/v1/{name}.proto"));

@@ -239,7 +239,8 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::Complained
         | EventKind::Unsubscribed
         | EventKind::DomainVerified
-        | EventKind::DomainDegraded => false,
+        | EventKind::DomainDegraded
+        | EventKind::WarmUpChanged => false,
         EventKind::Delivered
         | EventKind::Bounced
         | EventKind::Expired

@@ -52,7 +52,8 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
         v1::EventKind::Unspecified
         | v1::EventKind::DomainVerified
-        | v1::EventKind::DomainDegraded => None,
+        | v1::EventKind::DomainDegraded
+        | v1::EventKind::WarmUpChanged => None,
         v1::EventKind::Accepted => Some(EventKind::Accepted),
         v1::EventKind::Deferred => Some(EventKind::Deferred),
         v1::EventKind::Delivered => Some(EventKind::Delivered),

@@ -4,3 +4,4 @@ pub(crate) mod ingests;
 pub(crate) mod members;
 pub(crate) mod peers;
 pub(crate) mod questions;
+mod trials;

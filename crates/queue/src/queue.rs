@@ -15,7 +15,7 @@ use crate::cluster::ingests;
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{DIRECTORY, EVENTS, ORDERS};
+use crate::stores::streams::{DIRECTORY, EVENTS, ORDERS, WARM_UPS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, ClusterStatus, Decode, Directory, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Peers, Publisher,
@@ -243,6 +243,14 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), DIRECTORY, decode)
+    }
+
+    /// The warm-ups by the name of their source, and the task that keeps them up to date.
+    pub fn warm_ups<T: Send + Sync + 'static>(
+        &self,
+        decode: Decode<T>,
+    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
+        Directory::follow(self.jetstream.clone(), WARM_UPS, decode)
     }
 
     /// The operators' orders, and the task that keeps them up to date.

@@ -6,6 +6,7 @@ pub(crate) mod progress;
 pub(crate) mod schedule;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use model::{Provider, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,13 @@ impl Day {
 
     fn next(self) -> Self {
         Self(self.0 + 1)
+    }
+}
+
+impl fmt::Display for Day {
+    /// The number of days since 1970.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 
@@ -97,13 +105,6 @@ impl WarmUp {
     pub fn cap(&self, group: &str) -> Option<u32> {
         let stage = self.providers.get(group).map(|progress| progress.stage);
         self.schedule.cap(stage.unwrap_or(self.first_stage))
-    }
-
-    /// The messages to a [`provider_group`] that have been counted for `day`.
-    pub fn sent_on(&self, group: &str, day: Day) -> u64 {
-        let progress = self.providers.get(group);
-        let progress = progress.filter(|progress| progress.day == day);
-        progress.map_or(0, |progress| progress.results.sent)
     }
 
     /// Changes the schedule and the first stage. With another first stage, all providers begin again there. Otherwise

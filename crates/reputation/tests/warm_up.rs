@@ -52,7 +52,6 @@ fn thirty_days_follow_the_results_at_each_provider() {
             if (name, number) == ("yahoo", 9) {
                 count(&mut warm_up, name, number, sent / 100, Outcome::Complaint);
             }
-            assert_eq!(warm_up.sent_on(name, day(number)), u64::from(sent));
         }
         caps.push('\n');
     }
@@ -145,7 +144,7 @@ fn small_providers_share_one_state() {
         count(&mut warm_up, provider, 1, 3, Outcome::Delivered);
     }
     assert_eq!(warm_up.providers().len(), 1);
-    assert_eq!(warm_up.sent_on("other", day(1)), 6);
+    assert_eq!(warm_up.providers()["other"].results.sent, 6);
 }
 
 #[test]
@@ -157,5 +156,5 @@ fn another_schedule_raises_no_cap_and_forgets_no_message() {
     assert_eq!(warm_up.cap("google"), Some(340));
     warm_up.replan(Schedule::new(vec![50, 300, 5_000, 90_000]).unwrap(), 1);
     assert_eq!(warm_up.cap("google"), Some(300));
-    assert_eq!(warm_up.sent_on("google", day(4)), 200);
+    assert_eq!(warm_up.providers()["google"].results.sent, 200);
 }

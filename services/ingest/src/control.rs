@@ -5,3 +5,4 @@ pub(crate) mod messages;
 pub(crate) mod operations;
 pub(crate) mod sources;
 pub(crate) mod suppressions;
+pub(crate) mod warm_up;

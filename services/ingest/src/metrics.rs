@@ -20,6 +20,8 @@ pub const METRICS: &[&Metric] = &[
     &REFUSALS,
     &TENANT_RECIPIENTS,
     &ACCEPT_DURATION,
+    &WARM_UP_CAP,
+    &WARM_UP_DELIVERED,
     &QUEUE_JOBS,
     &QUEUE_SCHEDULES,
     &QUEUE_OLDEST,
@@ -27,6 +29,25 @@ pub const METRICS: &[&Metric] = &[
     &MISSING_COPIES,
 ];
 
+/// The daily caps of warm-ups.
+pub const WARM_UP_CAP: Metric = Metric {
+    name: "postrider.warm_up.cap",
+    kind: Kind::Gauge,
+    unit: Unit::Things("message"),
+    labels: &["source", "provider"],
+    about: "The messages a day that a source in warm-up may send to a provider. Every ingest reports the same value.",
+    question: "How far has a new address come?",
+};
+/// What warm-ups have delivered today.
+pub const WARM_UP_DELIVERED: Metric = Metric {
+    name: "postrider.warm_up.delivered",
+    kind: Kind::Gauge,
+    unit: Unit::Things("message"),
+    labels: &["source", "provider"],
+    about: "The messages that a source in warm-up has delivered to a provider since midnight UTC. Every ingest reports \
+         the same value.",
+    question: "Does a new address get enough mail to advance?",
+};
 /// The outcomes of submissions.
 pub const RECIPIENTS: Metric = Metric {
     name: "postrider.ingest.recipients",

@@ -12,6 +12,7 @@ use api::v1::operations_server::OperationsServer;
 use api::v1::sources_server::SourcesServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
+use api::v1::warm_ups_server::WarmUpsServer;
 use axum::Router;
 use classify::Classifier;
 use history::History;
@@ -39,8 +40,9 @@ use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Overview};
-use crate::control::sources::SourcesService;
+use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
+use crate::control::warm_up::WarmUpService;
 use crate::control::{admin, suppressions};
 use crate::grpc::admission::{self, Admission};
 use crate::grpc::connections;
@@ -214,11 +216,14 @@ async fn start_services(
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
     let bouncer = bouncer(deps, directory.clone(), agent.clone())?;
     tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
+    let (queue, clock, metrics) = (&deps.queue, &deps.clock, &deps.metrics);
+    let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
     let services = Routes::new(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
         .add_service(submission(agent.clone(), largest_call, tasks))
-        .add_service(sources(deps, directory.clone()))
+        .add_service(sources(deps, directory.clone(), warm_ups.clone()))
+        .add_service(WarmUpsServer::new(warm_ups))
         .add_service(messages(memory, deps, directory, tasks).await?)
         .add_service(AdminServer::new(AdminService {
             domains,
@@ -341,8 +346,20 @@ async fn operations(
     })
 }
 
-fn sources(deps: &Deps, directory: Directory<DirectoryRecord>) -> SourcesServer<SourcesService> {
+fn sources(
+    deps: &Deps,
+    directory: Directory<DirectoryRecord>,
+    warm_ups: WarmUpService,
+) -> SourcesServer<SourcesService> {
+    let publishing = deps.domains.publishing.as_ref();
+    let checker = Checker {
+        queue: deps.queue.clone(),
+        dns: Arc::clone(&deps.domains.dns),
+        spf_include: publishing.map(|names| names.spf_include.clone()),
+    };
     SourcesServer::new(SourcesService {
+        checker,
+        warm_ups,
         directory,
         sealer: deps.domains.sealer.clone(),
         clock: Arc::clone(&deps.clock),

@@ -3,8 +3,8 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-/// The position after a batch of events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The position after a batch of events. Later positions are greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
     /// When the stream was created, in Unix milliseconds. A recreated stream reuses the sequences
     /// for other events.

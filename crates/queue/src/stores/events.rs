@@ -204,6 +204,15 @@ impl EventReader {
         Ok(is_same_stream && seen.sequence.saturating_add(1) >= events.state.first_sequence)
     }
 
+    /// The position after the last stored batch.
+    pub async fn end(&self) -> Result<Cursor, QueueError> {
+        let events = self.stream_info().await?;
+        Ok(Cursor {
+            created_at: creation_time(&events),
+            sequence: events.state.last_sequence,
+        })
+    }
+
     async fn stream_info(&self) -> Result<Info, QueueError> {
         let events = self.jetstream.get_stream(EVENTS).await;
         let events = events.map_err(QueueError::from_request)?;

@@ -28,6 +28,8 @@ pub(crate) const CANCELLED: &str = "cancelled";
 pub(crate) const DIRECTORY: &str = "directory";
 /// The stream of the suppression list.
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
+/// The bucket with the warm-up of each source.
+pub(crate) const WARM_UPS: &str = "warm-ups";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
 
@@ -70,7 +72,7 @@ pub(crate) async fn set_up(
     let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
     ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
-    for bucket in [DIRECTORY, ORDERS] {
+    for bucket in [DIRECTORY, ORDERS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
     ensure_object_store(jetstream, settings).await
@@ -275,6 +277,7 @@ pub(crate) async fn missing(
         large_bodies::LARGE_BODIES.to_owned(),
         format!("KV_{CANCELLED}"),
         format!("KV_{DIRECTORY}"),
+        format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),
         format!("KV_{ORDERS}"),
         format!("OBJ_{BODIES}"),

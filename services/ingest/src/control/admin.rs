@@ -24,6 +24,7 @@ use model::{Domain, ReturnPathLabel, Tenant, TenantRecord};
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::domains::Domains;
+pub(crate) use self::domains::check::spf::passes as spf_passes;
 pub use self::domains::records::Publishing;
 pub use self::domains::start::DomainDeps;
 pub(crate) use self::domains::start::start;

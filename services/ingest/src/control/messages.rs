@@ -27,6 +27,7 @@ pub(crate) use self::job_status::decisive;
 use self::job_status::job_status;
 use self::look_up::{MessageJobs, look_up};
 use self::watch_filter::WatchFilter;
+use crate::access::caller::Caller;
 use crate::access::keys::tenant_of;
 use crate::access::memory::{Memory, MessagePermits, or_busy};
 use crate::refusal::violations::{Violations, quoted, status, status_with_retry};
@@ -130,7 +131,12 @@ impl Messages for MessagesService {
     type WatchStream = WatchStream;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
-        let tenant = tenant_of(&request)?;
+        let wants_warm_ups =
+            request.get_ref().kinds == [i32::from(api::v1::EventKind::WarmUpChanged)];
+        let tenant = match wants_warm_ups {
+            true => Caller::of(&request).check_admin().map(|()| None)?,
+            false => Some(tenant_of(&request)?),
+        };
         let request = request.into_inner();
         let until_now = request.until_now;
         let (mut filter, since) = WatchFilter::check(request, tenant)?;

@@ -2,29 +2,35 @@
 //!
 //! Stores nothing itself: all of them are one record of the directory, which every worker follows.
 
-mod plan;
+mod check;
+pub(super) mod plan;
 
 use std::sync::Arc;
 
 use api::FieldError;
 use api::v1::sources_server::Sources;
 use api::v1::{
-    self, ListPoolsRequest, ListPoolsResponse, ListSourcesRequest, ListSourcesResponse,
-    RemovePoolRequest, RemovePoolResponse, RemoveSourceRequest, RemoveSourceResponse,
-    SetPoolRequest, SetPoolRulesRequest, SetPoolRulesResponse, SetSourceRequest, SetSourceResponse,
+    self, CheckSourceRequest, CheckSourceResponse, ListPoolsRequest, ListPoolsResponse,
+    ListSourcesRequest, ListSourcesResponse, RemovePoolRequest, RemovePoolResponse,
+    RemoveSourceRequest, RemoveSourceResponse, SetPoolRequest, SetPoolRulesRequest,
+    SetPoolRulesResponse, SetSourceRequest, SetSourceResponse,
 };
 use model::{Clock, DirectoryRecord, PoolName, Source, SourcePlan, SourceRecord, Way, outage_key};
 use queue::Directory;
 use signing::Sealer;
 use tonic::{Code, Request, Response, Status};
 
+pub(crate) use self::check::Checker;
 pub(crate) use self::plan::forget_tenant;
+use super::warm_up::WarmUpService;
 use crate::access::caller::Caller;
 use crate::refusal::violations::{Violations, status};
 
 /// The longest password of a relay, and of a proxy (RFC 1929), in bytes.
 const MAX_RELAY_PASSWORD: usize = 1024;
 const MAX_PROXY_PASSWORD: usize = 255;
+/// The domain whose mail exchangers a check dials.
+const DEFAULT_CHECK_DOMAIN: &str = "gmail.com";
 
 /// Validates and authorises requests.
 pub(crate) struct SourcesService {
@@ -32,6 +38,8 @@ pub(crate) struct SourcesService {
     /// Encrypts passwords.
     pub(crate) sealer: Option<Arc<Sealer>>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) checker: Checker,
+    pub(crate) warm_ups: WarmUpService,
 }
 
 #[tonic::async_trait]
@@ -82,12 +90,32 @@ impl Sources for SourcesService {
         };
         plan::change(&self.directory, 0, remove).await?;
         tracing::info!(source = %name, "source removed");
+        self.warm_ups.stop(&name).await?;
         let key = outage_key(&name);
         if let Some(outage) = self.directory.get(&key) {
             // If this fails, the report stays, but no longer counts.
             let _ = self.directory.force_remove(&key, outage.revision).await;
         }
         Ok(Response::new(RemoveSourceResponse {}))
+    }
+
+    async fn check_source(
+        &self,
+        request: Request<CheckSourceRequest>,
+    ) -> Result<Response<CheckSourceResponse>, Status> {
+        let request = from_admin(request)?;
+        let source: Source = name(&request.name)?;
+        let to = match request.to.as_str() {
+            "" => DEFAULT_CHECK_DOMAIN,
+            to => to,
+        };
+        let to = to.parse().map_err(|error| refuse("to", error))?;
+        let (plan, _) = plan::read(&self.directory)?;
+        if !plan.has_source(source.as_str()) {
+            return Err(not_found("SOURCE_NOT_FOUND", "source", source.as_str()));
+        }
+        let checked = self.checker.check(&source, plan.sources.get(&source), &to);
+        checked.await.map(Response::new)
     }
 
     async fn list_pools(
@@ -213,7 +241,7 @@ fn check_password(source: &SourceRecord, password: &str) -> Result<(), Status> {
 }
 
 /// The content of a request that came with the admin key.
-fn from_admin<T>(request: Request<T>) -> Result<T, Status> {
+pub(super) fn from_admin<T>(request: Request<T>) -> Result<T, Status> {
     Caller::of(&request).check_admin()?;
     Ok(request.into_inner())
 }

@@ -28,7 +28,7 @@ pub struct EventsArgs {
 
     /// Only events of this kind: accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed,
     /// complained, unsubscribed, or domain_verified and domain_degraded for sending domains. Repeat it for more
-    /// kinds.
+    /// kinds. With the admin key: warm_up_changed.
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,
 
@@ -48,8 +48,8 @@ pub struct EventsArgs {
 fn kind(text: &str) -> Result<EventKind, String> {
     let known = EventKind::from_str_name(&format!("EVENT_KIND_{}", text.to_ascii_uppercase()));
     known.ok_or_else(|| {
-        "use accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, complained, unsubscribed, domain_verified or \
-         domain_degraded".to_owned()
+        "use accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, complained, unsubscribed, domain_verified, \
+         domain_degraded or warm_up_changed".to_owned()
     })
 }
 
@@ -94,8 +94,13 @@ fn print(response: &WatchResponse, output: Output, zone: &TimeZone) -> std::io::
     };
     let line = match output {
         Output::Text => {
-            // One of the two is empty.
-            let about = format!("{}{}", event.recipient, event.domain);
+            let about = match (event.kind(), &event.hop) {
+                (EventKind::WarmUpChanged, Some(hop)) => {
+                    format!("{} at {}", hop.source, hop.provider)
+                }
+                // One of the two is empty.
+                _ => format!("{}{}", event.recipient, event.domain),
+            };
             format!("{about:<40} {}", event_line(event, zone))
         }
         Output::Json => {

@@ -53,7 +53,7 @@ pub(crate) fn event_details(event: &Event, zone: &TimeZone) -> String {
     if let Some(next) = time_in(event.next_attempt_at.as_ref(), zone) {
         line.push_str(&format!("  next at {next}"));
     }
-    if let Some(hop) = &event.hop {
+    if let Some(hop) = event.hop.as_ref().filter(|hop| !hop.mx_host.is_empty()) {
         // Only the version: JSON output has the cipher suite.
         let tls = hop.tls.split_whitespace().next().unwrap_or("no TLS");
         line.push_str(&format!("  via {} [{}] {tls}", hop.mx_host, hop.address));

@@ -1,6 +1,6 @@
 //! Adds, finds and removes sending domains in the directory.
 
-mod check;
+pub(crate) mod check;
 mod dkim_keys;
 mod progress;
 mod recheck;

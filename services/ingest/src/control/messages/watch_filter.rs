@@ -15,7 +15,8 @@ const MAX_SKIPPED_BATCHES: u32 = 100;
 
 /// Selects the events that a watcher gets.
 pub(crate) struct WatchFilter {
-    tenant: Tenant,
+    /// `None`: the events that belong to no tenant.
+    tenant: Option<Tenant>,
     id: String,
     kinds: Vec<i32>,
     /// Batches since the last answer.
@@ -24,7 +25,10 @@ pub(crate) struct WatchFilter {
 
 impl WatchFilter {
     /// Validates a request. Returns its filter and its starting point.
-    pub(crate) fn check(request: WatchRequest, tenant: Tenant) -> Result<(Self, Since), Status> {
+    pub(crate) fn check(
+        request: WatchRequest,
+        tenant: Option<Tenant>,
+    ) -> Result<(Self, Since), Status> {
         let mut violations = Violations::default();
         let id = match request.id.as_str() {
             "" => String::new(),
@@ -97,7 +101,7 @@ impl WatchFilter {
     }
 
     fn matches(&self, event: &v1::Event) -> bool {
-        event.tenant == self.tenant.as_str()
+        event.tenant == self.tenant.as_ref().map_or("", Tenant::as_str)
             && (self.id.is_empty() || self.id == event.message_id || self.id == event.job_id)
             && match &self.kinds[..] {
                 [] => !event.job_id.is_empty(),
@@ -124,7 +128,7 @@ mod tests {
                 start: Some(start),
                 ..WatchRequest::default()
             };
-            let refused = WatchFilter::check(request, "acme".parse().unwrap());
+            let refused = WatchFilter::check(request, "acme".parse().ok());
             let refused = refused.err().unwrap();
             assert!(refused.message().contains(problem), "{refused}");
         }

@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const SUBJECT: &str = "the sources and pools";
 
 /// The record and its revision.
-pub(super) fn read(
+pub(crate) fn read(
     directory: &Directory<DirectoryRecord>,
 ) -> Result<(Arc<SourcePlan>, u64), Status> {
     let plan = directory.source_plan();

@@ -5,7 +5,7 @@
 mod dkim;
 mod dmarc;
 mod return_path;
-mod spf;
+pub(crate) mod spf;
 #[cfg(test)]
 mod tests;
 

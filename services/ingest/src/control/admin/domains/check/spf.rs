@@ -60,6 +60,19 @@ pub(super) async fn check_own(dns: &impl Dns, domain: &str) -> Option<Finding> {
     Some(Finding::wrong(found, advice))
 }
 
+/// Whether the record at `name` lets `address` pass, or why receivers treat it as an error. `None` if DNS does not answer.
+pub(crate) async fn passes(
+    dns: &routing::Records,
+    name: &str,
+    address: IpAddr,
+) -> Option<Result<bool, String>> {
+    match timeout(TIMEOUT, Receiver::new(dns).passes(name, address)).await {
+        Ok(Ok(passes)) => Some(Ok(passes)),
+        Ok(Err(SpfError::Permanent(problem))) => Some(Err(problem)),
+        Ok(Err(SpfError::Temporary)) | Err(_) => None,
+    }
+}
+
 /// The SPF records at `name`. `None` if DNS does not answer.
 async fn published(dns: &impl Dns, name: &str) -> Option<Vec<String>> {
     match dns.txt(name).await {
