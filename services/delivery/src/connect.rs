@@ -1,11 +1,13 @@
 //! Connects to a site: selects the host, the address and TLS.
 
-mod dial;
+pub(crate) mod dial;
 pub(crate) mod handshake;
 pub(crate) mod hosts;
 pub(crate) mod open_files;
 pub(crate) mod probe;
+mod proxy;
 pub(crate) mod setup;
+mod source;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -13,13 +15,14 @@ use std::sync::Arc;
 use classify::SmtpStage;
 use model::{BounceClass, Hop, Provider, Reply, Source};
 use routing::{Dialable, NotDialable, Route, Routing};
-use smtp::client::{Options, Session, SessionError, TlsDetails};
+use smtp::client::{Options, Session, SessionError, TlsDetails, Verb};
 use tokio::net::TcpStream;
 
-use self::dial::{Dialler, Race};
+use self::dial::{Dialler, Race, SourceFault};
 use self::handshake::{OpenSession, error_chain};
 use self::hosts::Hosts;
 use self::open_files::{FilePermit, Files};
+use self::source::Via;
 use crate::config::{Security, Timeouts, Transport};
 use crate::judge::stage;
 
@@ -28,13 +31,15 @@ use crate::judge::stage;
 const ADDRESS_LIMIT: usize = 12;
 const SESSION_LIMIT: usize = 2;
 
-/// Makes connections.
+/// Makes the connections of one source.
+#[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) routing: Arc<Routing>,
     pub(crate) dialable: Dialable,
     pub(crate) mx_port: u16,
     pub(crate) source: Source,
     pub(crate) source_address: Option<IpAddr>,
+    pub(crate) via: Via,
     pub(crate) timeouts: Timeouts,
     /// The base options of every session. The transport and the host adjust them.
     pub(crate) options: Options,
@@ -94,6 +99,27 @@ pub(crate) struct NotConnected {
     /// The stage at which a server refused, if it did. Its reply is then more exact than `class`.
     pub(crate) refused_at: Option<SmtpStage>,
     pub(crate) hop: Option<Hop>,
+    pub(crate) blame: Blame,
+}
+
+/// What a failed connection says about other connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Blame {
+    /// The destination was not reached, or refused this source.
+    Destination,
+    /// The destination has no address in the source's family.
+    Family,
+    /// The source cannot reach any destination.
+    Source,
+}
+
+impl From<SourceFault> for NotConnected {
+    fn from(SourceFault(problem): SourceFault) -> Self {
+        Self {
+            blame: Blame::Source,
+            ..Self::new(BounceClass::Connect, problem)
+        }
+    }
 }
 
 impl NotConnected {
@@ -104,6 +130,7 @@ impl NotConnected {
             reply: None,
             refused_at: None,
             hop: None,
+            blame: Blame::Destination,
         }
     }
 
@@ -119,7 +146,9 @@ impl NotConnected {
             SessionError::Timeout { .. } => BounceClass::Timeout,
             SessionError::Tls(_) => BounceClass::Tls,
             SessionError::Protocol { .. } => BounceClass::Protocol,
-            SessionError::Refused { .. } | SessionError::Stale { .. } => BounceClass::Policy,
+            SessionError::Refused { .. }
+            | SessionError::Stale { .. }
+            | SessionError::NoLogin(_) => BounceClass::Policy,
             SessionError::Closed { .. } | SessionError::Io { .. } => BounceClass::Connect,
             SessionError::Fenced | SessionError::Lost { .. } | SessionError::Unusable => {
                 BounceClass::Connect
@@ -128,9 +157,21 @@ impl NotConnected {
         let required = match (error, security) {
             (SessionError::Tls(_), Security::Required) => "TLS is required: ",
             (SessionError::Tls(_), Security::RequireTlsExtension) => "the message requires TLS: ",
+            (
+                SessionError::Refused {
+                    verb: Verb::Auth, ..
+                },
+                _,
+            ) => "login refused: ",
             _ => "",
         };
-        let why = error_chain(error);
+        let why = match error {
+            SessionError::Refused {
+                verb: Verb::Auth,
+                reply,
+            } => reply.to_string(),
+            _ => error_chain(error),
+        };
         let detail = format!("{} [{}]: {required}{why}", hop.mx_host, hop.address);
         Self {
             class,
@@ -141,6 +182,7 @@ impl NotConnected {
             },
             reply: error.reply().cloned(),
             hop: Some(hop),
+            blame: Blame::Destination,
         }
     }
 }
@@ -151,7 +193,7 @@ impl Connector {
     /// If no host satisfies REQUIRETLS, returns a session without it, which refuses each message
     /// with the reason. But if any host failed, returns that failure: the host may support
     /// REQUIRETLS.
-    pub(crate) async fn connect(
+    async fn connect_to_exchanger(
         &self,
         route: &Route,
         transport: Transport,
@@ -194,6 +236,10 @@ impl Connector {
                     if let Some(earlier) = fallback.replace(connection) {
                         earlier.session.quit().await;
                     }
+                }
+                Err(Some(failure)) if failure.blame == Blame::Source => return Err(failure),
+                Err(Some(failure)) if failure.blame == Blame::Family => {
+                    last = last.or(Some(failure))
                 }
                 Err(failure) => {
                     self.hosts.failed(&exchanger.host);
@@ -249,6 +295,10 @@ impl Connector {
                     }
                 }
                 Err(error) => {
+                    let error = match error.downcast::<SourceFault>() {
+                        Ok(fault) => return Err(Some(fault.into())),
+                        Err(error) => error,
+                    };
                     let detail = format!("connect to {} [{}]: {error}", hop.mx_host, hop.address);
                     last = Some(NotConnected::at(hop, BounceClass::Connect, detail));
                 }
@@ -259,14 +309,22 @@ impl Connector {
 
     /// The failure for `address` if it is forbidden or in the wrong address family.
     fn undialable(&self, address: IpAddr, hop: impl Fn(IpAddr) -> Hop) -> Option<NotConnected> {
-        let why = match self.dialable.check(address) {
-            Err(error) => format!("must not be dialled: {error}"),
+        let (why, blame) = match self.dialable.check(address) {
+            // An operator has chosen the relay, and it may well be in a private network.
+            _ if self.relay().is_some() => return None,
+            Err(error) => (format!("must not be dialled: {error}"), Blame::Destination),
             Ok(()) if self.dialler().reaches(address) => return None,
-            Ok(()) => "has another address family than delivery.source_address".to_owned(),
+            Ok(()) => (
+                format!("has another address family than the source {}", self.source),
+                Blame::Family,
+            ),
         };
         let hop = hop(address);
         let detail = format!("{} [{address}] {why}", hop.mx_host);
-        Some(NotConnected::at(hop, BounceClass::Connect, detail))
+        Some(NotConnected {
+            blame,
+            ..NotConnected::at(hop, BounceClass::Connect, detail)
+        })
     }
 
     /// Opens the session on a connection that was just made.
@@ -307,9 +365,12 @@ impl Connector {
     }
 
     /// Checks the actual peer address. It can differ from the dialled one: 0.0.0.0 leads to
-    /// loopback.
+    /// loopback. A proxy or relay may have any address.
     fn check_peer(&self, stream: &TcpStream) -> Result<(), NotDialable> {
-        let reached = stream.peer_addr().ok();
+        let reached = stream
+            .peer_addr()
+            .ok()
+            .filter(|_| matches!(self.via, Via::Direct));
         reached.map_or(Ok(()), |peer| self.dialable.check(peer.ip()))
     }
 
@@ -317,6 +378,10 @@ impl Connector {
         Dialler {
             port: self.mx_port,
             source: self.source_address,
+            proxy: match &self.via {
+                Via::Proxy(proxy) => Some(Arc::clone(proxy)),
+                Via::Direct | Via::Relay(_) | Via::Unusable(_) => None,
+            },
             timeout: self.timeouts.connect,
         }
     }

@@ -153,13 +153,22 @@ impl Inspection {
     }
 }
 
+/// Why the first source of `site` does not work.
+fn outage(site: &Site) -> Option<String> {
+    let outlet = &site.sources.first()?.outlet;
+    Some(format!("{}: {}", outlet.name(), outlet.outage()?.0))
+}
+
 /// The limit that holds back a site, and its configured value.
 pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
-    let connections = || (Limit::Connections, site.limits.connections.to_string());
-    match (site.connect_limit(), sites.bottleneck(site)) {
+    let Some(source) = site.candidates().first().map(|at| &site.sources[*at]) else {
+        return (Limit::Source, outage(site).unwrap_or_default());
+    };
+    let connections = || (Limit::Connections, site.max_connections().to_string());
+    match (site.connect_limit(), sites.bottleneck(source)) {
         (Some(ConnectLimit::CircuitBreaker), _) => (Limit::CircuitBreaker, String::new()),
         (_, Some(Reason::RateLimited)) => {
-            let rate = site.limits.rate.map(|rate| rate.to_string());
+            let rate = source.limits.rate.map(|rate| rate.to_string());
             (Limit::Rate, rate.unwrap_or_default())
         }
         (Some(ConnectLimit::AllInUse), None) | (_, Some(Reason::ConnectionsInUse)) => connections(),

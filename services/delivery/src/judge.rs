@@ -274,7 +274,7 @@ impl Judge {
 pub(crate) fn stage(verb: Verb) -> SmtpStage {
     match verb {
         Verb::Greeting => SmtpStage::Greeting,
-        Verb::Ehlo | Verb::Helo => SmtpStage::Hello,
+        Verb::Ehlo | Verb::Helo | Verb::Auth => SmtpStage::Hello,
         Verb::StartTls | Verb::Handshake => SmtpStage::StartTls,
         Verb::Mail | Verb::Rset | Verb::Quit => SmtpStage::MailFrom,
         Verb::Rcpt => SmtpStage::RcptTo,

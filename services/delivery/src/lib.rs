@@ -2,9 +2,9 @@
 //!
 //! The path of a job:
 //!
-//! 1. `pull` takes it from a lane of this worker, screens it, and finds its route.
-//! 2. `sites` finds the `site` of that route, where the job waits for its turn.
-//! 3. `connect` opens a connection to a mail exchanger.
+//! 1. `pull` takes it from a lane of this worker, screens it, and finds its route and its pool of `sources`.
+//! 2. `sites` finds the `site` of that route and pool, where the job waits for its turn.
+//! 3. `connect` opens a connection to a mail exchanger or a relay.
 //! 4. `message` supplies the body, the return path and the signatures.
 //! 5. `session` sends the message.
 //! 6. `judge` decides what the outcome means.
@@ -36,6 +36,7 @@ mod session;
 mod settle;
 mod site;
 mod sites;
+mod sources;
 
 pub use connect::probe::Probe;
 pub use service::{Delivery, Deps};

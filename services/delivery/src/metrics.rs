@@ -1,6 +1,8 @@
 //! The metrics of a worker. docs/metrics.md, the dashboards and the alerts are generated from this list.
 
-use model::{BounceClass, Class, Event, EventKind, Provider, Source};
+use std::sync::Arc;
+
+use model::{BounceClass, Class, Event, EventKind, Path, Provider};
 use queue::Untaken;
 use routing::Providers;
 use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, OTHER, Unit};
@@ -8,12 +10,15 @@ use throttle::{Mode, Throttle};
 
 use crate::job::ActiveJob;
 use crate::job::duplicates::Duplicates;
+use crate::sources::Sources;
 
 /// Every metric of a worker.
 pub const METRICS: &[&Metric] = &[
     &OUTCOMES,
     &REFUSALS,
     &SOURCE_OUTCOMES,
+    &SOURCE_UP,
+    &SOURCE_CONNECTIONS,
     &TENANT_OUTCOMES,
     &LATENCY,
     &ATTEMPT_DURATION,
@@ -51,6 +56,25 @@ pub const SOURCE_OUTCOMES: Metric = Metric {
     about: "Attempts by source. \"blocked\" means: refused because of the reputation of the source or of the sender's \
          domain.",
     question: "Which source address has a problem, and at which provider?",
+};
+/// Whether each source works.
+pub const SOURCE_UP: Metric = Metric {
+    name: "postrider.delivery.source.up",
+    kind: Kind::Gauge,
+    unit: Unit::Things("source"),
+    labels: &["source"],
+    about: "0 while the worker skips the source, because its address is missing, its proxy or relay is down, or its \
+         login is refused. Otherwise 1.",
+    question: "Does every source and relay work?",
+};
+/// Connections by source.
+pub const SOURCE_CONNECTIONS: Metric = Metric {
+    name: "postrider.delivery.source.connections",
+    kind: Kind::Gauge,
+    unit: Unit::Things("connection"),
+    labels: &["source"],
+    about: "Open connections by source.",
+    question: "Which sources are in use?",
 };
 /// Outcomes by tenant.
 pub const TENANT_OUTCOMES: Metric = Metric {
@@ -169,6 +193,20 @@ pub(crate) fn observe(
     });
 }
 
+/// Registers the gauge of the sources' state.
+pub(crate) fn observe_sources(metrics: &Metrics, sources: &Arc<Sources>) {
+    let sources = Arc::downgrade(sources);
+    metrics.observe(&SOURCE_UP, move |up| {
+        let pools = sources.upgrade().map(|sources| sources.pools());
+        for outlet in pools.iter().flat_map(|pools| pools.outlets()) {
+            up.set(
+                f64::from(u8::from(outlet.works())),
+                &[outlet.name().as_str()],
+            );
+        }
+    });
+}
+
 /// Records the metrics of settled jobs.
 #[derive(Debug)]
 pub(crate) struct Tally {
@@ -180,17 +218,12 @@ pub(crate) struct Tally {
     attempt_duration: Histogram,
     providers: Names,
     tenants: Names,
-    source: Source,
 }
 
 impl Tally {
     /// Built-in and `configured` providers get their own label. All others share one: they are
     /// named after hosts, so their number is unbounded.
-    pub(crate) fn new(
-        metrics: &Metrics,
-        configured: impl IntoIterator<Item = Provider>,
-        source: Source,
-    ) -> Self {
+    pub(crate) fn new(metrics: &Metrics, configured: impl IntoIterator<Item = Provider>) -> Self {
         let built_in = Providers::with(Vec::new());
         let built_in: Vec<String> = built_in
             .iter()
@@ -207,7 +240,6 @@ impl Tally {
             attempt_duration: metrics.histogram(&ATTEMPT_DURATION),
             providers: Names::closed(built_in.into_iter().chain(configured)),
             tenants: Names::first(TENANTS),
-            source,
         };
         tally.expect(OTHER);
         tally.expect(UNKNOWN);
@@ -224,16 +256,20 @@ impl Tally {
         self.expect(self.label(provider));
     }
 
+    /// Starts the series of a source and a provider at zero.
+    pub(crate) fn expect_mail_on(&self, path: &Path) {
+        let (source, provider) = (path.source.as_str(), self.label(&path.provider));
+        for outcome in ["delivered", "deferred", "bounced", BLOCKED] {
+            self.source_outcomes.add(0, &[source, provider, outcome]);
+        }
+    }
+
     fn expect(&self, provider: &str) {
-        let source = self.source.as_str();
         for kind in KINDS {
             for class in Class::ALL {
                 let labels = [provider, class.as_str(), kind.as_str()];
                 self.outcomes.add(0, &labels);
             }
-        }
-        for outcome in ["delivered", "deferred", "bounced", BLOCKED] {
-            self.source_outcomes.add(0, &[source, provider, outcome]);
         }
         for reason in REASONS {
             self.refusals.add(0, &[provider, reason_name(reason)]);

@@ -40,6 +40,7 @@ use crate::settle::failures::FailureRecorder;
 use crate::settle::{MAX_OVERFLOW_WRITES, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::site::postponing::MinDelays;
 use crate::sites::Sites;
+use crate::sources::Sources;
 
 /// The dependencies of delivery.
 pub struct Deps {
@@ -107,8 +108,13 @@ impl Delivery {
         let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
         tasks.spawn(
             "postpone",
-            maintain_sites(sites.clone(), tasks.shutdown().clone()),
+            maintain_sites(Arc::clone(&intake), tasks.clone()),
         );
+        let (watching, until) = (
+            Arc::clone(&intake.sources).watch(),
+            tasks.shutdown().token(),
+        );
+        tasks.spawn("watch sources", until.run_until_cancelled_owned(watching));
         serve_inspection(&queue, &intake, members, &tasks);
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
@@ -198,7 +204,7 @@ async fn assemble(
         clock: Arc::clone(&clock),
         min_delays: min_delays(queue.ack_wait()),
         overflow_permits: Semaphore::new(MAX_OVERFLOW_WRITES),
-        tally: Tally::new(&metrics, config.named_providers(), config.source.clone()),
+        tally: Tally::new(&metrics, config.named_providers()),
         traces,
         traffic: Arc::default(),
         shutdown: tasks.shutdown().clone(),
@@ -209,12 +215,20 @@ async fn assemble(
         orders: Orders::new(queue_state.orders, Arc::clone(&clock)),
         clock: Arc::clone(&clock),
     };
+    let (routing, hosts) = (Arc::clone(&connector.routing), connector.hosts.clone());
+    let sources = Arc::new(Sources::new(
+        queue_state.directory.clone(),
+        connector,
+        sealer.clone(),
+        Arc::clone(&clock),
+    ));
+    metrics::observe_sources(&metrics, &sources);
     let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());
     signatures.check_secret();
-    let (routing, duplicates) = (Arc::clone(&connector.routing), Duplicates::default());
+    let duplicates = Duplicates::default();
     metrics::observe(&metrics, &throttle, &duplicates, queue_state.untaken);
     let sender = Arc::new(Sender {
-        connector,
+        hosts,
         throttle,
         screen: screen.clone(),
         blobs,
@@ -235,6 +249,7 @@ async fn assemble(
     let sites = Sites::new(config, sender, tasks.clone());
     Ok(Arc::new(Intake {
         routing,
+        sources,
         history,
         publisher,
         settler,
@@ -264,14 +279,19 @@ fn min_delays(ack_wait: Duration) -> MinDelays {
     }
 }
 
-/// Runs the periodic work of the sites every second, until `shutdown`.
-async fn maintain_sites(sites: Sites, shutdown: Shutdown) {
+/// Runs the periodic work of the sites every second, until shutdown.
+async fn maintain_sites(intake: Arc<Intake>, tasks: Tasks) {
+    let (sites, shutdown) = (&intake.sites, tasks.shutdown());
     let mut interval = tokio::time::interval(Duration::from_secs(1));
     while !shutdown.is_requested() {
         tokio::select! {
             () = shutdown.requested() => return,
             _ = interval.tick() => {
                 sites.apply_orders();
+                for active in sites.take_misplaced(&intake.sources.pools()) {
+                    let intake = Arc::clone(&intake);
+                    tasks.spawn("place again", async move { intake.dispatch(active).await });
+                }
                 sites.remove_unused();
                 sites.open_sessions();
                 sites.postpone_backlogs();

@@ -1,5 +1,6 @@
 //! Sends messages over one connection, one after the other. Each envelope is sent right behind the message before it.
 
+mod admit;
 pub(crate) mod attempt;
 pub(crate) mod open;
 pub(crate) mod outgoing;
@@ -14,6 +15,7 @@ use model::{EventKind, Timestamp};
 use throttle::SlotGuard;
 use tokio::sync::oneshot;
 
+use self::admit::other_source_is_free;
 use self::attempt::{IsFirst, attempt};
 use self::open::AdmittedConnection;
 use self::outgoing::{BodyEncoding, Outgoing, Unsendable};
@@ -21,6 +23,7 @@ use self::sender::Sender;
 use crate::connect::Connection;
 use crate::job::ActiveJob;
 use crate::judge::Disposition;
+use crate::site::claim::Claim;
 use crate::site::session_count::SessionState;
 use crate::site::{Site, Turn};
 
@@ -38,6 +41,7 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
     let mut session_loop = SessionLoop {
         sender,
         site,
+        claim: opened.claim,
         slot: opened.slot,
         connection: opened.connection,
         connecting: Some(opened.connecting),
@@ -63,6 +67,7 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
 struct SessionLoop<'a> {
     sender: &'a Sender,
     site: &'a Site,
+    claim: Claim,
     slot: SlotGuard,
     connection: Connection,
     /// When connecting began and ended. Only the trace of the first message shows it.
@@ -79,9 +84,19 @@ impl SessionLoop<'_> {
     async fn next_message(&mut self) -> Option<Outgoing> {
         let outgoing = match self.following.take() {
             Some(outgoing) => outgoing,
-            None => wait_for_message(self.sender, self.site, self.encoding(), &self.slot).await?,
+            None => {
+                wait_for_message(
+                    self.sender,
+                    self.site,
+                    self.encoding(),
+                    &self.claim,
+                    &self.slot,
+                )
+                .await?
+            }
         };
         self.sent += 1;
+        self.claim.record_message();
         Some(outgoing)
     }
 
@@ -91,7 +106,7 @@ impl SessionLoop<'_> {
 
     /// Whether the current message must be the last on this connection.
     fn is_used_up(&self) -> bool {
-        let is_at_limit = self.sent >= self.site.limits.messages_per_connection;
+        let is_at_limit = self.sent >= self.claim.source().limits.messages_per_connection;
         is_at_limit || self.slot.is_wanted() || !self.slot.is_valid()
     }
 
@@ -99,7 +114,8 @@ impl SessionLoop<'_> {
     async fn look_ahead(&mut self) {
         if self.site.is_prompt() {
             let (encoding, slot) = (self.encoding(), &self.slot);
-            self.following = try_next_message(self.sender, self.site, encoding, slot).await;
+            self.following =
+                try_next_message(self.sender, self.site, encoding, &self.claim, slot).await;
         }
     }
 
@@ -230,9 +246,10 @@ async fn wait_for_message(
     sender: &Sender,
     site: &Site,
     encoding: BodyEncoding,
+    claim: &Claim,
     slot: &SlotGuard,
 ) -> Option<Outgoing> {
-    let limits = site.limits.shared();
+    let limits = claim.source().limits.shared();
     let token_timeout = (sender.idle * TOKEN_TIMEOUT_FACTOR).max(MIN_TOKEN_TIMEOUT);
     loop {
         let turn = tokio::select! {
@@ -246,6 +263,7 @@ async fn wait_for_message(
             () = sender.shutdown().requested() => return None,
             () = slot.token(&limits) => {}
             () = tokio::time::sleep(token_timeout) => return None,
+            () = other_source_is_free(sender, site, claim) => return None,
             () = slot.wanted() => return None,
         }
         if let Some(outgoing) = first_sendable(sender, site, encoding, slot, turn).await {
@@ -279,13 +297,14 @@ async fn try_next_message(
     sender: &Sender,
     site: &Site,
     encoding: BodyEncoding,
+    claim: &Claim,
     slot: &SlotGuard,
 ) -> Option<Outgoing> {
     if sender.shutdown().is_requested() {
         return None;
     }
     let turn = site.turn()?;
-    slot.take(&site.limits.shared()).await.ok()?;
+    slot.take(&claim.source().limits.shared()).await.ok()?;
     let active = turn.take()?;
     prepare_or_dispose(sender, site, encoding, active).await
 }

@@ -1,37 +1,44 @@
 //! The jobs for one set of mail exchangers, and its connections.
 //!
-//! Domains with the same set of MX hosts share a site and its connections, if their mail is sent in the same way. The
+//! Domains with the same set of MX hosts share a site and its connections, if their mail is sent in the same way and
+//! from the same pool. All domains share the site of a pool that has only relays. The
 //! limits of the provider apply to all of its sites together. A site exists while it has jobs, connections or
 //! postponed jobs. So when postponed jobs return, the site still knows how slow it was.
 
 mod circuit_breaker;
+pub(crate) mod claim;
 mod fair_queue;
 pub(crate) mod misnamed;
 pub(crate) mod postponing;
 pub(crate) mod session_count;
+mod source_choice;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Class, Path};
+use model::{Class, Provider};
 use parking_lot::{Mutex, MutexGuard};
 use routing::Route;
 use throttle::Waiter;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::claim::SiteSource;
 use self::fair_queue::FairQueue;
 use self::postponing::{MinDelays, Postponing};
 use self::session_count::{ConnectLimit, SessionState, Sessions};
-use crate::config::{Limits, Transport};
+use self::source_choice::SourceChoice;
+use crate::config::Transport;
 use crate::job::ActiveJob;
 use crate::job::window::Stay;
+use crate::sources::pools::{ActivePool, Placement};
 
 /// One set of mail exchangers.
 pub(crate) struct Site {
     pub(crate) route: Arc<Route>,
-    pub(crate) path: Path,
-    pub(crate) limits: Limits,
+    pub(crate) pool: Arc<ActivePool>,
+    /// The sources of `pool`, in its order.
+    pub(crate) sources: Vec<SiteSource>,
     pub(crate) transport: Transport,
     state: Mutex<State>,
     arrived: Notify,
@@ -48,22 +55,35 @@ struct State {
     /// How many waiting jobs the site keeps while it is slow.
     share: usize,
     sessions: Sessions,
+    choice: SourceChoice,
 }
 
 impl Site {
     /// A site without jobs or connections.
-    pub(crate) fn new(route: Arc<Route>, path: Path, limits: Limits, transport: Transport) -> Self {
+    pub(crate) fn new(
+        placement: Placement,
+        sources: Vec<SiteSource>,
+        transport: Transport,
+    ) -> Self {
+        let Placement { route, pool } = placement;
+        let choice = SourceChoice::new(sources.iter().map(|source| source.weight));
         Self {
             route,
-            path,
-            limits,
+            pool,
+            sources,
             transport,
             state: Mutex::new(State {
                 share: usize::MAX,
+                choice,
                 ..State::default()
             }),
             arrived: Notify::new(),
         }
+    }
+
+    /// The provider that runs the mail exchangers, or the relay.
+    pub(crate) fn provider(&self) -> &Provider {
+        self.route.provider()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -224,7 +244,7 @@ impl Site {
     /// Adds a session if the waiting jobs need one. On `true`, the caller must start it.
     pub(crate) fn try_add_session(&self) -> bool {
         let mut state = self.lock();
-        let (waiting, max) = (state.waiting.len(), self.limits.connections);
+        let (waiting, max) = (state.waiting.len(), self.max_connections());
         state.sessions.try_add(waiting, max, Instant::now())
     }
 
@@ -266,7 +286,7 @@ impl Site {
     /// What prevents more connections.
     pub(crate) fn connect_limit(&self) -> Option<ConnectLimit> {
         let sessions = &self.lock().sessions;
-        sessions.connect_limit(self.limits.connections, Instant::now())
+        sessions.connect_limit(self.max_connections(), Instant::now())
     }
 
     /// Whether the site can be removed: it has no jobs, no sessions, and no state that later jobs

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use model::Path;
 use parking_lot::{Mutex, MutexGuard};
-use routing::Route;
 use runtime::Tasks;
 use throttle::Reason;
 
@@ -20,9 +18,12 @@ use crate::metrics::Tally;
 use crate::session::sender::Sender;
 use crate::session::{self, open};
 use crate::site::Site;
+use crate::site::claim::SiteSource;
 use crate::site::misnamed::MisnamedProviders;
 use crate::site::postponing::MinDelays;
 use crate::site::session_count::SessionState;
+use crate::sources::outlet::Outlet;
+use crate::sources::pools::{ActivePool, Placement, Pools};
 
 /// The slow window, for jobs that stay for long, is 1/`SLOW_SHARE` of the worker's whole window.
 pub(crate) const SLOW_SHARE: usize = 3;
@@ -37,8 +38,8 @@ const SITE_SHARE: usize = 40;
 /// If as many jobs as 1/`BACKLOG_SHARE` of the whole window wait for a site, further jobs for it may go to the slow window at once.
 const BACKLOG_SHARE: usize = 400;
 
-/// Mail to the same hosts that is sent the same way shares a site.
-type ByKey = HashMap<(routing::Site, Transport), Arc<Site>>;
+/// Mail to the same hosts that is sent the same way, from the same pool, shares a site.
+type ByKey = HashMap<(routing::Site, Transport, Arc<ActivePool>), Arc<Site>>;
 
 /// Every site; cheap to clone.
 #[derive(Clone)]
@@ -81,9 +82,10 @@ impl Sites {
         self.slow.clone()
     }
 
-    /// Queues a job for the site of `route`, and opens one more connection if the site needs it. At shutdown the job goes
+    /// Queues a job for the site of `placement`, and opens one more connection if the site needs it. At shutdown the job goes
     /// back to the queue.
-    pub(crate) fn push(&self, route: Arc<Route>, active: ActiveJob) {
+    pub(crate) fn push(&self, placement: Placement, active: ActiveJob) {
+        let Placement { route, pool } = &placement;
         self.misnamed
             .check(active.job.destination(), route.provider());
         let mut by_key = self.lock();
@@ -93,8 +95,8 @@ impl Sites {
         }
         let transport = self.transport.of(route.provider(), &active.job);
         let site = by_key
-            .entry((route.site().clone(), transport))
-            .or_insert_with(|| Arc::new(self.site(route, transport)));
+            .entry((route.site().clone(), transport, Arc::clone(pool)))
+            .or_insert_with(|| Arc::new(self.site(placement, transport)));
         let delay = site.known_delay();
         self.choose_window(site, &active, delay);
         site.push_back(active);
@@ -126,9 +128,9 @@ impl Sites {
         self.lock().values().map(Arc::clone).collect()
     }
 
-    /// Whether mail of `site` waits for a token or for a connection. All workers share these.
-    pub(crate) fn bottleneck(&self, site: &Site) -> Option<Reason> {
-        self.sender.throttle.bottleneck(&site.path)
+    /// Whether mail from `source` waits for a token or for a connection. All workers share these.
+    pub(crate) fn bottleneck(&self, source: &SiteSource) -> Option<Reason> {
+        self.sender.throttle.bottleneck(&source.path)
     }
 
     /// Whether one more job fits into the slow window beside all that slow sites may keep.
@@ -149,7 +151,7 @@ impl Sites {
             return;
         }
         for site in self.all() {
-            let provider = &site.path.provider;
+            let provider = site.provider();
             for active in site.take(|active| orders.cancels(&active.job)) {
                 let cancelled = Judge::cancelled(&active.job, self.sender.clock.now());
                 self.sender.settle(active, Box::new(cancelled));
@@ -162,6 +164,24 @@ impl Sites {
                 self.postpone(active, time);
             }
         }
+    }
+
+    /// Removes the waiting jobs that must be screened and placed again: the pools have changed, their fallback is due
+    /// or down, or they have ended while no source works.
+    pub(crate) fn take_misplaced(&self, pools: &Pools) -> Vec<ActiveJob> {
+        let (now, mut misplaced) = (self.sender.clock.now(), Vec::new());
+        for site in self.all() {
+            let (pool, is_down) = (&site.pool, site.pool.is_down());
+            if pool.revision != pools.revision || is_down && pool.is_fallback() {
+                misplaced.extend(site.take_all());
+            } else if is_down || pool.has_fallback() {
+                misplaced.extend(site.take(|ActiveJob { job, .. }| {
+                    pool.fallback_for(job, now).is_some()
+                        || is_down && self.sender.screen.screen(job).is_some()
+                }));
+            }
+        }
+        misplaced
     }
 
     pub(crate) fn remove_unused(&self) {
@@ -197,7 +217,7 @@ impl Sites {
             );
             let postponed = self.postpone_above_share(&site, base);
             if postponed > 0 {
-                tracing::info!(provider = %site.path.provider, jobs = postponed, ?base, "site is slow, jobs postponed");
+                tracing::info!(provider = %site.provider(), jobs = postponed, ?base, "site is slow, jobs postponed");
             }
         }
     }
@@ -273,15 +293,20 @@ impl Sites {
         }
     }
 
-    fn site(&self, route: Arc<Route>, transport: Transport) -> Site {
-        let source = self.sender.source().clone();
-        let path = Path {
-            provider: route.provider().clone(),
-            source,
+    fn site(&self, placement: Placement, transport: Transport) -> Site {
+        let provider = placement.route.provider();
+        let source = |(outlet, weight): &(Arc<Outlet>, u32)| {
+            let path = outlet.connector.path(provider);
+            SiteSource {
+                outlet: Arc::clone(outlet),
+                weight: *weight,
+                limits: self.limits.of(&path.provider),
+                path,
+            }
         };
-        let limits = self.limits.of(&path.provider);
-        self.tally().expect_mail_for(&path.provider);
-        Site::new(route, path, limits, transport)
+        let sources = placement.pool.members.iter().map(source).collect();
+        self.tally().expect_mail_for(provider);
+        Site::new(placement, sources, transport)
     }
 
     fn open_session(&self, site: Arc<Site>) {
@@ -289,7 +314,7 @@ impl Sites {
         self.tasks.spawn("session", async move {
             let serving = AssertUnwindSafe(this.serve(&site));
             if serving.catch_unwind().await.is_err() {
-                tracing::error!(provider = %site.path.provider, "session panicked, opening another");
+                tracing::error!(provider = %site.provider(), "session panicked, opening another");
             }
             this.session_ended(&site);
         });
@@ -316,7 +341,11 @@ impl Sites {
         } else if site.try_add_session() {
             self.open_session(Arc::clone(site));
         } else if site.is_unused() {
-            by_key.remove(&(site.route.site().clone(), site.transport));
+            by_key.remove(&(
+                site.route.site().clone(),
+                site.transport,
+                Arc::clone(&site.pool),
+            ));
         }
     }
 

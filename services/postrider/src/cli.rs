@@ -13,6 +13,7 @@ use clap::{Parser, Subcommand};
 use runtime::{Shutdown, Tasks};
 use telemetry::Telemetry;
 
+use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, send, status, suppression, suspend, tenant, top,
     why,
@@ -130,8 +131,14 @@ enum Client {
     Tenant(tenant::TenantArgs),
     /// Manage API keys.
     Key(key::KeyArgs),
-    /// Apply tenants, domains, API keys and quotas from a file. Print the differences first.
+    /// Apply tenants, domains, API keys, sources and pools from a file. Print the differences first.
     Apply(apply::ApplyArgs),
+    /// Send mail through another mail server (a smart host).
+    Relay(relay::RelayArgs),
+    /// Manage the addresses that mail leaves from.
+    Source(Box<source::SourceArgs>),
+    /// Manage IP pools, and the rules that choose them.
+    Pool(Box<pool::PoolArgs>),
     /// Show how much mail waits, and what holds it back.
     Top(top::TopArgs),
     /// Show what a message waits for, and what would speed it up.
@@ -271,6 +278,9 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Tenant(args) => tenant::run(args).await,
         Client::Key(args) => key::run(args).await,
         Client::Apply(args) => apply::run(args).await,
+        Client::Relay(args) => relay::run(args).await,
+        Client::Source(args) => source::run(args).await,
+        Client::Pool(args) => pool::run(args).await,
         Client::Top(args) => top::run(args).await,
         Client::Why(args) => why::run(args).await,
         Client::Suspend(args) => suspend::suspend(args).await,

@@ -5,6 +5,7 @@
 mod files;
 mod network;
 mod servers;
+mod sources;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -72,7 +73,7 @@ pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<Ex
     let (queue, redis, network) = tokio::join!(
         with_timeout("nats", servers::nats(config)),
         with_timeout("redis", servers::redis(config)),
-        network::check(config, &args.to),
+        ways_out(config, &args.to),
     );
     let parts = [files::check(config), queue, redis, network];
     let findings: Vec<Finding> = parts.into_iter().flatten().collect();
@@ -92,6 +93,19 @@ pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<Ex
         true => ExitCode::FAILURE,
         false => ExitCode::SUCCESS,
     })
+}
+
+/// Checks the sources and relays, and this machine's own address if mail leaves from it.
+async fn ways_out(config: &Config, to: &Domain) -> Vec<Finding> {
+    let plan = sources::plan(config).await;
+    let own = async {
+        match sources::uses_own_source(&plan) {
+            true => network::check(config, to).await,
+            false => Vec::new(),
+        }
+    };
+    let (own, added) = tokio::join!(own, sources::check(config, &plan));
+    own.into_iter().chain(added).collect()
 }
 
 async fn with_timeout(

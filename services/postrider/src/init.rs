@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use model::Domain;
+use model::{Domain, Endpoint};
 
 use self::answers::Answers;
 use self::machine::Machine;
@@ -36,6 +36,10 @@ pub(crate) struct InitArgs {
     /// The public IPv4 address of this machine.
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<Ipv4Addr>,
+
+    /// Send all mail through this relay, such as smtp.example.com:587. Use it if outgoing port 25 is blocked.
+    #[arg(long, value_name = "HOST:PORT")]
+    relay: Option<Endpoint>,
 
     /// The user that the services run as. It must exist.
     #[arg(long, value_name = "USER", default_value = "postrider")]

@@ -8,22 +8,49 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::proxy::Proxy;
+
 /// How long one family has before the other one is tried too (RFC 8305 section 5, Connection Attempt Delay).
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// From where to dial, to which port, and for how long.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Dialler {
     pub(crate) port: u16,
     /// The local address. It cannot reach addresses of the other family.
     pub(crate) source: Option<IpAddr>,
+    pub(crate) proxy: Option<Arc<Proxy>>,
     pub(crate) timeout: Duration,
+}
+
+/// Why a source cannot reach any destination.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct SourceFault(pub(crate) String);
+
+impl SourceFault {
+    /// The fault if binding `address` failed with `error`. `None` if the machine only lacks ports or files.
+    pub(crate) fn of_bind(address: IpAddr, error: &io::Error) -> Option<Self> {
+        let is_missing = error.kind() == io::ErrorKind::AddrNotAvailable;
+        is_missing.then(|| {
+            Self(format!(
+                "{address} is not an address of the worker's machine"
+            ))
+        })
+    }
+}
+
+impl From<SourceFault> for io::Error {
+    fn from(fault: SourceFault) -> Self {
+        Self::other(fault)
+    }
 }
 
 /// A dialled address and the result.
@@ -32,19 +59,29 @@ pub(crate) type Dialled = (IpAddr, io::Result<TcpStream>);
 impl Dialler {
     /// Whether the source address, if there is one, has the family of `address`.
     pub(crate) fn reaches(&self, address: IpAddr) -> bool {
+        if let Some(proxy) = &self.proxy {
+            return proxy.reaches(address);
+        }
         let family = self.source.map(|source| source.is_ipv4());
         family.is_none_or(|is_ipv4| is_ipv4 == address.is_ipv4())
     }
 
-    /// Dials one address.
+    /// Dials one address. The error may hold a [`SourceFault`].
     pub(crate) async fn dial(self, address: IpAddr) -> io::Result<TcpStream> {
+        if let Some(proxy) = &self.proxy {
+            return proxy
+                .dial(SocketAddr::new(address, self.port), self.timeout)
+                .await;
+        }
         let socket = if address.is_ipv4() {
             TcpSocket::new_v4()?
         } else {
             TcpSocket::new_v6()?
         };
         if let Some(source) = self.source {
-            socket.bind(SocketAddr::new(source, 0))?;
+            let bound = socket.bind(SocketAddr::new(source, 0));
+            bound
+                .map_err(|error| SourceFault::of_bind(source, &error).map_or(error, Into::into))?;
         }
         // Small commands must not wait for the acknowledgement of earlier ones.
         socket.set_nodelay(true)?;
@@ -109,7 +146,7 @@ impl Race {
         let Some(address) = at.and_then(|at| self.waiting.remove(at)) else {
             return;
         };
-        let dialler = self.dialler;
+        let dialler = self.dialler.clone();
         self.in_progress.push(address);
         self.dialling.push(Box::pin(
             async move { (address, dialler.dial(address).await) },
@@ -159,6 +196,7 @@ mod tests {
         Dialler {
             port,
             source: None,
+            proxy: None,
             timeout: Duration::from_secs(2),
         }
     }
@@ -227,7 +265,7 @@ mod tests {
             ..dialler(port)
         };
         let begun = Instant::now();
-        let mut race = Race::new(short, [V4, V4, V4]);
+        let mut race = Race::new(short.clone(), [V4, V4, V4]);
         let mut budget = 2;
         while race.next(&mut budget).await.is_some() {}
         assert_eq!((budget, race.waiting.len()), (0, 1));

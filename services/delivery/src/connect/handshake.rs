@@ -53,7 +53,7 @@ impl Connector {
                 Err(failure) => failure,
             };
             options = match (transport.security, fallback(&failure, &options)) {
-                (Security::Opportunistic, Some(fallback)) => fallback,
+                (Security::Opportunistic, Some(fallback)) if !self.requires_tls() => fallback,
                 _ => return Err(failure),
             };
             tracing::debug!(host = hop.mx_host, error = %error_chain(&failure), "session not opened, trying a simpler one");
@@ -69,11 +69,15 @@ impl Connector {
             ..options.timeouts
         };
         options.framing = transport.framing;
-        options.tls = match transport.security {
-            Security::Opportunistic | Security::RequireTlsExtension => TlsMode::Opportunistic,
-            Security::Required => TlsMode::Required,
-        };
+        if transport.security == Security::Required && !self.requires_tls() {
+            options.tls = TlsMode::Required;
+        }
         options
+    }
+
+    /// Whether the source is a relay that must have verified TLS, whatever the mail needs.
+    pub(super) fn requires_tls(&self) -> bool {
+        self.options.tls != TlsMode::Opportunistic
     }
 }
 

@@ -3,8 +3,9 @@
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
-use model::{Clock, Domain};
+use model::{Clock, Domain, SourceRecord};
 use routing::{Route, RouteError};
+use signing::Sealer;
 use smtp::client::Framing;
 
 use super::Connector;
@@ -25,6 +26,17 @@ impl Probe {
     ) -> anyhow::Result<Self> {
         let connector = connector(config, clock, host_name)?;
         Ok(Self { connector })
+    }
+
+    /// Tests `source` in place of the source in the configuration. `sealer` decrypts its password.
+    pub fn of_source(&self, source: &SourceRecord, sealer: Option<&Sealer>) -> Self {
+        let connector = self.connector.of_source(source, sealer);
+        Self { connector }
+    }
+
+    /// Tests the source without a recipient: its address, or the login at its proxy or relay.
+    pub async fn check_source(&self) -> Result<(), String> {
+        self.connector.check().await.map_err(|fault| fault.0)
     }
 
     /// The name that the worker sends in EHLO.

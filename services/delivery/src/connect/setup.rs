@@ -13,6 +13,7 @@ use smtp::client::{self, Options, TlsSettings};
 use super::Connector;
 use super::hosts::Hosts;
 use super::open_files::Files;
+use super::source::Via;
 use crate::config::{Config, Timeouts, ehlo_name};
 
 /// Builds the connector. Fails if a configured name, file or source address cannot be used.
@@ -75,6 +76,7 @@ pub(crate) fn connector(
         mx_port: config.mx_port,
         source: config.source.clone(),
         source_address: config.source_address,
+        via: Via::Direct,
         timeouts: config.timeouts,
         options: Options {
             timeouts,

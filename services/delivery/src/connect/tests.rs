@@ -52,6 +52,7 @@ fn connector(port: u16) -> Connector {
         mx_port: port,
         source: "default".parse().unwrap(),
         source_address: None,
+        via: Via::Direct,
         timeouts: Timeouts {
             connect: Duration::from_secs(5),
             reply: Duration::from_secs(5),

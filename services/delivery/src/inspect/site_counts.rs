@@ -12,7 +12,7 @@ use runtime::Shutdown;
 use telemetry::Metrics;
 
 use super::limit;
-use crate::metrics::{CONNECTIONS, WAITING};
+use crate::metrics::{CONNECTIONS, SOURCE_CONNECTIONS, WAITING};
 use crate::sites::Sites;
 
 /// How often the sites are sampled.
@@ -24,15 +24,23 @@ struct SiteCounts {
     /// Waiting jobs, by provider and by the limit that delays them.
     waiting: BTreeMap<(String, &'static str), usize>,
     connections: BTreeMap<String, u32>,
+    /// Connections by the source's name.
+    by_source: BTreeMap<String, u32>,
 }
 
 impl SiteCounts {
     fn of(sites: &Sites) -> Self {
         let mut counts = Self::default();
         for site in sites.all() {
-            let provider = sites.tally().label(&site.path.provider).to_owned();
+            let provider = sites.tally().label(site.provider()).to_owned();
             let connections = counts.connections.entry(provider.clone()).or_default();
             *connections += site.connections();
+            for (source, open) in site.connections_by_source() {
+                *counts
+                    .by_source
+                    .entry(source.path.source.to_string())
+                    .or_default() += open;
+            }
             let limit = name(limit(sites, &site).0);
             *counts.waiting.entry((provider, limit)).or_default() += site.waiting();
         }
@@ -44,6 +52,7 @@ fn name(limit: Limit) -> &'static str {
     match limit {
         Limit::Rate => "rate",
         Limit::Connections => "connections",
+        Limit::Source => "source",
         Limit::CircuitBreaker => "circuit_breaker",
         // A worker cannot detect these limits.
         Limit::Unspecified | Limit::Provider | Limit::NoWorker | Limit::Suspended | Limit::Time => {
@@ -65,6 +74,12 @@ pub(crate) async fn follow(metrics: Metrics, sites: Sites, shutdown: Shutdown) {
     metrics.observe(&CONNECTIONS, move |connections| {
         for (provider, count) in &lock(&snapshot).connections {
             connections.set(f64::from(*count), &[provider]);
+        }
+    });
+    let snapshot = Arc::clone(&last);
+    metrics.observe(&SOURCE_CONNECTIONS, move |connections| {
+        for (source, count) in &lock(&snapshot).by_source {
+            connections.set(f64::from(*count), &[source]);
         }
     });
     while !shutdown.is_requested() {

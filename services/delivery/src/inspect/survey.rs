@@ -42,7 +42,7 @@ struct ProviderRow {
 
 impl Survey {
     pub(super) fn add_site(&mut self, site: &Site, limit: (Limit, String)) {
-        let (provider, mut waiting) = (&site.path.provider, 0);
+        let (provider, mut waiting) = (site.provider(), 0);
         site.inspect(|active| {
             let domain = active.job.destination();
             waiting += 1;

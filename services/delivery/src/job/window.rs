@@ -6,6 +6,7 @@
 //!
 //! In a lane that belongs to one provider, jobs stay in the window and are never postponed. The jobs behind them go to
 //! the same provider, so they block no other mail (ADR 3). While its window is full, such a stream is not pulled.
+//! That holds only while there is one pool: otherwise the jobs behind them may have other limits (ADR 51).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! Screens a pulled job, finds its route and passes it to its site.
+//! Screens a pulled job, finds its pool and route, and passes it to its site.
 //!
 //! Invariant: only a completion record makes the worker drop a job. A schedule of the same job does
 //! not, because a nats-server can show a schedule that no longer exists (ADR 4).
@@ -14,7 +14,7 @@ use futures_util::FutureExt as _;
 use history::History;
 use model::{Clock, Job, Provider, Timestamp, Verdict};
 use queue::{Blobs, Publisher, Pulled, QueueError, ScheduledBatch};
-use routing::{Route, RouteError, Routing};
+use routing::{RouteError, Routing};
 use tokio::sync::watch;
 
 use crate::job::custody::Custody;
@@ -25,10 +25,14 @@ use crate::job::{ActiveJob, Times};
 use crate::judge::{AttemptResult, Judge, Judgement};
 use crate::settle::Settler;
 use crate::sites::Sites;
+use crate::sources::Sources;
+use crate::sources::pools::{NotPlaced, Placement};
 
 /// The delay before an unreadable job is redelivered. A newer build may be able to read it.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
+/// The delay of a job whose pool this worker does not know.
+const UNKNOWN_POOL_DELAY: Duration = Duration::from_secs(10);
 /// The delay before a job is redelivered if a duplicate of it is in progress in this worker.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The minimum age of a possible duplicate before its completion record is looked up.
@@ -45,6 +49,7 @@ const COMPLETION_PAUSES: [Duration; 3] = [
 /// Screens jobs; one for the whole worker.
 pub(crate) struct Intake {
     pub(crate) routing: Arc<Routing>,
+    pub(crate) sources: Arc<Sources>,
     pub(crate) history: History,
     pub(crate) publisher: Publisher,
     pub(crate) settler: Arc<Settler>,
@@ -61,8 +66,8 @@ pub(crate) struct Intake {
 
 /// What to do with a pulled job.
 enum Next {
-    /// Send it by this route.
-    Send(Arc<Route>),
+    /// Send it by this route, from this pool.
+    Send(Placement),
     /// End or defer it without sending it.
     Settle(Box<Judgement>),
     /// An earlier run of it had ended with this event.
@@ -89,9 +94,13 @@ impl Intake {
     /// Passes a pulled job to its site, or settles, postpones or returns it. A panic during
     /// screening quarantines the job.
     pub(crate) async fn take(&self, pulled: Pulled, occupancy: Occupancy) {
-        let Some(active) = self.read(pulled, occupancy).await else {
-            return;
-        };
+        if let Some(active) = self.read(pulled, occupancy).await {
+            self.dispatch(active).await;
+        }
+    }
+
+    /// Like [`take`](Self::take), for a job that is in progress already.
+    pub(crate) async fn dispatch(&self, active: ActiveJob) {
         let decided = AssertUnwindSafe(self.decide(&active)).catch_unwind().await;
         let next = decided.unwrap_or_else(|_| {
             tracing::error!(job = %active.job.id, "screening panicked, quarantining the job");
@@ -100,7 +109,7 @@ impl Intake {
         });
         let job = active.job.id;
         match next {
-            Next::Send(route) => self.sites.push(route, active),
+            Next::Send(placement) => self.sites.push(placement, active),
             Next::Settle(judgement) => Box::pin(self.settler.settle(active, judgement)).await,
             Next::Ended(event) => {
                 tracing::info!(%job, "job had ended before, recording its outcome again");
@@ -121,15 +130,20 @@ impl Intake {
             // A cancellation made the job due, and has not reached this worker yet.
             return Next::Postpone(early);
         }
-        match self.routing.resolve(active.job.destination()).await {
-            Ok(route) => {
+        let pools = self.sources.pools();
+        match pools
+            .place(&active.job, &self.routing, self.clock.now())
+            .await
+        {
+            Ok(placement) => {
                 let orders = self.screen.orders.current();
-                match orders.suspended_for(&active.job, route.provider()) {
+                match orders.suspended_for(&active.job, placement.route.provider()) {
                     Some(time) => Next::Postpone(time),
-                    None => Next::Send(route),
+                    None => Next::Send(placement),
                 }
             }
-            Err(error) => self.unroutable(&active.job, &error),
+            Err(NotPlaced::Unroutable(error)) => self.unroutable(&active.job, &error),
+            Err(NotPlaced::UnknownPool) => Next::Postpone(UNKNOWN_POOL_DELAY),
         }
     }
 

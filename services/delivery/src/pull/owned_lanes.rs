@@ -33,6 +33,8 @@ pub(crate) struct OwnedLanes {
     /// The slow window.
     slow: Window,
     owned: Vec<Lane>,
+    /// What happens to slow jobs in a provider's own lane.
+    own_lane_stay: Stay,
     /// Stops the current pull tasks.
     pulling: Shutdown,
     tasks: Tasks,
@@ -54,6 +56,7 @@ impl OwnedLanes {
             slow: intake.sites.slow(),
             intake,
             owned: Vec::new(),
+            own_lane_stay: Stay::Unbounded,
             pulling: tasks.shutdown().child(),
             tasks: tasks.clone(),
         }
@@ -67,6 +70,7 @@ impl OwnedLanes {
             self.rebalance(members.own_id(), &workers);
             tokio::select! {
                 changed = alive.changed() => changed.context("follow the other workers")?,
+                () = self.pools_changed() => {}
                 () = self.tasks.shutdown().requested() => break,
             }
             tokio::time::sleep(REBALANCE_DELAY).await;
@@ -75,15 +79,32 @@ impl OwnedLanes {
         Ok(())
     }
 
+    /// With several pools, the jobs of one must not fill the window of a provider's own lane. So they are postponed.
+    fn wanted_stay(&self) -> Stay {
+        match self.intake.sources.pools().has_one_pool() {
+            true => Stay::Unbounded,
+            false => Stay::Bounded,
+        }
+    }
+
+    /// Resolves when the pull tasks no longer fit the pools.
+    async fn pools_changed(&self) {
+        while self.wanted_stay() == self.own_lane_stay {
+            tokio::time::sleep(MOVE_INTERVAL).await;
+        }
+    }
+
     /// Pulls exactly the lanes that the worker `own` owns among `workers`. Pulled jobs stay in
     /// progress, except those that `Sites::give_back_provider_lane_jobs` returns. An unreachable
     /// stream does not block other streams.
     fn rebalance(&mut self, own: &str, workers: &BTreeSet<String>) {
         let owned = self.queue.lanes().owned_by(own, workers);
         let lanes: Vec<Lane> = owned.into_iter().cloned().collect();
-        if lanes == self.owned {
+        let stay = self.wanted_stay();
+        if lanes == self.owned && stay == self.own_lane_stay {
             return;
         }
+        self.own_lane_stay = stay;
         self.pulling.request();
         self.pulling = self.tasks.shutdown().child();
         self.intake.sites.give_back_provider_lane_jobs();
@@ -103,7 +124,7 @@ impl OwnedLanes {
         let mut pullers = Vec::new();
         for lane in lanes {
             let stay = match lane.owner() {
-                Some(_) => Stay::Unbounded,
+                Some(_) => self.own_lane_stay,
                 None => Stay::Bounded,
             };
             for class in Class::ALL {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use model::{BounceClass, Sabotage};
+use model::{BounceClass, Sabotage, Source};
 use smtp::client::{self, Content, Envelope, Party, SessionError, Transaction, Verb};
 
 use super::outgoing::{Outgoing, panicked, unsigned};
@@ -68,14 +68,16 @@ async fn send(
     let result = transact(sender, connection, outgoing, &signatures, next).await;
     update_host(sender, connection, &result);
     connection.has_answered_ahead |= was_ahead && result.is_ok();
-    if needs_new_connection(connection, &result, is_first) {
+    if needs_new_connection(connection, &result, is_first)
+        || has_lost_source(sender, site, &connection.hop.source, &result).await
+    {
         return Disposition::PutBack;
     }
     let result = match attempt_result(sender, site, connection, outgoing, result) {
         Ok(result) => result,
         Err(disposition) => return disposition,
     };
-    let (job, provider) = (&outgoing.active.job, &site.path.provider);
+    let (job, provider) = (&outgoing.active.job, &connection.hop.provider);
     let (hop, now) = (Some(connection.hop.clone()), sender.clock.now());
     let judgement = sender.judge.judge(job, provider, result, hop, now);
     reroute::reroute(sender, site, connection, outgoing, &judgement)
@@ -107,7 +109,7 @@ async fn check_sendable(
 
 /// Records what a transaction shows about the mail exchanger.
 fn update_host(sender: &Sender, connection: &mut Connection, result: &TransactionResult) {
-    let (hosts, host) = (&sender.connector.hosts, &connection.hop.mx_host);
+    let (hosts, host) = (&sender.hosts, &connection.hop.mx_host);
     if matches!(result, Ok(client::Outcome::Delivered(_))) {
         connection.delivered += 1;
         hosts.succeeded(host);
@@ -132,6 +134,29 @@ fn needs_new_connection(
     // A new connection that ends counts as an attempt. Otherwise the job could loop for ever.
     loses_commands(connection, result)
         || (is_first == IsFirst::No && ended_between_messages(result))
+}
+
+/// Whether the connection broke because its source has stopped working, and the server cannot have the message.
+async fn has_lost_source(
+    sender: &Sender,
+    site: &Site,
+    source: &Source,
+    result: &TransactionResult,
+) -> bool {
+    let is_cut_off = result.as_ref().is_err_and(|error| {
+        let is_silent = matches!(
+            error,
+            SessionError::Closed { .. } | SessionError::Io { .. } | SessionError::Timeout { .. }
+        );
+        is_silent && !error.is_ambiguous()
+    });
+    let Some(outlet) = site.pool.outlet(source).filter(|_| is_cut_off) else {
+        return false;
+    };
+    tokio::select! {
+        is_to_blame = Box::pin(outlet.is_to_blame(sender.clock.now())) => is_to_blame,
+        () = sender.shutdown().requested() => false,
+    }
 }
 
 /// The result to judge. If the transaction is no attempt, the error says what to do with the job.
@@ -205,7 +230,12 @@ fn ended_between_messages(result: &TransactionResult) -> bool {
         Err(SessionError::Timeout { verb } | SessionError::Protocol { verb, .. }) => {
             *verb == Verb::Rset
         }
-        Err(SessionError::Refused { .. } | SessionError::Tls(_) | SessionError::Fenced) => false,
+        Err(
+            SessionError::Refused { .. }
+            | SessionError::NoLogin(_)
+            | SessionError::Tls(_)
+            | SessionError::Fenced,
+        ) => false,
     }
 }
 
@@ -258,9 +288,9 @@ fn session_failure(error: &SessionError) -> AttemptResult {
         SessionError::Closed { .. }
         | SessionError::Io { .. }
         | SessionError::Stale { reply: None } => BounceClass::Connect,
-        SessionError::Refused { .. } | SessionError::Stale { reply: Some(_) } => {
-            BounceClass::RemoteSystem
-        }
+        SessionError::Refused { .. }
+        | SessionError::NoLogin(_)
+        | SessionError::Stale { reply: Some(_) } => BounceClass::RemoteSystem,
         SessionError::Fenced => BounceClass::Undetermined,
     };
     AttemptResult::soft(class, error_chain(error))

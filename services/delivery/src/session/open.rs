@@ -4,21 +4,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
-use throttle::{Reason, SlotGuard, Waiter};
+use throttle::SlotGuard;
 
+use super::admit::admit;
 use super::sender::Sender;
-use crate::connect::{Connection, NotConnected};
+use crate::connect::dial::SourceFault;
+use crate::connect::{Blame, Connection, NotConnected};
 use crate::judge::AttemptResult;
 use crate::site::Site;
+use crate::site::claim::Claim;
 use crate::site::session_count::SessionState;
 
-/// The longest that a session sleeps before it checks whether it is still needed.
-const MAX_SLOT_SLEEP: Duration = Duration::from_secs(1);
 /// If connecting takes longer than this, the site may start other sessions.
 const SLOW_CONNECT: Duration = Duration::from_secs(5);
 
-/// An open connection and its slot.
+/// An open connection, its source and its slot.
 pub(crate) struct AdmittedConnection {
+    pub(crate) claim: Claim,
     pub(crate) slot: SlotGuard,
     pub(crate) connection: Connection,
     /// When connecting began and ended.
@@ -28,22 +30,41 @@ pub(crate) struct AdmittedConnection {
 /// Opens a connection to `site`. `None` if it is no longer needed, if connecting fails, or at
 /// shutdown.
 pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedConnection> {
-    let slot = admit(sender, site).await?;
+    let (mut claim, slot) = admit(sender, site).await?;
     let begun = sender.clock.now();
-    let connecting = sender.connector.connect(&site.route, site.transport);
+    let connector = &claim.source().outlet.connector;
+    sender.settler.tally.expect_mail_on(&claim.source().path);
+    let connecting = connector.connect(&site.route, site.transport);
     let connected = tokio::select! {
         connected = track_slow_connect(site, connecting) => connected,
         // `Sites` returns the waiting jobs to the queue.
         () = sender.shutdown().requested() => return None,
     };
     match connected {
-        Ok(connection) => Some(AdmittedConnection {
-            slot,
-            connection,
-            connecting: (begun, sender.clock.now()),
-        }),
+        Ok(connection) => {
+            claim.record_connect();
+            Some(AdmittedConnection {
+                claim,
+                slot,
+                connection,
+                connecting: (begun, sender.clock.now()),
+            })
+        }
         Err(failure) => {
-            give_up(sender, site, &failure);
+            let path = &claim.source().path;
+            tracing::info!(provider = %path.provider, source = %path.source, detail = failure.detail, "no connection");
+            if let Some(reply) = failure
+                .reply
+                .as_ref()
+                .filter(|reply| reply.is_permanent() && failure.blame != Blame::Source)
+            {
+                sender
+                    .refusal_warnings
+                    .warn(&path.provider, failure.class, reply);
+            }
+            if !is_about_source(sender, site, &claim, &failure).await {
+                give_up(sender, site, &failure);
+            }
             None
         }
     }
@@ -62,40 +83,32 @@ async fn track_slow_connect<T>(site: &Site, connecting: impl Future<Output = T>)
     }
 }
 
-/// Waits for a slot. It includes the first message's token, unless another session handed it over.
-/// `None` at shutdown, if no job waits, or if all slots are in use and the site has other sessions.
-async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<SlotGuard> {
-    let limits = site.limits.shared();
-    let waiter: Arc<dyn Waiter> = site.clone();
-    while site.has_waiting() && !sender.shutdown().is_requested() {
-        let granted = tokio::select! {
-            granted = sender.throttle.slot(&site.path, &limits, &waiter) => granted,
-            () = sender.shutdown().requested() => return None,
-        };
-        let wait = match granted {
-            Ok(slot) => return Some(slot),
-            Err(wait) => wait,
-        };
-        tokio::select! {
-            () = tokio::time::sleep(wait.retry_after.min(MAX_SLOT_SLEEP)) => {}
-            () = sender.shutdown().requested() => return None,
+/// Whether the failure is about the source, so that the waiting jobs lose no attempt. Records it if so.
+async fn is_about_source(
+    sender: &Sender,
+    site: &Site,
+    claim: &Claim,
+    failure: &NotConnected,
+) -> bool {
+    let (outlet, now) = (&claim.source().outlet, sender.clock.now());
+    match failure.blame {
+        // The relay works, but takes no more connections.
+        Blame::Source if outlet.connector.relay().is_some() && claim.connections() > 0 => {
+            site.pause_connecting()
         }
-        if wait.reason == Reason::ConnectionsInUse && site.has_other_sessions() {
-            return None;
-        }
+        Blame::Source => outlet.fail(SourceFault(failure.detail.clone()), now),
+        Blame::Family => return claim.record_wrong_family(),
+        // A proxy that dies while a session opens looks like a server that hangs up.
+        Blame::Destination if failure.reply.is_none() && outlet.is_to_blame(now).await => {}
+        Blame::Destination => return claim.record_failure(),
     }
-    None
+    true
 }
 
 /// Records a failed connection. If the site has other sessions, the waiting jobs are left to them.
 /// Otherwise each waiting job is settled with a failed attempt.
 fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
     site.not_connected();
-    if let Some(reply) = failure.reply.as_ref().filter(|reply| reply.is_permanent()) {
-        let provider = &site.path.provider;
-        sender.refusal_warnings.warn(provider, failure.class, reply);
-    }
-    tracing::info!(provider = %site.path.provider, detail = failure.detail, "no connection");
     if site.has_other_sessions() {
         return;
     }
@@ -107,6 +120,7 @@ fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
             reply,
             refused_at,
             hop,
+            ..
         } = failure.clone();
         let result = AttemptResult::NotConnected {
             class,
@@ -117,7 +131,7 @@ fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
         let now = sender.clock.now();
         let judgement = sender
             .judge
-            .judge(&active.job, &site.path.provider, result, hop, now);
+            .judge(&active.job, site.provider(), result, hop, now);
         sender.settle(active, Box::new(judgement));
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn reroute(
     if reply.is_permanent() && class != BounceClass::MailboxFull {
         sender
             .refusal_warnings
-            .warn(&site.path.provider, class, reply);
+            .warn(&connection.hop.provider, class, reply);
     }
     None
 }
@@ -49,7 +49,7 @@ pub(crate) fn try_other_exchanger(
     connection: &mut Connection,
     outgoing: &Outgoing,
 ) -> Option<Disposition> {
-    let (hosts, host) = (&sender.connector.hosts, &connection.hop.mx_host);
+    let (hosts, host) = (&sender.hosts, &connection.hop.mx_host);
     hosts.failed(host);
     if outgoing.active.was_moved || !hosts.has_other(&site.route, host) {
         return None;

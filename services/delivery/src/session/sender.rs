@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Clock, Source};
+use model::Clock;
 use queue::Blobs;
 use runtime::{Shutdown, Tasks};
 use throttle::Throttle;
@@ -12,7 +12,7 @@ use verp::Keys;
 
 use super::outgoing::Hook;
 use super::refusal_warnings::RefusalWarnings;
-use crate::connect::Connector;
+use crate::connect::hosts::Hosts;
 use crate::job::ActiveJob;
 use crate::job::poison::PoisonGuard;
 use crate::job::screen::Screen;
@@ -24,7 +24,7 @@ use crate::settle::{CompletionSignal, Settler};
 
 /// The shared parts that sessions need to send mail. One per worker.
 pub(crate) struct Sender {
-    pub(crate) connector: Connector,
+    pub(crate) hosts: Hosts,
     pub(crate) throttle: Throttle,
     pub(crate) blobs: Blobs,
     pub(crate) screen: Screen,
@@ -46,11 +46,6 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Where this worker sends from.
-    pub(crate) fn source(&self) -> &Source {
-        &self.connector.source
-    }
-
     pub(crate) fn shutdown(&self) -> &Shutdown {
         self.tasks.shutdown()
     }

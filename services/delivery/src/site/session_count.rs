@@ -77,7 +77,7 @@ impl Sessions {
         let limit = match self.reachability {
             Reachability::Untried => max.min(FIRST_CONNECTIONS),
             Reachability::Answering => max,
-            Reachability::Failing => 1,
+            Reachability::Failing => max.min(1),
         };
         let stuck = self.stalled + self.slow_to_connect.min(MAX_EXTRA_CONNECTS);
         let serving = self.count.saturating_sub(stuck);

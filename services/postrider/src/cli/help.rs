@@ -25,6 +25,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["domain", "suppression", "tenant", "key", "apply"],
     ),
     (
+        "Choose where mail leaves from",
+        &["relay", "source", "pool"],
+    ),
+    (
         "Set up",
         &["init", "doctor", "config-reference", "completions"],
     ),

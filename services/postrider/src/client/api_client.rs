@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use api::v1::admin_client::AdminClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
+use api::v1::sources_client::SourcesClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::suppressions_client::SuppressionsClient;
 use api::v1::{
@@ -91,6 +92,11 @@ impl ApiClient {
     pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, WithKey>> {
         OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.Sources`.
+    pub fn sources(&self) -> SourcesClient<InterceptedService<Channel, WithKey>> {
+        SourcesClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Messages`.

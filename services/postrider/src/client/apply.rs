@@ -1,7 +1,8 @@
-//! `postrider apply`: applies the tenants, domains, keys and quotas of a file.
+//! `postrider apply`: applies the tenants, domains, keys, quotas, sources and pools of a file.
 
 mod domain;
 mod file;
+mod sources;
 mod step;
 
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ use tonic::Status;
 use tonic_types::StatusExt as _;
 
 use self::file::read;
+use self::sources::WantedSources;
 use self::step::{Known, Step, difference};
 use super::api_client::{ApiClient, refuse_flags, report};
 use super::args::{Output, ServerArgs};
@@ -27,7 +29,8 @@ pub struct ApplyArgs {
     #[command(flatten)]
     server: ServerArgs,
 
-    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys` and `quotas`.
+    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys` and `quotas`. It can also have
+    /// [[sources]], [[pools]] and [[pool_rules]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 
@@ -35,7 +38,8 @@ pub struct ApplyArgs {
     #[arg(long)]
     dry_run: bool,
 
-    /// Also remove tenants, domains and API keys that are not in the file. Those in the configuration stay.
+    /// Also remove tenants, domains and API keys that are not in the file. Those in the configuration stay. Sources and
+    /// pools are removed only if the file has their key.
     #[arg(long)]
     prune: bool,
 
@@ -46,22 +50,28 @@ pub struct ApplyArgs {
 
 /// Exit codes: 0 done, 2 the file is wrong or the API refused, 75 try again later.
 pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
-    let wanted = match read(&args.file) {
-        Ok(wanted) => wanted,
-        Err(error) => return Ok(refuse_flags(&error)),
+    let (wanted, sources) = match (read(&args.file), WantedSources::read(&args.file)) {
+        (Ok(wanted), Ok(sources)) => (wanted, sources),
+        (Err(error), _) | (_, Err(error)) => return Ok(refuse_flags(&error)),
     };
-    if args.prune && wanted.is_empty() {
+    if args.prune && wanted.is_empty() && sources.is_empty() {
         let problem = "the file has no [[tenants]], and --prune would remove every tenant; correct the file, or remove tenants with: \
                        postrider tenant remove";
         return Ok(refuse_flags(&anyhow!(problem)));
     }
     let client = ApiClient::new(&args.server)?;
-    let known = match ask(&client).await {
-        Ok(known) => known,
+    let (known, source_steps) = match tokio::try_join!(ask(&client), sources.difference(&client)) {
+        Ok(both) => both,
         Err(status) => return Ok(report(&args.server.server, &status)),
     };
     let now = SystemClock.now();
-    let steps = difference(&wanted, &known).into_iter();
+    // A file with only sources says nothing about tenants.
+    let has_tenants = !wanted.is_empty() || sources.is_empty();
+    let steps = difference(&wanted, &known)
+        .into_iter()
+        .filter(|_| has_tenants);
+    // Pools come first, so that a new tenant's first message has its pool.
+    let steps = source_steps.into_iter().map(Step::Sources).chain(steps);
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
     let (removed, mut changes): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(Step::removes);

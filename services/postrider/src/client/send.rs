@@ -78,6 +78,10 @@ pub struct SendArgs {
     #[arg(long, value_name = "NAME")]
     list: Option<String>,
 
+    /// IP pool to send from. The tenant must be allowed to name it.
+    #[arg(long, value_name = "NAME")]
+    pool: Option<String>,
+
     /// Makes the call safe to repeat for 24 hours: the same message with the same key is sent once.
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
@@ -134,6 +138,7 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         tags: args.tag.iter().map(tag).collect::<anyhow::Result<_>>()?,
         campaign: args.campaign.clone().unwrap_or_default(),
         list: args.list.clone().unwrap_or_default(),
+        pool: args.pool.clone().unwrap_or_default(),
         idempotency_key: args.idempotency_key.clone().unwrap_or_default(),
         send_at: send_at(args)?.map(api::timestamp_to_wire),
         require_tls: args.require_tls,

@@ -63,7 +63,7 @@ async fn port_25(
             "port 25",
             Grade::Bad,
             format!("cannot reach the mail exchangers of {to}: {problem}"),
-            "Check whether outgoing TCP port 25 is blocked. Many hosting companies open it only on request.",
+            "Check whether outgoing TCP port 25 is blocked. Many hosting companies open it only on request. Or send through a relay: `postrider relay set`.",
         ),
     }
 }

@@ -1,4 +1,4 @@
-//! The three things that only the operator knows. They come from flags, or from questions on a terminal.
+//! The things that only the operator knows. They come from flags, or from questions on a terminal.
 
 use std::fmt::Display;
 use std::io::{BufRead, IsTerminal as _, Write};
@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
-use model::Domain;
+use model::{Domain, Endpoint};
 
 use super::machine::{is_public, outgoing_address};
 use super::{InitArgs, Refusal};
@@ -20,6 +20,19 @@ pub(super) struct Answers {
     pub(super) hostname: Domain,
     /// The address that receivers see.
     pub(super) ip: Ipv4Addr,
+    /// The relay for all mail.
+    pub(super) relay: Option<Endpoint>,
+}
+
+/// The answer to the question for a relay: an endpoint, or "none".
+struct RelayAnswer(Option<Endpoint>);
+
+impl FromStr for RelayAnswer {
+    type Err = model::EndpointError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        (text != "none").then(|| text.parse()).transpose().map(Self)
+    }
 }
 
 impl Answers {
@@ -44,6 +57,7 @@ impl Answers {
                 domain: domain.clone(),
                 hostname: hostname.clone(),
                 ip,
+                relay: args.relay.clone(),
             });
         }
         let missing = [
@@ -88,10 +102,19 @@ impl Answers {
                 )?
             }
         };
+        // Whoever gives every answer as a flag expects no question.
+        let relay = match args.relay.is_some() || Self::from_flags(args).is_ok() {
+            true => args.relay.clone(),
+            false => {
+                let question = "Relay for all mail, if port 25 is blocked (host:port)";
+                ask::<RelayAnswer>(question, Some("none".to_owned()), input, output)?.0
+            }
+        };
         Ok(Self {
             domain,
             hostname,
             ip,
+            relay,
         })
     }
 
@@ -100,6 +123,7 @@ impl Answers {
             domain,
             hostname,
             ip,
+            ..
         } = self;
         // A name can have only one SPF record, and these two names need others.
         ensure!(
@@ -163,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_wrong_answer_is_asked_again_and_an_empty_one_takes_the_default() {
-        let mut input = "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n".as_bytes();
+        let mut input = "shop\n\nshop.example\n\n192.0.2\n192.0.2.10\n\n".as_bytes();
         let mut output = Vec::new();
         let answers = Answers::ask(&args(""), &mut input, &mut output).unwrap();
         let flags = args("--domain shop.example --hostname mail.shop.example --ip 192.0.2.10");

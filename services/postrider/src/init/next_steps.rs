@@ -3,14 +3,24 @@
 use super::answers::Answers;
 use super::files::File;
 use super::machine::Machine;
-use super::plan::{API_KEY, CONFIG, SECRET};
+use super::plan::{ADMIN_KEY, API_KEY, CONFIG, SECRET};
 
 pub(super) fn text(answers: &Answers, machine: &Machine, files: &[File]) -> String {
     let Answers {
         domain,
         hostname,
         ip,
+        relay,
     } = answers;
+    let relay = relay.as_ref().map(|relay| {
+        let admin_key = machine.config_file(ADMIN_KEY);
+        format!(
+            "\n     POSTRIDER_API_KEY=$(sudo cat {}) postrider relay set main {relay} --all-mail \\\n       \
+             --username NAME --password-file FILE\n     \
+             (also publish the SPF and DKIM records that the relay's operator names)",
+            admin_key.display()
+        )
+    });
     let start = match files.iter().any(File::differs) {
         true => {
             "sudo systemctl daemon-reload && sudo systemctl restart postrider-nats postrider-redis postrider\n     \
@@ -35,9 +45,10 @@ Next:
 
   1. {start}
   2. export POSTRIDER_API_KEY=$(sudo cat {api_key})
-     postrider domain add {domain}
+     postrider domain add {domain}{relay}
   3. sudo -u {user} postrider doctor --config {config}",
         secret = machine.config_file(SECRET).display(),
+        relay = relay.unwrap_or_default(),
         records = records(answers),
         api_key = machine.config_file(API_KEY).display(),
         user = machine.user,

@@ -17,6 +17,7 @@ use crate::local::{certificate, disk, nats, redis};
 pub(super) const CONFIG: &str = "postrider.toml";
 pub(super) const NATS_CONFIG: &str = "nats.conf";
 pub(super) const REDIS_CONFIG: &str = "redis.conf";
+pub(super) const ADMIN_KEY: &str = "admin-key";
 pub(super) const API_KEY: &str = "api-key";
 pub(super) const SECRET: &str = "secret";
 
@@ -77,7 +78,7 @@ impl Secrets {
         // The services know only the hashes of the two keys.
         let secrets = Self {
             secret: load(SECRET, service, &random_key())?,
-            admin_key: load("admin-key", Access::Operator, &random_key())?,
+            admin_key: load(ADMIN_KEY, Access::Operator, &random_key())?,
             api_key: load(API_KEY, Access::Operator, &random_key())?,
             nats_password: load("nats-password", Access::Operator, &random_key())?,
             redis_password: load("redis-password", Access::Operator, &random_key())?,

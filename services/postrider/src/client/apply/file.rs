@@ -7,6 +7,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use api::v1::{CreateKeyRequest, Quotas};
 use model::{ByteSize, Domain, KeyName, Scope, Tenant, parse_network};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::domain::WantedDomain;
 use crate::client::args::time::parse_time;
@@ -16,6 +17,13 @@ use crate::client::args::time::parse_time;
 struct RawInstallation {
     #[serde(default)]
     tenants: Vec<RawTenant>,
+    // The module `sources` reads these.
+    #[serde(default, rename = "sources")]
+    _sources: IgnoredAny,
+    #[serde(default, rename = "pools")]
+    _pools: IgnoredAny,
+    #[serde(default, rename = "pool_rules")]
+    _pool_rules: IgnoredAny,
 }
 
 #[derive(Debug, Deserialize)]

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::file::Installation;
+use super::sources::SourceStep;
 use crate::client::api_client::ApiClient;
 
 /// The current state of an installation.
@@ -35,6 +36,7 @@ pub(super) enum Step {
     RevokeKey(RevokeKeyRequest),
     RemoveDomain(RemoveDomainRequest),
     RemoveTenant(RemoveTenantRequest),
+    Sources(SourceStep),
 }
 
 /// The steps that add and change things, followed by those that remove things.
@@ -169,6 +171,7 @@ impl Step {
     /// Whether the step removes something.
     pub(super) fn removes(&self) -> bool {
         match self {
+            Self::Sources(step) => step.removes(),
             Self::RevokeKey(_) | Self::RemoveDomain(_) | Self::RemoveTenant(_) => true,
             Self::AddTenant(_)
             | Self::SetQuotas(_)
@@ -193,6 +196,7 @@ impl Step {
     /// The step in a line, for people.
     pub(super) fn text(&self) -> String {
         match self {
+            Self::Sources(step) => step.text(),
             Self::AddTenant(tenant) => {
                 let quotas = tenant.quotas.map(|quotas| shown(&quotas));
                 let bounce_mail = match tenant.without_bounce_mail {
@@ -251,6 +255,7 @@ impl Step {
     /// The step for programs.
     pub(super) fn json(&self) -> Value {
         match self {
+            Self::Sources(step) => step.json(),
             Self::AddTenant(tenant) => json!({ "change": "add", "tenant": tenant.name }),
             Self::SetQuotas(SetQuotasRequest { tenant, quotas, .. }) => {
                 let quotas = shown(&quotas.unwrap_or_default());
@@ -291,6 +296,7 @@ impl Step {
     ) -> Result<Option<CreateKeyResponse>, Status> {
         let mut admin = client.admin();
         match self {
+            Self::Sources(step) => step.make(client).await?,
             Self::AddTenant(request) => admin.add_tenant(request).await.map(drop)?,
             Self::SetQuotas(request) => admin.set_quotas(request).await.map(drop)?,
             Self::SetBounceMail(request) => admin.set_bounce_mail(request).await.map(drop)?,

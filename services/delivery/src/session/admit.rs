@@ -1,0 +1,116 @@
+//! Chooses the source of a connection, and gets its slot.
+//!
+//! The site's sources are asked in turn, and one at its limit is skipped. This gives weights, failover and overflow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use throttle::{Reason, SlotGuard, Waiter};
+use tokio::time::sleep;
+
+use super::sender::Sender;
+use crate::site::Site;
+use crate::site::claim::Claim;
+
+/// The longest that a session sleeps before it checks whether it is still needed, or has another choice.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits for a source and a slot. The slot includes the first message's token, unless another session handed it over.
+/// `None` at shutdown, if no job waits or no source works, or if all slots are in use and the site has other sessions.
+pub(super) async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
+    let admitting = async {
+        if site.sources.len() > 1
+            && let Some(admitted) = first_free(sender, site).await
+        {
+            return Some(admitted);
+        }
+        wait_for_any(sender, site).await
+    };
+    tokio::select! {
+        biased;
+        () = sender.shutdown().requested() => None,
+        admitted = admitting => admitted,
+    }
+}
+
+/// Asks for each source in turn, without waiting.
+async fn first_free(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
+    let waiter: Arc<dyn Waiter> = site.clone();
+    let mut asked = Vec::new();
+    while site.has_waiting() {
+        let claim = site.claim(|number| !asked.contains(&number))?;
+        let source = claim.source();
+        // Do not overtake sessions that wait for a token.
+        if sender.throttle.bottleneck(&source.path) != Some(Reason::RateLimited)
+            && let Ok(slot) = sender
+                .throttle
+                .open(&source.path, &source.limits.shared(), &waiter)
+                .await
+        {
+            return Some((claim, slot));
+        }
+        asked.push(claim.number);
+    }
+    None
+}
+
+/// Waits on all sources at once. Gives up if they change, so that the next session sees the new ones.
+async fn wait_for_any(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
+    let numbers = site.candidates();
+    let waits = numbers
+        .iter()
+        .map(|number| Box::pin(wait_for_slot(sender, site, *number)));
+    let waits: Vec<_> = waits.collect();
+    if waits.is_empty() {
+        return None;
+    }
+    let changed = async {
+        let is_known = |now: Vec<usize>| {
+            now.len() == numbers.len() && now.iter().all(|one| numbers.contains(one))
+        };
+        while is_known(site.candidates()) {
+            sleep(RECHECK_INTERVAL).await;
+        }
+    };
+    let (slot, first, _) = tokio::select! {
+        biased;
+        first = select_all(waits) => first,
+        () = changed => return None,
+    };
+    let slot = slot?;
+    Some((site.claim(|number| number == numbers[first])?, slot))
+}
+
+async fn wait_for_slot(sender: &Sender, site: &Arc<Site>, number: usize) -> Option<SlotGuard> {
+    let (source, waiter): (_, Arc<dyn Waiter>) = (&site.sources[number], site.clone());
+    while site.has_waiting() {
+        let limits = source.limits.shared();
+        let wait = match sender.throttle.slot(&source.path, &limits, &waiter).await {
+            Ok(slot) => return Some(slot),
+            Err(wait) => wait,
+        };
+        sleep(wait.retry_after.min(RECHECK_INTERVAL)).await;
+        if wait.reason == Reason::ConnectionsInUse && site.has_other_sessions() {
+            return None;
+        }
+    }
+    None
+}
+
+/// Resolves if a session that waits for a token should make way for a source that is not at its limit.
+pub(super) async fn other_source_is_free(sender: &Sender, site: &Site, own: &Claim) {
+    let is_free = |number: usize| {
+        number != own.number
+            && sender
+                .throttle
+                .bottleneck(&site.sources[number].path)
+                .is_none()
+    };
+    loop {
+        sleep(RECHECK_INTERVAL).await;
+        if site.candidates().into_iter().any(is_free) {
+            return;
+        }
+    }
+}

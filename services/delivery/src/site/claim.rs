@@ -1,0 +1,127 @@
+//! A site's sources, and a session's claim on one of them.
+
+use std::sync::Arc;
+
+use model::Path;
+use tokio::time::Instant;
+
+use super::Site;
+use crate::config::Limits;
+use crate::sources::outlet::Outlet;
+
+/// A source of a site's pool.
+pub(crate) struct SiteSource {
+    pub(crate) outlet: Arc<Outlet>,
+    pub(crate) weight: u32,
+    /// The path of the site's mail from this source.
+    pub(crate) path: Path,
+    pub(crate) limits: Limits,
+}
+
+impl Site {
+    /// The numbers of the sources that work.
+    fn working(&self) -> Vec<usize> {
+        let numbers = 0..self.sources.len();
+        numbers
+            .filter(|at| self.sources[*at].outlet.works())
+            .collect()
+    }
+
+    /// The numbers of the sources that the next connection may use, the best first.
+    pub(crate) fn candidates(&self) -> Vec<usize> {
+        self.lock().choice.order(self.working(), Instant::now())
+    }
+
+    /// Claims the best of the candidates that `is_eligible`.
+    pub(crate) fn claim(self: &Arc<Self>, is_eligible: impl Fn(usize) -> bool) -> Option<Claim> {
+        let mut state = self.lock();
+        let candidates = state.choice.order(self.working(), Instant::now());
+        let number = candidates.into_iter().find(|at| is_eligible(*at))?;
+        state.choice.claim(number);
+        Some(Claim {
+            site: Arc::clone(self),
+            number,
+            is_connected: false,
+        })
+    }
+
+    /// The most connections that the site opens. The heaviest source gets all that its limit allows, and the others
+    /// their share of that. More would give all sources the same share.
+    pub(crate) fn max_connections(&self) -> u32 {
+        let working = self.sources.iter().filter(|one| one.outlet.works());
+        let (weighted, heaviest) = working.fold((0, 1), |(sum, heaviest), one| {
+            let weight = u64::from(one.weight);
+            (
+                sum + u64::from(one.limits.connections) * weight,
+                weight.max(heaviest),
+            )
+        });
+        u32::try_from(weighted / heaviest).unwrap_or(u32::MAX)
+    }
+
+    /// Each source with its open connections.
+    pub(crate) fn connections_by_source(&self) -> Vec<(&SiteSource, u32)> {
+        let (state, sources) = (self.lock(), self.sources.iter().enumerate());
+        sources
+            .map(|(at, source)| (source, state.choice.connections(at)))
+            .collect()
+    }
+}
+
+/// Counts a session for its source until it is dropped.
+pub(crate) struct Claim {
+    site: Arc<Site>,
+    pub(crate) number: usize,
+    is_connected: bool,
+}
+
+impl Claim {
+    pub(crate) fn source(&self) -> &SiteSource {
+        &self.site.sources[self.number]
+    }
+
+    /// The site's open connections from the same source.
+    pub(crate) fn connections(&self) -> u32 {
+        self.site.lock().choice.connections(self.number)
+    }
+
+    pub(crate) fn record_connect(&mut self) {
+        self.is_connected = true;
+        self.site.lock().choice.record_connect(self.number);
+    }
+
+    pub(crate) fn record_message(&self) {
+        self.site.lock().choice.record_message(self.number);
+    }
+
+    /// Records a failed connection. Returns whether another source should try before it counts as an attempt.
+    pub(crate) fn record_failure(&self) -> bool {
+        let (working, choice) = (self.site.working(), &mut self.site.lock().choice);
+        choice.record_failure(self.number, &working, Instant::now())
+    }
+
+    /// Records that the site has no address in the source's family. Returns whether another source may fit. If those are
+    /// all down, the site waits for them.
+    pub(crate) fn record_wrong_family(&self) -> bool {
+        let fitting = self
+            .site
+            .lock()
+            .choice
+            .record_wrong_family(self.number, Instant::now());
+        let works = |at: &usize| self.site.sources[*at].outlet.works();
+        if !fitting.is_empty() && !fitting.iter().any(works) {
+            self.site.pause_connecting();
+        }
+        !fitting.is_empty()
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let choice = &mut self.site.lock().choice;
+        choice.release(self.number);
+        if self.is_connected {
+            choice.record_disconnect(self.number);
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! The pools at one revision of the directory, and the pool and route of a job.
+
+use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{DirectoryRecord, Job, Pool, PoolName, Source, SourcePlan, Timestamp};
+use queue::Directory;
+use routing::{Route, RouteError, Routing};
+use signing::Sealer;
+
+use super::outlet::Outlet;
+use crate::connect::Connector;
+
+/// How long a new job waits if it names a pool that this worker does not allow. Ingest has allowed it, so the worker
+/// may be behind. After that, the pool counts as removed.
+const MAX_DIRECTORY_LAG: Duration = Duration::from_secs(30);
+
+/// The sources of a pool. Two are equal only if they are the same object, so a change gives new sites.
+pub(crate) struct ActivePool {
+    /// The revision of the directory's record that it was made from.
+    pub(crate) revision: u64,
+    /// Each source with its weight. Never empty.
+    pub(crate) members: Vec<(Arc<Outlet>, u32)>,
+    role: Role,
+}
+
+enum Role {
+    Plain,
+    /// Jobs of this age go to that pool, while it works.
+    WithFallback(Duration, Arc<ActivePool>),
+    Fallback,
+}
+
+impl ActivePool {
+    /// Whether no source works.
+    pub(crate) fn is_down(&self) -> bool {
+        !self.members.iter().any(|(outlet, _)| outlet.works())
+    }
+
+    /// The source with this name.
+    pub(crate) fn outlet(&self, name: &Source) -> Option<&Arc<Outlet>> {
+        let mut outlets = self.members.iter().map(|(outlet, _)| outlet);
+        outlets.find(|outlet| outlet.name() == name)
+    }
+
+    /// Whether it is another pool's fallback.
+    pub(crate) fn is_fallback(&self) -> bool {
+        matches!(self.role, Role::Fallback)
+    }
+
+    /// Whether old jobs go elsewhere.
+    pub(crate) fn has_fallback(&self) -> bool {
+        matches!(self.role, Role::WithFallback(..))
+    }
+
+    /// The pool that takes `job` over, if it is time for that.
+    pub(crate) fn fallback_for(&self, job: &Job, now: Timestamp) -> Option<&Arc<Self>> {
+        let Role::WithFallback(after, fallback) = &self.role else {
+            return None;
+        };
+        let is_due = now >= job.send_at.unwrap_or(job.accepted_at) + *after;
+        (is_due && !fallback.is_down()).then_some(fallback)
+    }
+
+    /// The route to the first relay, if all sources are relays. Such a pool needs no DNS for its recipients.
+    fn relay_route(&self) -> Option<&Arc<Route>> {
+        let mut relays = self.members.iter().map(|(one, _)| one.connector.relay());
+        let first = relays.next()?;
+        first.filter(|_| relays.all(|relay| relay.is_some()))
+    }
+}
+
+impl PartialEq for ActivePool {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for ActivePool {}
+
+impl Hash for ActivePool {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        std::ptr::hash(self, state);
+    }
+}
+
+/// Where a job is sent to, and from.
+pub(crate) struct Placement {
+    pub(crate) route: Arc<Route>,
+    pub(crate) pool: Arc<ActivePool>,
+}
+
+/// Why a job has no placement.
+pub(crate) enum NotPlaced {
+    Unroutable(RouteError),
+    /// This worker does not know its pool. Another worker may, or this one later.
+    UnknownPool,
+}
+
+/// All pools and sources.
+pub(crate) struct Pools {
+    pub(crate) revision: u64,
+    plan: Arc<SourcePlan>,
+    /// By the name that pools use: the configured source is `default`.
+    outlets: HashMap<PoolName, Arc<Outlet>>,
+    /// Also has a pool for each source. Empty if the record cannot be read.
+    pools: HashMap<PoolName, Arc<ActivePool>>,
+}
+
+impl Pools {
+    /// Prepares the sources and pools in `directory`, beside the `configured` source.
+    pub(super) fn read(
+        directory: &Directory<DirectoryRecord>,
+        configured: &Connector,
+        sealer: Option<&Sealer>,
+    ) -> Self {
+        let read = directory.source_plan();
+        let unreadable = || (Arc::default(), directory.source_revision());
+        let (plan, revision): (Arc<SourcePlan>, u64) =
+            read.clone().unwrap_or_else(|_| unreadable());
+        let added = plan.sources.values();
+        let outlets =
+            added.map(|source| ((&source.name).into(), configured.of_source(source, sealer)));
+        let outlets = outlets.chain([(PoolName::default(), configured.clone())]);
+        let mut this = Self {
+            revision,
+            outlets: outlets
+                .map(|(name, connector)| (name, Arc::new(Outlet::new(connector))))
+                .collect(),
+            plan,
+            pools: HashMap::new(),
+        };
+        match read {
+            Ok(_) => this.pools = this.active_pools(),
+            Err(problem) => {
+                tracing::error!(%problem, "all mail waits: the sources and pools cannot be read; upgrade delivery")
+            }
+        }
+        this
+    }
+
+    fn active_pools(&self) -> HashMap<PoolName, Arc<ActivePool>> {
+        let alone = self.outlets.iter();
+        let alone =
+            alone.map(|(name, outlet)| (name.clone(), Some(self.alone(outlet, Role::Plain))));
+        let named = self.plan.pools.iter();
+        let named = named.map(|(name, pool)| (name.clone(), self.active(pool)));
+        // A pool replaces the source with its name.
+        let all: HashMap<_, _> = alone.chain(named).collect();
+        all.into_iter()
+            .filter_map(|(name, pool)| Some((name, pool?)))
+            .collect()
+    }
+
+    /// `None` if one of its sources does not exist.
+    fn active(&self, pool: &Pool) -> Option<Arc<ActivePool>> {
+        let outlet = |source: &Source| self.outlets.get(&source.into());
+        let members = pool.members.iter();
+        let members =
+            members.map(|member| Some((Arc::clone(outlet(&member.source)?), member.weight)));
+        let role = match &pool.fallback {
+            Some(fallback) => Role::WithFallback(
+                fallback.after,
+                self.alone(outlet(&fallback.source)?, Role::Fallback),
+            ),
+            None => Role::Plain,
+        };
+        Some(Arc::new(ActivePool {
+            revision: self.revision,
+            members: members.collect::<Option<_>>()?,
+            role,
+        }))
+    }
+
+    fn alone(&self, outlet: &Arc<Outlet>, role: Role) -> Arc<ActivePool> {
+        Arc::new(ActivePool {
+            revision: self.revision,
+            members: vec![(Arc::clone(outlet), 1)],
+            role,
+        })
+    }
+
+    /// All sources. Never empty.
+    pub(crate) fn outlets(&self) -> impl Iterator<Item = &Arc<Outlet>> {
+        self.outlets.values()
+    }
+
+    /// Whether all mail for a provider leaves from the same sources.
+    pub(crate) fn has_one_pool(&self) -> bool {
+        self.plan.has_one_pool()
+    }
+
+    /// Finds the pool of `job`, and the route that this pool takes.
+    pub(crate) async fn place(
+        &self,
+        job: &Job,
+        routing: &Routing,
+        now: Timestamp,
+    ) -> Result<Placement, NotPlaced> {
+        let pool = self.pools.get(&self.pool_name(job, routing, now).await?);
+        let pool = pool.ok_or(NotPlaced::UnknownPool)?;
+        let pool = Arc::clone(pool.fallback_for(job, now).unwrap_or(pool));
+        let route = match pool.relay_route() {
+            Some(relay) => Arc::clone(relay),
+            None => resolve(routing, job).await?,
+        };
+        Ok(Placement { route, pool })
+    }
+
+    /// The pool that the job names, or that of the first matching rule, or the default.
+    async fn pool_name(
+        &self,
+        job: &Job,
+        routing: &Routing,
+        now: Timestamp,
+    ) -> Result<PoolName, NotPlaced> {
+        match &job.pool {
+            Some(named) if self.plan.allows(&job.tenant, named) => return Ok(named.clone()),
+            Some(_) if now < job.accepted_at + MAX_DIRECTORY_LAG => {
+                return Err(NotPlaced::UnknownPool);
+            }
+            Some(_) | None => {}
+        }
+        for rule in self.plan.rules.iter().filter(|rule| rule.matches_job(job)) {
+            match &rule.provider {
+                Some(provider) if provider != resolve(routing, job).await?.provider() => {}
+                Some(_) | None => return Ok(rule.pool.clone()),
+            }
+        }
+        Ok(PoolName::default())
+    }
+}
+
+async fn resolve(routing: &Routing, job: &Job) -> Result<Arc<Route>, NotPlaced> {
+    let resolved = routing.resolve(job.destination()).await;
+    resolved.map_err(NotPlaced::Unroutable)
+}
