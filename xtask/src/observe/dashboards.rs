@@ -1,6 +1,7 @@
 //! The panels of each dashboard.
 
 mod overview;
+mod sources;
 
 use delivery::metrics::{
     ACTIVE_JOBS, ATTEMPT_DURATION, CONNECTIONS, LOCAL_LIMITS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES,
@@ -178,7 +179,10 @@ fn sources() -> Dashboard {
                 "Refusals that name the address or the sender's domain as the reason. Empty \
                  while there are none.",
             ),
-        ],
+        ]
+        .into_iter()
+        .chain(sources::panels())
+        .collect(),
     }
 }
 

@@ -28,6 +28,11 @@ impl Probe {
         Ok(Self { connector })
     }
 
+    /// Tests the source of `connector`.
+    pub(crate) fn of(connector: Connector) -> Self {
+        Self { connector }
+    }
+
     /// Tests `source` in place of the source in the configuration. `sealer` decrypts its password.
     pub fn of_source(&self, source: &SourceRecord, sealer: Option<&Sealer>) -> Self {
         let connector = self.connector.of_source(source, sealer);

@@ -183,6 +183,7 @@ impl SourcesService {
     fn show(&self, source: &SourceRecord) -> v1::Source {
         let outage = self.directory.outage(&source.name, self.clock.now());
         v1::Source {
+            warm_up: self.warm_ups.of(&source.name),
             outage: outage.as_ref().map(api::outage_to_wire),
             ..api::source_to_wire(source)
         }

@@ -115,6 +115,12 @@ impl WarmUpService {
         }
     }
 
+    /// The warm-up of `source`, if it has one that this build can read.
+    pub(super) fn of(&self, source: &Source) -> Option<v1::WarmUp> {
+        let warm_up = self.warm_ups.get(source.as_str())?.value.ok()?;
+        Some(show(source.as_str(), &warm_up))
+    }
+
     /// Ends the warm-up of `source`. Returns whether it had one.
     pub(super) async fn stop(&self, source: &Source) -> Result<bool, Status> {
         let Some(record) = self.warm_ups.get(source.as_str()) else {

@@ -10,6 +10,7 @@ use api::v1::operations_client::OperationsClient;
 use api::v1::sources_client::SourcesClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::suppressions_client::SuppressionsClient;
+use api::v1::warm_ups_client::WarmUpsClient;
 use api::v1::{
     ApiKey, ListDomainsRequest, ListKeysRequest, ListTenantsRequest, SendingDomain, Tenant,
 };
@@ -92,6 +93,11 @@ impl ApiClient {
     pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, WithKey>> {
         OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.WarmUps`.
+    pub fn warm_ups(&self) -> WarmUpsClient<InterceptedService<Channel, WithKey>> {
+        WarmUpsClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Sources`.

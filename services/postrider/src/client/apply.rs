@@ -4,6 +4,7 @@ mod domain;
 mod file;
 mod sources;
 mod step;
+mod warm_ups;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -30,7 +31,7 @@ pub struct ApplyArgs {
     server: ServerArgs,
 
     /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys` and `quotas`. It can also have
-    /// [[sources]], [[pools]] and [[pool_rules]].
+    /// [[sources]], [[warm_ups]], [[pools]] and [[pool_rules]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 

@@ -1,9 +1,11 @@
 //! `postrider source`, `relay` and `pool`: decide which address mail leaves from.
 
+mod check;
 pub mod pool;
 pub mod relay;
 mod rule;
 pub mod source;
+pub(super) mod warm_up;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

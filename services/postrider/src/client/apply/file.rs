@@ -22,6 +22,8 @@ struct RawInstallation {
     _sources: IgnoredAny,
     #[serde(default, rename = "pools")]
     _pools: IgnoredAny,
+    #[serde(default, rename = "warm_ups")]
+    _warm_ups: IgnoredAny,
     #[serde(default, rename = "pool_rules")]
     _pool_rules: IgnoredAny,
 }

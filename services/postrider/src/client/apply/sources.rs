@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, ensure};
 use api::v1::{
     Class, ListPoolsRequest, ListSourcesRequest, Pool, PoolRule, RelayTls, RemovePoolRequest,
-    RemoveSourceRequest, SetPoolRequest, SetPoolRulesRequest, SetSourceRequest, Source,
+    RemoveSourceRequest, SetPoolRequest, SetPoolRulesRequest, SetSourceRequest, SetWarmUpRequest,
+    Source,
 };
 use clap::ValueEnum as _;
 use model::parse_nonzero_duration;
@@ -16,6 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Status;
 
+use super::warm_ups::{self, RawWarmUp, WarmUpStep, warm_up};
 use crate::client::sources::pool::member;
 use crate::client::sources::relay::TlsArg;
 use crate::client::sources::{conditions, read_password};
@@ -25,6 +27,7 @@ use crate::client::{ApiClient, ClassArg};
 #[derive(Deserialize)]
 struct RawFile {
     sources: Option<Vec<RawSource>>,
+    warm_ups: Option<Vec<RawWarmUp>>,
     pools: Option<Vec<RawPool>>,
     pool_rules: Option<Vec<RawRule>>,
 }
@@ -68,6 +71,7 @@ struct RawRule {
 /// The desired sources, pools and rules, in the form in which the API returns them.
 pub(super) struct WantedSources {
     sources: Option<Vec<SetSourceRequest>>,
+    warm_ups: Option<Vec<SetWarmUpRequest>>,
     pools: Option<Vec<Pool>>,
     rules: Option<Vec<PoolRule>>,
 }
@@ -79,6 +83,7 @@ impl WantedSources {
             let raw: RawFile = toml::from_str(&std::fs::read_to_string(file)?)?;
             let wanted = Self {
                 sources: each("sources", raw.sources, |raw| source(raw, directory))?,
+                warm_ups: each("warm_ups", raw.warm_ups, warm_up)?,
                 pools: each("pools", raw.pools, pool)?,
                 rules: each("pool_rules", raw.pool_rules, rule)?,
             };
@@ -87,6 +92,10 @@ impl WantedSources {
                 "pools",
                 wanted.pools.iter().flatten().map(|pool| &*pool.name),
             )?;
+            check_unique(
+                "warm_ups",
+                wanted.warm_ups.iter().flatten().map(|one| &*one.source),
+            )?;
             anyhow::Ok(wanted)
         };
         read().with_context(|| format!("read {}", file.display()))
@@ -94,7 +103,10 @@ impl WantedSources {
 
     /// Whether the file mentions none of them.
     pub(super) fn is_empty(&self) -> bool {
-        self.sources.is_none() && self.pools.is_none() && self.rules.is_none()
+        self.sources.is_none()
+            && self.warm_ups.is_none()
+            && self.pools.is_none()
+            && self.rules.is_none()
     }
 
     /// The steps, in an order in which every name exists while it is used.
@@ -119,6 +131,10 @@ impl WantedSources {
                 let exists = sources.iter().any(|known| known.name == name(wanted));
                 steps.push(SourceStep::SetSource(Change::of(exists), wanted.clone()));
             }
+        }
+        if let Some(wanted) = &self.warm_ups {
+            let changes = warm_ups::difference(wanted, client).await?;
+            steps.extend(changes.into_iter().map(SourceStep::WarmUp));
         }
         for wanted in self
             .pools
@@ -246,6 +262,7 @@ impl Change {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum SourceStep {
     SetSource(Change, SetSourceRequest),
+    WarmUp(WarmUpStep),
     SetPool(Change, Pool),
     SetRules(Vec<PoolRule>),
     RemovePool(String),
@@ -254,7 +271,10 @@ pub(super) enum SourceStep {
 
 impl SourceStep {
     pub(super) fn removes(&self) -> bool {
-        matches!(self, Self::RemovePool(_) | Self::RemoveSource(_))
+        matches!(
+            self,
+            Self::RemovePool(_) | Self::RemoveSource(_) | Self::WarmUp(WarmUpStep::Stop(_))
+        )
     }
 
     pub(super) fn text(&self) -> String {
@@ -269,6 +289,7 @@ impl SourceStep {
                     rules.iter().map(line).collect::<String>()
                 )
             }
+            Self::WarmUp(step) => step.text(),
             Self::RemovePool(name) => format!("- pool {name}"),
             Self::RemoveSource(name) => format!("- source {name}"),
         }
@@ -281,6 +302,7 @@ impl SourceStep {
             }
             Self::SetPool(change, pool) => json!({ "change": change.word, "pool": pool.name }),
             Self::SetRules(rules) => json!({ "change": "change", "pool_rules": rules.len() }),
+            Self::WarmUp(step) => step.json(),
             Self::RemovePool(name) => json!({ "change": "remove", "pool": name }),
             Self::RemoveSource(name) => json!({ "change": "remove", "source": name }),
         }
@@ -289,6 +311,7 @@ impl SourceStep {
     pub(super) async fn make(self, client: &ApiClient) -> Result<(), Status> {
         let (mut api, revision) = (client.sources(), 0);
         match self {
+            Self::WarmUp(step) => step.make(client).await,
             Self::SetSource(_, request) => api.set_source(request).await.map(drop),
             Self::SetPool(_, pool) => {
                 let pool = Some(pool);

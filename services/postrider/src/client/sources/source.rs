@@ -7,6 +7,8 @@ use api::v1::{ListSourcesRequest, RelayTls, RemoveSourceRequest, SetSourceReques
 use clap::{ArgGroup, Args, Subcommand};
 use tonic::Status;
 
+use super::check::CheckArgs;
+use super::warm_up::{self, WarmUpArgs};
 use super::{CommonArgs, LoginArgs, RemoveArgs, or_dash};
 use crate::client::{ApiClient, Output};
 use crate::print::{Cell, Column, Page, Table, Tone, local_time, print};
@@ -24,6 +26,10 @@ enum SourceCommand {
     Set(SetArgs),
     /// List sources and relays, and whether they work.
     List(CommonArgs),
+    /// Check sources as receivers do: reverse DNS, EHLO name, SPF and port 25. A worker connects, and sends no mail.
+    Check(CheckArgs),
+    /// Warm up a new address. Its mail to each provider gets a daily cap, which rises with good results.
+    WarmUp(WarmUpArgs),
     /// Remove a source. No pool or rule may name it.
     Remove(RemoveArgs),
 }
@@ -74,6 +80,8 @@ pub async fn run(args: &SourceArgs) -> anyhow::Result<ExitCode> {
                 .await
         }
         SourceCommand::List(common) => common.run(list, show).await,
+        SourceCommand::Check(args) => args.run().await,
+        SourceCommand::WarmUp(args) => args.run().await,
         SourceCommand::Remove(args) => args.run(remove).await,
     }
 }
@@ -133,6 +141,9 @@ fn table(sources: &[Source]) -> Table {
             Cell::new(through(source)),
             Cell::new(or_dash(&source.ehlo_name)),
         ]);
+        if let Some(warm_up) = &source.warm_up {
+            table.note(Prose("warm-up"), &warm_up::summary(warm_up));
+        }
         if let Some(outage) = &source.outage {
             table.note(Prose("since"), &local_time(outage.since.as_ref(), ""));
             table.note(Prose("problem"), &outage.problem);

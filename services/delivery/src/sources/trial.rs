@@ -1,0 +1,75 @@
+//! Tries a source for `postrider source check`. Sends no mail, and does not change whether the source counts as working.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::internal::{SourceTrial, SourceTrialResult};
+use bytes::Bytes;
+use model::{DEFAULT_NAME, Domain, Source};
+use prost::Message as _;
+use queue::Queue;
+use tokio::time::{sleep, timeout};
+
+use super::Sources;
+use crate::connect::probe::Probe;
+
+/// How long a trial may take. A firewall that blocks port 25 usually drops packets silently.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// The pause before subscribing to requests again after a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl Sources {
+    /// Answers requests of ingest, for ever.
+    pub(crate) async fn answer_trials(self: Arc<Self>, queue: Queue) {
+        loop {
+            let ended = queue.answer_trials(|request| self.answer(request)).await;
+            tracing::debug!(?ended, "requests for trials not received, trying again");
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn answer(&self, request: Bytes) -> Bytes {
+        let trial = SourceTrial::decode(request).unwrap_or_default();
+        let mut result = SourceTrialResult::default();
+        match timeout(TIMEOUT, self.try_source(&trial, &mut result)).await {
+            Ok(Ok(server)) => result.server = server,
+            Ok(Err(error)) => result.error = error,
+            Err(_) => result.error = format!("no answer within {} s", TIMEOUT.as_secs()),
+        }
+        result.encode_to_vec().into()
+    }
+
+    /// Returns the server that has greeted. Notes the source's names in `result` first, in case that fails.
+    async fn try_source(
+        &self,
+        trial: &SourceTrial,
+        result: &mut SourceTrialResult,
+    ) -> Result<String, String> {
+        let (plan, _) = self
+            .directory
+            .source_plan()
+            .map_err(|why| why.to_string())?;
+        let name = trial.source.parse::<Source>().ok();
+        let record = name.and_then(|name| plan.sources.get(&name));
+        let connector = match record {
+            Some(record) => self.configured.of_source(record, self.sealer.as_deref()),
+            None if trial.source == DEFAULT_NAME => self.configured.clone(),
+            None => return Err("the worker does not know this source yet".to_owned()),
+        };
+        let (relay, probe) = (connector.relay().cloned(), Probe::of(connector));
+        let text = |address: Option<std::net::IpAddr>| {
+            address.map(|ip| ip.to_string()).unwrap_or_default()
+        };
+        result.ehlo_name = probe.ehlo_name();
+        result.address = text(record.and_then(|record| record.address()));
+        let to = trial.to.parse::<Domain>().map_err(|why| why.to_string())?;
+        let route = match relay {
+            Some(relay) => relay,
+            None => probe.route(&to).await.map_err(|why| why.to_string())?,
+        };
+        if record.is_none() {
+            result.address = text(probe.source(&route).await);
+        }
+        probe.greet(&route).await
+    }
+}
