@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin",
         "suppressions",
         "operations",
+        "limits",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = ["job", "directory", "order", "worker", "report", "failure"]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::{DirectoryRecord, api_key_prefix, domain_prefix, removal_prefix, tenant_prefix};
 
+use crate::limits::decode_limits;
 use crate::sending_domain::decode_domain;
 use crate::tenant::{decode_api_key, decode_removal, decode_tenant};
 
@@ -12,6 +13,8 @@ use crate::tenant::{decode_api_key, decode_removal, decode_tenant};
 pub fn read_record(key: &str, bytes: &Bytes) -> Result<DirectoryRecord, String> {
     let read = if key.starts_with(&domain_prefix(None)) {
         decode_domain(bytes).map(DirectoryRecord::Domain)
+    } else if key.starts_with(model::LIMITS_PREFIX) {
+        decode_limits(bytes).map(|(provider, limits)| DirectoryRecord::Limits(provider, limits))
     } else if key.starts_with(&tenant_prefix()) {
         decode_tenant(bytes).map(DirectoryRecord::Tenant)
     } else if key.starts_with(&api_key_prefix(None)) {

@@ -8,7 +8,7 @@ use crate::{Diagnosis, Fault, Reason, Refusal, RulesError, SmtpStage, blame, cod
 /// Judges refusals by the rules and the codes.
 #[derive(Debug)]
 pub struct Classifier {
-    rules: Rules,
+    pub(crate) rules: Rules,
 }
 
 impl Classifier {

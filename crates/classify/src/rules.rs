@@ -7,7 +7,7 @@ use model::Provider;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
 
-use crate::{Reason, Refusal, words};
+use crate::{Limited, Reason, Refusal, words};
 
 /// Why the rules cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +36,14 @@ struct RawRule {
     says: BTreeMap<String, String>,
 }
 
+/// Phrases that say what is limited, as they are written.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawLimit {
+    limits: Option<Limited>,
+    says: BTreeMap<String, String>,
+}
+
 /// Lists of words by their names. A phrase has "{name}" for one of them.
 type Words = BTreeMap<String, String>;
 
@@ -46,6 +54,8 @@ struct File {
     /// Phrases about somebody other than the recipient, each with an example.
     doubt: BTreeMap<String, String>,
     rule: Vec<RawRule>,
+    #[serde(default)]
+    limit: Vec<RawLimit>,
 }
 
 /// The phrases for one reason.
@@ -69,6 +79,7 @@ pub(crate) struct Rules {
     rules: Vec<Rule>,
     corrections: Vec<Rule>,
     doubts: Regex,
+    limits: Vec<(Regex, Option<Limited>)>,
 }
 
 impl FromStr for Rules {
@@ -79,6 +90,7 @@ impl FromStr for Rules {
             words,
             doubt,
             rule: written,
+            limit,
         } = toml::from_str(text)?;
         let compiled = written.into_iter().map(|rule| {
             // One automaton per rule. A combined one would need a state for every combination of
@@ -96,7 +108,11 @@ impl FromStr for Rules {
         let (rules, corrections) = compiled
             .into_iter()
             .partition(|rule| rule.instead_of.is_empty());
+        let limits = limit
+            .iter()
+            .map(|limit| any_of(&limit.says, &words).map(|phrases| (phrases, limit.limits)));
         Ok(Self {
+            limits: limits.collect::<Result<_, _>>()?,
             rules,
             corrections,
             doubts: any_of(&doubt, &words)?,
@@ -153,6 +169,13 @@ impl Rules {
         let found =
             corrections.find(|rule| rule.instead_of.contains(&reason) && rule.matches(line));
         found.map(|rule| rule.reason)
+    }
+
+    /// What a line of [`plain`] words says is limited, if a phrase matches. The answer may be "nothing".
+    pub(crate) fn limited(&self, line: &str) -> Option<Option<Limited>> {
+        let mut limits = self.limits.iter();
+        let found = limits.find(|(phrases, _)| phrases.is_match(line.as_bytes()));
+        found.map(|(_, limited)| *limited)
     }
 
     /// Whether a line of [`plain`] words speaks of the sender, or of a later time.
@@ -231,6 +254,22 @@ mod tests {
             }
         }
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    }
+
+    #[test]
+    fn every_wording_of_a_limit_names_that_limit() {
+        let (classifier, file) = (Classifier::builtin().unwrap(), file());
+        for limit in &file.limit {
+            for (phrase, wording) in &limit.says {
+                let refusal = Refusal::read(wording);
+                let (line, phrase) = (plain(&refusal), expression(phrase, &file.words));
+                assert!(
+                    compile(&phrase).unwrap().is_match(line.as_bytes()),
+                    "{phrase}: {line}"
+                );
+                assert_eq!(classifier.limited(&refusal), limit.limits, "{wording}");
+            }
+        }
     }
 
     #[test]

@@ -45,6 +45,11 @@ impl Keys {
         format!("{}:idem:{tenant}:{key}", self.prefix)
     }
 
+    /// A string: the tenant has retried its deferred mail recently.
+    pub(crate) fn retried(&self, tenant: &Tenant) -> String {
+        format!("{}:retried:{tenant}", self.prefix)
+    }
+
     /// A number: the unknown ids that the tenant has named within a day.
     pub(crate) fn unknown(&self, tenant: &Tenant) -> String {
         format!("{}:unknown:{tenant}", self.prefix)

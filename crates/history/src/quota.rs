@@ -48,6 +48,22 @@ pub enum Spent {
 }
 
 impl History {
+    /// Claims the one retry of its deferred mail that `tenant` has in `interval`. Returns how long to wait if it is
+    /// used.
+    pub async fn claim_retry(
+        &self,
+        tenant: &Tenant,
+        interval: Duration,
+    ) -> Result<Option<Duration>, HistoryError> {
+        let key = self.inner.keys.retried(tenant);
+        let mut claim = redis::pipe();
+        claim.cmd("SET").arg(&key).arg(1);
+        claim.arg("EX").arg(interval.as_secs()).arg("NX");
+        claim.cmd("TTL").arg(&key);
+        let (is_claimed, left): (bool, i64) = self.inner.link.run(&claim).await?;
+        Ok((!is_claimed).then(|| Duration::from_secs(left.unsigned_abs())))
+    }
+
     /// How many messages of `tenant` were counted on `day`.
     pub async fn spent(&self, tenant: &Tenant, day: u32) -> Result<u64, HistoryError> {
         let mut read = redis::pipe();

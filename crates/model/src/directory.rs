@@ -1,6 +1,7 @@
 //! The records of the directory, and their keys.
 
 pub(crate) mod api_key;
+pub(crate) mod limit;
 pub(crate) mod order;
 pub(crate) mod removal;
 pub(crate) mod sending_domain;
@@ -8,13 +9,17 @@ pub(crate) mod tenant_record;
 
 use std::sync::Arc;
 
-use crate::{ApiKey, Domain, KeyName, Removal, SendingDomain, Tenant, TenantRecord};
+use crate::{
+    ApiKey, Domain, KeyName, LimitSettings, Provider, Removal, SendingDomain, Tenant, TenantRecord,
+};
 
 /// A record of the directory: a tenant, an API key, a sending domain, or the removal of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirectoryRecord {
     /// A domain that a tenant sends from.
     Domain(SendingDomain),
+    /// The limits that an operator has set for a provider.
+    Limits(Provider, LimitSettings),
     /// A tenant.
     Tenant(TenantRecord),
     /// An API key of a tenant.
@@ -28,7 +33,7 @@ impl DirectoryRecord {
     pub fn domain(&self) -> Option<&SendingDomain> {
         match self {
             Self::Domain(domain) => Some(domain),
-            Self::Tenant(_) | Self::Key(_) | Self::Removal(_) => None,
+            Self::Tenant(_) | Self::Key(_) | Self::Removal(_) | Self::Limits(..) => None,
         }
     }
 

@@ -24,6 +24,9 @@ pub use address::{Address, AddressError, Domain};
 pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
 pub use directory::api_key::{ApiKey, EscalationError, KeyName, Scope, ScopeError, parse_network};
+pub use directory::limit::{
+    ALL_PROVIDERS, LIMITS_PREFIX, LimitSettings, Rates, RatesError, limits_key,
+};
 pub use directory::order::{Action, Issuer, Order, Selectable, Selection, order_key};
 pub use directory::removal::Removal;
 pub use directory::sending_domain::{

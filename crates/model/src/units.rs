@@ -37,6 +37,16 @@ impl Rate {
         }
     }
 
+    /// The number of events in each period.
+    pub fn count(&self) -> u32 {
+        self.count
+    }
+
+    /// The period.
+    pub fn period(&self) -> Duration {
+        self.period
+    }
+
     /// The average time between two events. One hour if the rate is 0.
     pub fn interval(&self) -> Duration {
         self.period

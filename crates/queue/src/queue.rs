@@ -15,7 +15,7 @@ use crate::cluster::ingests;
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{DIRECTORY, EVENTS, ORDERS};
+use crate::stores::streams::{DIRECTORY, EVENTS, ORDERS, PATHS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, ClusterStatus, Decode, Directory, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Peers, Publisher,
@@ -251,6 +251,14 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), ORDERS, decode)
+    }
+
+    /// The copies of what workers have learned and counted about paths, and the task that keeps them up to date.
+    pub fn paths<T: Send + Sync + 'static>(
+        &self,
+        decode: Decode<T>,
+    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
+        Directory::follow(self.jetstream.clone(), PATHS, decode)
     }
 
     /// The stored suppression list.

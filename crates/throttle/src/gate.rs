@@ -3,14 +3,18 @@
 //!
 //! Locks are held only for a moment, without I/O. The async lock only orders the requests to Redis.
 
+mod bottleneck;
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use model::{Class, Path};
+use model::Class;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::bucket::Bucket;
+use crate::learning::tracker::Tracker;
 use crate::lease::{LeaseTerms, TokenLease};
 use crate::path_use::PathUse;
 use crate::release::Releases;
@@ -18,7 +22,7 @@ use crate::scripts::Decision;
 use crate::slot_table::{SlotId, SlotTable};
 use crate::token_queue::TokenQueue;
 use crate::waiter::Waiter;
-use crate::{Limits, Mode, Reason, Wait};
+use crate::{Limits, Mode, Scope, Wait};
 
 /// How long the state of an unused path is kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -26,14 +30,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the number of workers that use a path is cached.
 const USER_COUNT_TTL: Duration = Duration::from_millis(250);
 
-/// How long a refusal counts as the path's bottleneck.
-const BOTTLENECK_TTL: Duration = Duration::from_secs(2);
-
 /// How long a [`Decision::UseShare`] is cached, at most.
 const LOCAL_DECISION_TTL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Gate {
+    pub(crate) scope: Scope,
+    pub(crate) state_key: String,
     pub(crate) rate_key: String,
     pub(crate) slots_key: String,
     /// The waiters for tokens.
@@ -46,6 +49,12 @@ pub(crate) struct Gate {
     pub(crate) slot_wanted: tokio::sync::Notify,
     /// The slots on their way back to Redis.
     pub(crate) releases: Releases,
+    /// Held while the learned state is exchanged with Redis.
+    pub(crate) sharing_lock: tokio::sync::Mutex<()>,
+    /// Whether it takes part in the next round of sharing.
+    is_active: AtomicBool,
+    /// If both are needed, this is locked before `state`.
+    tracker: Mutex<Tracker>,
     state: Mutex<State>,
     slot_table: Mutex<SlotTable>,
 }
@@ -57,6 +66,7 @@ struct State {
     share: Option<Share>,
     /// Until when tokens are taken from the share without asking again.
     local_until: Option<Instant>,
+    /// The limits in force.
     limits: Limits,
     asked_at: Instant,
     /// The last user count from Redis. Negative if this worker is not confirmed yet, 0 if unknown.
@@ -93,21 +103,28 @@ impl Denial {
 }
 
 impl Gate {
-    pub(crate) fn new(cell: &str, path: &Path, limits: &Limits) -> Self {
+    pub(crate) fn new(cell: &str, scope: Scope, limits: &Limits) -> Self {
+        let tracker = Tracker::new(scope.clone(), *limits);
+        let limits = tracker.limits();
         Self {
-            rate_key: format!("{{{cell}}}:rate:{path}"),
-            slots_key: format!("{{{cell}}}:slots:{path}"),
+            state_key: format!("{{{cell}}}:learned:{scope}"),
+            rate_key: format!("{{{cell}}}:rate:{scope}"),
+            slots_key: format!("{{{cell}}}:slots:{scope}"),
             token_queue: TokenQueue::default(),
             request_lock: tokio::sync::Mutex::default(),
             limits_changed: tokio::sync::Notify::new(),
             slot_wanted: tokio::sync::Notify::new(),
             releases: Releases::default(),
+            sharing_lock: tokio::sync::Mutex::default(),
+            is_active: AtomicBool::new(false),
+            tracker: Mutex::new(tracker),
+            scope,
             state: Mutex::new(State {
                 lease: TokenLease::default(),
                 denial: None,
                 share: None,
                 local_until: None,
-                limits: *limits,
+                limits,
                 asked_at: Instant::now(),
                 users: 0,
                 users_known_at: None,
@@ -118,18 +135,53 @@ impl Gate {
         }
     }
 
-    /// Sets the path's limits. They also apply to existing waiters.
+    /// Sets the path's ceilings and starting values. They also apply to existing waiters.
     pub(crate) fn set_limits(&self, limits: &Limits) {
-        let mut state = self.state();
-        state.asked_at = Instant::now();
-        if state.limits != *limits {
-            state.limits = *limits;
-            self.limits_changed.notify_one();
+        self.state().asked_at = Instant::now();
+        let before = std::mem::replace(&mut self.tracker().given, *limits);
+        if limits.connections < before.connections {
+            self.slot_table().revoke_all();
+        }
+        if before != *limits {
+            self.refresh();
         }
     }
 
+    /// Puts the limits in force that follow from the tracker.
+    pub(crate) fn refresh(&self) {
+        let (tracker, mut state) = (self.tracker(), self.state());
+        let limits = tracker.limits();
+        if state.limits == limits {
+            return;
+        }
+        if limits.burst < state.limits.burst {
+            state.lease = TokenLease::default();
+        }
+        state.limits = limits;
+        self.limits_changed.notify_one();
+    }
+
+    /// The limits in force.
     pub(crate) fn limits(&self) -> Limits {
         self.state().limits
+    }
+
+    pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {
+        self.tracker.lock()
+    }
+
+    /// Marks it for the next round of sharing. Returns false if it is marked already.
+    pub(crate) fn activate(&self) -> bool {
+        !self.is_active.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn deactivate(&self) {
+        self.is_active.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the last token came from the local share.
+    pub(crate) fn uses_share(&self) -> bool {
+        self.state().share.is_some()
     }
 
     /// Spends a leased token, if there is one, and returns its expiry.
@@ -260,28 +312,6 @@ impl Gate {
         }
     }
 
-    /// Records a refusal, for [`bottleneck`](Self::bottleneck).
-    pub(crate) fn record_refusal(&self, reason: Reason) {
-        let mut state = self.state();
-        let at = match reason {
-            Reason::RateLimited => &mut state.no_token_at,
-            Reason::ConnectionsInUse => &mut state.no_connection_at,
-        };
-        *at = Some(Instant::now());
-    }
-
-    /// The limit that delays the path's mail. The rate takes precedence, because sessions that wait
-    /// for tokens also use up the connections.
-    pub(crate) fn bottleneck(&self) -> Option<Reason> {
-        let is_waited_for = !self.token_queue.is_empty();
-        let state = self.state();
-        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < BOTTLENECK_TTL);
-        if is_recent(state.no_token_at) || is_waited_for && state.no_token_at.is_some() {
-            return Some(Reason::RateLimited);
-        }
-        is_recent(state.no_connection_at).then_some(Reason::ConnectionsInUse)
-    }
-
     /// The cached user count, if it needs a refresh.
     pub(crate) fn outdated_users(&self) -> Option<i32> {
         let state = self.state();
@@ -373,31 +403,18 @@ impl State {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn the_bottleneck_is_the_rate_if_both_limits_refuse() {
-        let path = Path {
-            provider: model::Provider::new("small"),
-            source: "mta-1".parse().unwrap(),
-        };
-        let gate = Gate::new("test", &path, &Limits::new(None, 1));
-        assert_eq!(gate.bottleneck(), None);
-        gate.record_refusal(Reason::ConnectionsInUse);
-        assert_eq!(gate.bottleneck(), Some(Reason::ConnectionsInUse));
-        gate.record_refusal(Reason::RateLimited);
-        assert_eq!(gate.bottleneck(), Some(Reason::RateLimited));
-        tokio::time::advance(BOTTLENECK_TTL).await;
-        assert_eq!(gate.bottleneck(), None);
-    }
-
     /// A share of a low rate has its next token after minutes, and the shared rate has it sooner.
     #[tokio::test(start_paused = true)]
     async fn a_waiter_asks_again_once_redis_is_back() {
-        let path = Path {
+        let path = model::Path {
             provider: model::Provider::new("small"),
             source: "mta-1".parse().unwrap(),
         };
         let limits = Limits::new(Some("1/h".parse().unwrap()), 1);
-        let (gate, time) = (Gate::new("test", &path, &limits), Duration::from_secs(5));
+        let (gate, time) = (
+            Gate::new("test", Scope::Path(path), &limits),
+            Duration::from_secs(5),
+        );
         let waits = gate.use_share_for(&limits, time).unwrap_err();
         assert_eq!(waits.retry_after, time);
         let asked = gate.take_cached(&limits, &limits, Mode::Shared, Class::Bulk);

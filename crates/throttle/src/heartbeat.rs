@@ -26,8 +26,15 @@ const RELEASES_PER_CALL: usize = 256;
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// Beats until every handle and slot is dropped.
+/// Beats, and shares what is learned, until every handle and slot is dropped.
 pub(crate) async fn run(inner: Arc<Inner>, released: UnboundedReceiver<Release>) {
+    tokio::select! {
+        () = keep_beating(Arc::clone(&inner), released) => {}
+        () = inner.keep_sharing() => {}
+    }
+}
+
+async fn keep_beating(inner: Arc<Inner>, released: UnboundedReceiver<Release>) {
     let mode = inner.link.watch_mode();
     let mut heartbeat = Heartbeat {
         inner,

@@ -1,7 +1,7 @@
 //! Decides whether a path may send now, for all workers of a cell together.
 //!
-//! Owns the keys `{cell}:rate:*`, `{cell}:slots:*`, `{cell}:workers` and `{cell}:epoch` in Redis. Does not choose the
-//! limits, and never sees a message.
+//! Owns the keys `{cell}:rate:*`, `{cell}:slots:*`, `{cell}:learned:*`, `{cell}:workers` and `{cell}:epoch` in Redis.
+//! Its caller gives it ceilings and starting values ([`Defaults`]). It never sees a message.
 //!
 //! Promises, and the code that keeps them:
 //!
@@ -9,6 +9,9 @@
 //!   the clock of Redis ([`Throttle::open`]; `scripts/admit.lua`).
 //! - In any time `w` a path sends at most `burst + rate * w`, with any number of workers, although workers ask Redis
 //!   for several tokens at once ([`Throttle::take`]; `lease.rs` has the arithmetic).
+//! - Below the ceilings, all workers learn a provider's limits together, from its refusals ([`SlotGuard::record`];
+//!   `learning/pace.rs` has the rule).
+//! - A cap holds in any hour, or any 24 hours (`learning/caps.rs`).
 //! - The slots of a dead worker become free after their time to live. A live worker renews all of its slots with one
 //!   heartbeat ([`SlotGuard`]; `heartbeat.rs`).
 //! - Transactional mail gets tokens before bulk mail, eight to one, among the sites of one worker ([`Waiter`];
@@ -26,6 +29,7 @@
 mod bucket;
 mod gate;
 mod heartbeat;
+mod learning;
 mod lease;
 mod limits;
 mod link;
@@ -36,17 +40,21 @@ mod scripts;
 mod settings;
 mod slot;
 mod slot_table;
-mod slot_ticket;
 mod throttle;
 mod token_queue;
 mod wait;
 mod waiter;
 mod waiting;
 
+pub use learning::caps::{Cap, Window};
+pub use learning::state::{Learned, State};
+pub use learning::tracker::Answer;
 pub use limits::Limits;
+pub use limits::defaults::{Defaults, Origin, ProviderLimits, Value};
+pub use limits::scope::Scope;
 pub use link::Mode;
 pub use settings::Settings;
 pub use slot::SlotGuard;
 pub use throttle::{AddressError, Throttle};
-pub use wait::{Reason, Wait};
+pub use wait::{Bottleneck, Reason, Wait};
 pub use waiter::Waiter;

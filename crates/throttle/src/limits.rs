@@ -1,15 +1,31 @@
 //! The limits of a path, and the share of one worker.
 
+pub(crate) mod defaults;
+pub(crate) mod scope;
+
 use model::Rate;
 
+use crate::learning::caps::Caps;
 use crate::path_use::PathUse;
 
 /// The limits of one path, for all workers together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    rate: Option<Rate>,
-    burst: u32,
-    connections: u32,
+    pub(crate) rate: Option<Rate>,
+    pub(crate) burst: u32,
+    pub(crate) connections: u32,
+    pub(crate) messages_per_connection: u32,
+    pub(crate) caps: Caps,
+    /// `None`: nothing is learned.
+    pub(crate) start: Option<Start>,
+}
+
+/// Where learning starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Start {
+    /// `None`: no limit until the provider refuses mail.
+    pub(crate) rate: Option<Rate>,
+    pub(crate) connections: u32,
 }
 
 impl Limits {
@@ -22,8 +38,35 @@ impl Limits {
             rate,
             burst: 1,
             connections,
+            messages_per_connection: u32::MAX,
+            caps: Caps::default(),
+            start: None,
         }
         .with_burst(rate.map_or(1, messages_per_second))
+    }
+
+    /// The limits of a sending domain: none, until the provider refuses its mail.
+    pub fn of_domain() -> Self {
+        let start = Start {
+            rate: None,
+            connections: 1,
+        };
+        Self {
+            start: Some(start),
+            ..Self::new(None, 1)
+        }
+    }
+
+    /// Adds the daily cap of a warm-up. A twelfth of it may be used in one hour, and the last fifth of both is kept
+    /// for transactional mail.
+    pub fn with_warm_up(mut self, per_day: u32) -> Self {
+        self.caps.warm_up = Some(per_day);
+        self
+    }
+
+    /// Whether refusals change these limits.
+    pub fn is_learning(&self) -> bool {
+        self.start.is_some()
     }
 
     /// Sets the burst: how many messages may go at once after a pause. The minimum is 1.
@@ -63,6 +106,7 @@ impl Limits {
             rate: self.rate.map(|rate| rate.fraction(parts, whole)),
             burst: u32::try_from(burst).unwrap_or(self.burst).max(1),
             connections: (self.connections / workers).max(1).min(self.connections),
+            ..*self
         }
     }
 }

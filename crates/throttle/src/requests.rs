@@ -1,5 +1,7 @@
 //! The requests to Redis: a slot, and tokens.
 
+use std::sync::Arc;
+
 use model::Class;
 
 use crate::gate::Gate;
@@ -8,17 +10,74 @@ use crate::link::{Connection, Unavailable};
 use crate::scripts::{AdmitReply, AdmitRequest, Decision, SlotRequest, TokenRequest};
 use crate::slot::OwnedSlot;
 use crate::throttle::Inner;
-use crate::{Limits, Wait};
+use crate::{Wait, Waiter};
 
 impl Inner {
+    /// Takes a token if nothing but a leased token, or nothing at all, is needed.
+    pub(crate) fn take_at_once(&self, gate: &Gate) -> bool {
+        let is_plain = gate.tracker().is_plain();
+        is_plain
+            && (gate.limits().rate().is_none()
+                || gate.token_queue.is_empty() && gate.spend().is_some())
+    }
+
+    /// Admits one message of `waiter` now, unless it is the turn of waiters of the other class.
+    pub(crate) async fn take(
+        &self,
+        gate: &Arc<Gate>,
+        waiter: &Arc<dyn Waiter>,
+    ) -> Result<(), Wait> {
+        if self.take_at_once(gate) {
+            return Ok(());
+        }
+        let class = waiter.class();
+        if let Some(rate) = gate
+            .limits()
+            .rate()
+            .filter(|_| !gate.token_queue.lets_pass(class))
+        {
+            return Err(Wait::for_token(rate.interval()));
+        }
+        self.admit_message(gate, waiter).await?;
+        gate.token_queue.served(class);
+        Ok(())
+    }
+
+    /// Takes a token, and counts the message against the caps.
+    pub(crate) async fn admit_message(
+        &self,
+        gate: &Arc<Gate>,
+        waiter: &Arc<dyn Waiter>,
+    ) -> Result<(), Wait> {
+        self.mark_active(gate);
+        gate.check_open(waiter)?;
+        let taken = self.take_for(gate, waiter.class()).await;
+        taken.inspect_err(|wait| gate.record_refusal(wait.reason))?;
+        self.count_message(gate, waiter).await
+    }
+
+    /// Counts one message of `waiter` against the caps, unless the path is paused or a cap is used up.
+    pub(crate) async fn count_message(
+        &self,
+        gate: &Arc<Gate>,
+        waiter: &Arc<dyn Waiter>,
+    ) -> Result<(), Wait> {
+        loop {
+            gate.check_open(waiter)?;
+            let class = waiter.class();
+            // The next round of sharing gives back what is left of an allowance.
+            self.mark_active(gate);
+            if gate.tracker().spend(class) {
+                return Ok(());
+            }
+            Box::pin(self.share_state(gate, Some(class))).await;
+        }
+    }
+
     /// Takes a token for mail of `class`: from the token lease, from Redis, or from the local
     /// share. Concurrent callers share one request.
-    pub(crate) async fn take_for(
-        &self,
-        gate: &Gate,
-        limits: &Limits,
-        class: Class,
-    ) -> Result<(), Wait> {
+    async fn take_for(&self, gate: &Gate, class: Class) -> Result<(), Wait> {
+        let limits = &gate.limits();
         let Some(terms) = LeaseTerms::of(limits, self.settings.lease) else {
             return Ok(());
         };

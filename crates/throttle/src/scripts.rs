@@ -7,14 +7,16 @@ use redis::{Script, ScriptInvocation};
 
 use crate::lease::LeaseTerms;
 
-/// Both scripts. redis-rs calls them by hash, and loads them if Redis does not have them.
+/// All scripts. redis-rs calls them by hash, and loads them if Redis does not have them.
 #[derive(Debug)]
 pub(crate) struct Scripts {
     admit: Script,
     beat: Script,
+    swap: Script,
+    refused: Script,
 }
 
-/// The arguments that both scripts take.
+/// The arguments that `admit.lua` and `beat.lua` take.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Caller<'a> {
     pub(crate) epoch_key: &'a str,
@@ -112,7 +114,28 @@ impl Scripts {
                 include_str!("scripts/epoch.lua"),
                 include_str!("scripts/beat.lua")
             )),
+            swap: Script::new(include_str!("scripts/swap.lua")),
+            refused: Script::new(include_str!("scripts/refused.lua")),
         }
+    }
+
+    /// Stores `state` as `version`. Without a state, it only reads.
+    pub(crate) fn swap(
+        &self,
+        key: &str,
+        version: u64,
+        state: Option<Vec<u8>>,
+    ) -> ScriptInvocation<'_> {
+        let mut call = self.swap.key(key);
+        call.arg(version).arg(state.unwrap_or_default());
+        call
+    }
+
+    /// Frees the slot `member`, whose connection was refused.
+    pub(crate) fn refused(&self, slots_key: &str, member: &str) -> ScriptInvocation<'_> {
+        let mut call = self.refused.key(slots_key);
+        call.arg(member);
+        call
     }
 
     pub(crate) fn admit(

@@ -5,18 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use model::{Reply, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::gate::Gate;
+use crate::learning::Seconds;
 use crate::release::Release;
 use crate::slot_table::SlotId;
 use crate::throttle::Throttle;
 use crate::waiter::Waiter;
-use crate::{Limits, Mode, Wait};
+use crate::{Answer, Limits, Mode, Wait};
 
 /// How often an idle session checks, without a wakeup, whether its slot is wanted. The answer
 /// changes with the waiters' next messages and with the slot's age.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A session does not keep its connection through a longer pause, or a longer wait for a cap.
+const MAX_STOP: Duration = Duration::from_secs(2);
 
 /// A slot that was or may have been granted. On drop it is handed over or released, unless it was
 /// withdrawn.
@@ -75,9 +80,10 @@ impl Drop for OwnedSlot {
 #[derive(Debug)]
 pub struct SlotGuard {
     slot: OwnedSlot,
-    path: model::Path,
     waiter: Arc<dyn Waiter>,
     granted_at: Instant,
+    /// The end of the last pause before the grant. A later pause voids the first token.
+    last_pause: Seconds,
     /// Whether the slot came with a token that is still unused.
     has_first_token: AtomicBool,
     /// Whether the session has taken a token for a message.
@@ -86,18 +92,19 @@ pub struct SlotGuard {
 
 impl SlotGuard {
     /// A slot that was granted to `waiter` with the token of its first message.
-    pub(crate) fn granted(slot: OwnedSlot, path: model::Path, waiter: Arc<dyn Waiter>) -> Self {
+    pub(crate) fn granted(slot: OwnedSlot, waiter: Arc<dyn Waiter>) -> Self {
         Self {
             has_first_token: AtomicBool::new(true),
-            ..Self::assigned(slot, path, waiter)
+            ..Self::assigned(slot, waiter)
         }
     }
 
     /// A slot that another waiter of this worker has given up for `waiter`.
-    pub(crate) fn assigned(slot: OwnedSlot, path: model::Path, waiter: Arc<dyn Waiter>) -> Self {
+    pub(crate) fn assigned(slot: OwnedSlot, waiter: Arc<dyn Waiter>) -> Self {
+        let last_pause = slot.gate.tracker().state.pace.valid_from();
         Self {
             slot,
-            path,
+            last_pause,
             waiter,
             granted_at: Instant::now(),
             has_first_token: AtomicBool::new(false),
@@ -126,9 +133,14 @@ impl SlotGuard {
     /// Whether another worker, or another waiter of this worker, has no slot and needs this one. If so, finish the
     /// current message and close the connection. Another waiter gets the slot only after a message was sent with it,
     /// so that no connection is useless.
+    ///
+    /// The same applies if the ceiling for connections was lowered, or if the path is paused or capped for long.
     pub fn is_wanted(&self) -> bool {
+        let stop = self.slot.gate.check_open(&self.waiter);
         let mut slot_table = self.slot.gate.slot_table();
-        slot_table.should_yield_to_worker(self.slot.id)
+        stop.is_err_and(|wait| wait.retry_after > MAX_STOP)
+            || slot_table.is_revoked(self.slot.id)
+            || slot_table.should_yield_to_worker(self.slot.id)
             || self.has_served.load(Ordering::Relaxed)
                 && slot_table.should_yield_to_waiter(self.slot.id)
     }
@@ -147,11 +159,17 @@ impl SlotGuard {
         }
     }
 
+    /// How many messages its connection may carry.
+    pub fn max_messages(&self) -> u32 {
+        self.slot.gate.limits().messages_per_connection
+    }
+
     /// Asks for a token for the next message: the one that came with the slot, or else [`Throttle::take`].
     pub async fn take(&self, limits: &Limits) -> Result<(), Wait> {
-        if !self.first_token() {
-            let throttle = &self.slot.throttle;
-            throttle.take(&self.path, limits, &self.waiter).await?;
+        let OwnedSlot { throttle, gate, .. } = &self.slot;
+        gate.set_limits(limits);
+        if !self.first_token().await {
+            throttle.inner.take(gate, &self.waiter).await?;
         }
         self.has_served.store(true, Ordering::Relaxed);
         Ok(())
@@ -159,16 +177,43 @@ impl SlotGuard {
 
     /// Waits for a token for the next message: the one that came with the slot, or else [`Throttle::token`].
     pub async fn token(&self, limits: &Limits) {
-        if !self.first_token() {
-            let throttle = &self.slot.throttle;
-            throttle.token(&self.path, limits, &self.waiter).await;
+        let OwnedSlot { throttle, gate, .. } = &self.slot;
+        gate.set_limits(limits);
+        if !self.first_token().await {
+            throttle.token_at(gate, &self.waiter).await;
         }
         self.has_served.store(true, Ordering::Relaxed);
     }
 
-    /// Takes the token that came with the slot. It expires after one slot TTL.
-    fn first_token(&self) -> bool {
-        let slot_ttl = self.slot.throttle.inner.settings.slot_ttl;
-        self.has_first_token.swap(false, Ordering::Relaxed) && self.granted_at.elapsed() < slot_ttl
+    /// Learns from the answer to an attempt that got its token at `began`.
+    pub async fn record(&self, answer: Answer<'_>, began: Timestamp) {
+        let OwnedSlot { throttle, gate, .. } = &self.slot;
+        throttle.inner.record(gate, answer, began).await;
+    }
+
+    /// Learns that the provider has refused this slot's connection as one too many. The slot is then void. Returns
+    /// how many other connections are open.
+    pub async fn record_too_many_connections(&self, reply: &Reply) -> u32 {
+        let OwnedSlot {
+            throttle, gate, id, ..
+        } = &self.slot;
+        throttle
+            .inner
+            .record_refused_connection(gate, *id, reply)
+            .await
+    }
+
+    /// Takes the token that came with the slot, and counts its message. It expires after one slot TTL.
+    async fn first_token(&self) -> bool {
+        let OwnedSlot { throttle, gate, .. } = &self.slot;
+        let is_valid = self.has_first_token.swap(false, Ordering::Relaxed)
+            && self.granted_at.elapsed() < throttle.inner.settings.slot_ttl
+            && gate.tracker().state.pace.valid_from() < self.last_pause + 0.001;
+        is_valid
+            && throttle
+                .inner
+                .count_message(gate, &self.waiter)
+                .await
+                .is_ok()
     }
 }

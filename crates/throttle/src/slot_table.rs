@@ -53,6 +53,8 @@ struct SlotEntry {
     /// When the waiter got the slot.
     since: Instant,
     renewed: Instant,
+    /// Whether it was granted under a ceiling that has been lowered since.
+    is_revoked: bool,
 }
 
 #[derive(Debug)]
@@ -83,6 +85,7 @@ impl SlotTable {
             waiter: Arc::clone(waiter),
             since: at,
             renewed: at,
+            is_revoked: false,
         };
         self.slots.insert(id, entry);
         if self.slots.len() >= self.peak.0 {
@@ -109,6 +112,17 @@ impl SlotTable {
         if self.is_for_other_worker(id) {
             self.preemption = Preemption::None;
         }
+    }
+
+    /// Makes all slots go back to Redis, which grants new ones under a lowered ceiling.
+    pub(crate) fn revoke_all(&mut self) {
+        self.slots
+            .values_mut()
+            .for_each(|entry| entry.is_revoked = true);
+    }
+
+    pub(crate) fn is_revoked(&self, id: SlotId) -> bool {
+        self.slots.get(&id).is_some_and(|entry| entry.is_revoked)
     }
 
     pub(crate) fn ids(&self) -> Vec<SlotId> {
@@ -226,7 +240,7 @@ impl SlotTable {
     /// Hands the free slot `id` to the next waiter: transactional before bulk, eight to one, and
     /// then by arrival. Returns false if there is no waiter, or if another worker gets the slot.
     pub(crate) fn hand_over(&mut self, id: SlotId) -> bool {
-        if self.is_for_other_worker(id) {
+        if self.is_for_other_worker(id) || self.is_revoked(id) {
             return false;
         }
         let Some(entry) = self.slots.get_mut(&id) else {

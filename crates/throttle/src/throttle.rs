@@ -1,10 +1,10 @@
 //! The interface of a worker: asks for a slot with its first token, or for a token. `waiting.rs` waits for them, and
 //! `requests.rs` sends the requests to Redis.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use model::{Path, Sabotage};
@@ -14,13 +14,14 @@ use tokio::time::{Instant, timeout};
 
 use crate::gate::Gate;
 use crate::heartbeat;
+use crate::learning::sharing::Backup;
 use crate::lease::LeaseTerms;
 use crate::link::{Link, Unavailable};
 use crate::path_use::PathUse;
 use crate::release::Release;
 use crate::scripts::{Caller, Decision, Scripts, TokenRequest};
 use crate::slot::OwnedSlot;
-use crate::{Limits, Mode, Reason, Settings, SlotGuard, Wait, Waiter};
+use crate::{Bottleneck, Limits, Mode, Scope, Settings, SlotGuard, Wait, Waiter};
 
 /// The configured address is not a valid Redis URL.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +52,12 @@ pub(crate) struct Inner {
     /// When this worker's last outage ended.
     reconnected_at: Mutex<Option<Instant>>,
     slots: AtomicU64,
-    gates: Mutex<HashMap<Path, Arc<Gate>>>,
+    gates: Mutex<HashMap<Scope, Arc<Gate>>>,
+    /// The gates for the next round of sharing.
+    pub(crate) active: Mutex<Vec<Arc<Gate>>>,
+    /// The scopes whose state this worker has changed since the last backup.
+    pub(crate) changed: Mutex<HashSet<Scope>>,
+    pub(crate) backup: OnceLock<Backup>,
 }
 
 /// A refused request for a slot.
@@ -85,6 +91,9 @@ impl Throttle {
             reconnected_at: Mutex::default(),
             slots: AtomicU64::new(0),
             gates: Mutex::default(),
+            active: Mutex::default(),
+            changed: Mutex::default(),
+            backup: OnceLock::new(),
             settings,
         });
         let (releases, released) = mpsc::unbounded_channel();
@@ -102,7 +111,24 @@ impl Throttle {
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
-        let gate = self.inner.gate(path, limits);
+        let gate = self.inner.gate(path.into(), limits);
+        self.open_at(&gate, waiter).await
+    }
+
+    /// As [`open`](Self::open), and records a refusal.
+    pub(crate) async fn open_at(
+        &self,
+        gate: &Arc<Gate>,
+        waiter: &Arc<dyn Waiter>,
+    ) -> Result<SlotGuard, Wait> {
+        self.inner.mark_active(gate);
+        let opened = self.try_open(Arc::clone(gate), waiter).await;
+        opened.inspect_err(|wait| gate.record_refusal(wait.reason))
+    }
+
+    async fn try_open(&self, gate: Arc<Gate>, waiter: &Arc<dyn Waiter>) -> Result<SlotGuard, Wait> {
+        gate.check_open(waiter)?;
+        let limits = &gate.limits();
         if gate.slot_table().others_go_before(waiter) {
             return Err(Wait::for_connection(Duration::MAX));
         }
@@ -119,7 +145,7 @@ impl Throttle {
             slot.gate.put_back(expires);
         }
         match opened {
-            Ok(()) => Ok(SlotGuard::granted(slot, path.clone(), Arc::clone(waiter))),
+            Ok(()) => Ok(SlotGuard::granted(slot, Arc::clone(waiter))),
             Err(SlotDenial::NotGranted(wait)) => {
                 slot.withdraw();
                 Err(wait)
@@ -204,26 +230,26 @@ impl Throttle {
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<(), Wait> {
-        let Some(terms) = LeaseTerms::of(limits, self.inner.settings.lease) else {
-            return Ok(());
-        };
-        let gate = self.inner.gate(path, limits);
-        if gate.token_queue.is_empty() && gate.spend().is_some() {
-            return Ok(());
-        }
-        let class = waiter.class();
-        if !gate.token_queue.lets_pass(class) {
-            return Err(Wait::for_token(terms.interval));
-        }
-        self.inner.take_for(&gate, limits, class).await?;
-        gate.token_queue.served(class);
-        Ok(())
+        let gate = self.inner.gate(path.into(), limits);
+        self.inner.take(&gate, waiter).await
     }
 
-    /// The limit that delays the mail of `path` in this worker, if any.
-    pub fn bottleneck(&self, path: &Path) -> Option<Reason> {
-        let gate = self.inner.gates().get(path).map(Arc::clone);
-        gate?.bottleneck()
+    /// Puts new limits in force for the waiters and sessions that `path` has already.
+    pub fn update(&self, path: &Path, limits: &Limits) {
+        if let Some(gate) = self.inner.existing_gate(&path.into()) {
+            gate.set_limits(limits);
+        }
+    }
+
+    /// The limit that delays the mail of a path or a sending domain in this worker, if any.
+    pub fn bottleneck(&self, scope: impl Into<Scope>) -> Option<Bottleneck> {
+        self.inner.existing_gate(&scope.into())?.bottleneck()
+    }
+
+    /// The rate in force for `scope`, in messages per second. `None`: there is no limit.
+    pub fn rate(&self, scope: Scope, limits: &Limits) -> Option<f64> {
+        let rate = self.inner.gate(scope, limits).limits().rate();
+        rate.map(|rate| rate.per_second_f64())
     }
 
     /// How the limits are enforced at the moment.
@@ -326,21 +352,25 @@ impl Inner {
         limits.share(workers, path_use)
     }
 
-    /// Returns the gate of `path`, and sets its limits.
-    pub(crate) fn gate(&self, path: &Path, limits: &Limits) -> Arc<Gate> {
-        let gate = self.get_or_create_gate(path, limits);
+    /// Returns the gate of `scope`, and sets its limits.
+    pub(crate) fn gate(&self, scope: Scope, limits: &Limits) -> Arc<Gate> {
+        let gate = self.get_or_create_gate(scope, limits);
         gate.set_limits(limits);
         gate
     }
 
-    fn get_or_create_gate(&self, path: &Path, limits: &Limits) -> Arc<Gate> {
+    fn get_or_create_gate(&self, scope: Scope, limits: &Limits) -> Arc<Gate> {
         let mut gates = self.gates();
-        if let Some(gate) = gates.get(path) {
-            return Arc::clone(gate);
-        }
-        let gate = Arc::new(Gate::new(&self.settings.cell, path, limits));
-        gates.insert(path.clone(), Arc::clone(&gate));
-        gate
+        let gate = gates.entry(scope).or_insert_with_key(|scope| {
+            let gate = Gate::new(&self.settings.cell, scope.clone(), limits);
+            self.restore(&gate);
+            Arc::new(gate)
+        });
+        Arc::clone(gate)
+    }
+
+    pub(crate) fn existing_gate(&self, scope: &Scope) -> Option<Arc<Gate>> {
+        self.gates().get(scope).map(Arc::clone)
     }
 
     /// Removes idle gates, and returns the others.
@@ -350,7 +380,7 @@ impl Inner {
         gates.values().map(Arc::clone).collect()
     }
 
-    fn gates(&self) -> MutexGuard<'_, HashMap<Path, Arc<Gate>>> {
+    fn gates(&self) -> MutexGuard<'_, HashMap<Scope, Arc<Gate>>> {
         self.gates.lock()
     }
 }

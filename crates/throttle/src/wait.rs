@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use model::{Rate, Timestamp};
+
+use crate::Cap;
+
 /// The longest wait for a connection before asking again: any worker may give one back at any time.
 const CONNECTION_WAIT: Duration = Duration::from_millis(500);
 
@@ -12,6 +16,29 @@ pub enum Reason {
     RateLimited,
     /// All the path's connections are open.
     ConnectionsInUse,
+    /// The provider has refused mail for our pace, and gets none for a while.
+    Paused,
+    /// An hourly or daily cap is used up.
+    Capped,
+}
+
+/// The limit that delays mail, with its value.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Bottleneck {
+    /// The ceiling for the rate.
+    Rate(Rate),
+    /// A learned rate, in messages per second.
+    LearnedRate(f64),
+    /// A rate that grows fast, because the provider has shown no limit yet.
+    GrowingRate(f64),
+    /// The ceiling for connections.
+    Connections(u32),
+    /// A number of connections below the ceiling.
+    LearnedConnections(u32),
+    /// A pause until this time. After it, single messages test whether the provider accepts mail again.
+    Pause(Timestamp),
+    /// A cap that is used up until this time.
+    Cap(Cap, Timestamp),
 }
 
 /// A refusal: its reason, and how long to wait before asking again.

@@ -10,6 +10,9 @@ use model::Class;
 pub trait Waiter: Send + Sync {
     /// The class of the next message. `None` if there is nothing to send.
     fn next_class(&self) -> Option<Class>;
+
+    /// Only transactional mail fits under a cap. If there is some, it must be next.
+    fn skip_bulk(&self) {}
 }
 
 impl dyn Waiter {

@@ -3,6 +3,8 @@
 //! Every waiter for a token joins the path's queue, also for the first token of a connection. A waiter for a slot
 //! asks again and again. In the meantime it is registered as a waiter without a slot.
 
+mod slot_ticket;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,20 +12,25 @@ use model::Path;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use self::slot_ticket::SlotTicket;
 use crate::gate::Gate;
-use crate::slot_ticket::SlotTicket;
 use crate::throttle::Throttle;
 use crate::token_queue::Ticket;
-use crate::{Limits, Mode, Reason, SlotGuard, Wait, Waiter};
+use crate::{Limits, Mode, Reason, Scope, SlotGuard, Wait, Waiter};
+
+/// How often a waiter looks whether a pause or a cap still applies. Another worker may end it.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Throttle {
-    /// Waits for one token of `path` for `waiter`, in the order of classes and then of arrival.
-    pub async fn token(&self, path: &Path, limits: &Limits, waiter: &Arc<dyn Waiter>) {
-        if limits.rate().is_none() {
-            return;
-        }
-        let gate = self.inner.gate(path, limits);
-        if gate.token_queue.is_empty() && gate.spend().is_some() {
+    /// Waits for one token of a path or a sending domain for `waiter`, in the order of classes and then of arrival.
+    /// Also waits for the end of a pause, and for room under the caps.
+    pub async fn token(&self, scope: impl Into<Scope>, limits: &Limits, waiter: &Arc<dyn Waiter>) {
+        let gate = self.inner.gate(scope.into(), limits);
+        self.token_at(&gate, waiter).await;
+    }
+
+    pub(crate) async fn token_at(&self, gate: &Arc<Gate>, waiter: &Arc<dyn Waiter>) {
+        if self.inner.take_at_once(gate) {
             return;
         }
         let ticket = gate.token_queue.join(waiter);
@@ -31,11 +38,12 @@ impl Throttle {
         loop {
             ticket.turn().await;
             let class = waiter.class();
-            let taken = self.inner.take_for(&gate, &gate.limits(), class).await;
-            let Err(wait) = taken else {
-                return ticket.served(class);
+            let time = match self.inner.admit_message(gate, waiter).await {
+                Ok(()) => return ticket.served(class),
+                Err(wait) if wait.reason == Reason::RateLimited => wait.retry_after,
+                Err(wait) => wait.retry_after.min(RECHECK_INTERVAL),
             };
-            sleep_until_retry(&gate, &ticket, &mut mode, wait.retry_after).await;
+            sleep_until_retry(gate, &ticket, &mut mode, time).await;
         }
     }
 
@@ -43,15 +51,15 @@ impl Throttle {
     ///
     /// A waiter without a slot waits until it gets one: from Redis, or from another waiter of this worker, and then
     /// without a token. A waiter that already has a slot, or already waits for one, gets a refusal at once if all
-    /// connections are in use.
+    /// connections are in use. Every waiter gets one during a pause, and if a cap is used up.
     pub async fn slot(
         &self,
         path: &Path,
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
-        let gate = self.inner.gate(path, limits);
-        let wait = match self.open_in_turn(&gate, path, waiter).await {
+        let gate = self.inner.gate(path.into(), limits);
+        let wait = match self.open_in_turn(&gate, waiter).await {
             Err(wait) if wait.reason == Reason::ConnectionsInUse => wait,
             decided => return decided,
         };
@@ -61,9 +69,9 @@ impl Throttle {
         tokio::select! {
             biased;
             slot = ticket.assigned() => {
-                Ok(SlotGuard::assigned(slot, path.clone(), Arc::clone(waiter)))
+                Ok(SlotGuard::assigned(slot, Arc::clone(waiter)))
             }
-            decided = self.open_later(&gate, path, waiter, wait) => decided,
+            decided = self.open_later(&gate, waiter, wait) => decided,
         }
     }
 
@@ -71,8 +79,7 @@ impl Throttle {
     /// mail.
     async fn open_later(
         &self,
-        gate: &Gate,
-        path: &Path,
+        gate: &Arc<Gate>,
         waiter: &Arc<dyn Waiter>,
         mut wait: Wait,
     ) -> Result<SlotGuard, Wait> {
@@ -81,7 +88,7 @@ impl Throttle {
             if waiter.next_class().is_none() {
                 return Err(wait);
             }
-            wait = match self.open_in_turn(gate, path, waiter).await {
+            wait = match self.open_in_turn(gate, waiter).await {
                 Err(again) if again.reason == Reason::ConnectionsInUse => again,
                 decided => return decided,
             };
@@ -92,16 +99,17 @@ impl Throttle {
     /// mail.
     async fn open_in_turn(
         &self,
-        gate: &Gate,
-        path: &Path,
+        gate: &Arc<Gate>,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
+        self.inner.mark_active(gate);
+        gate.check_open(waiter)?;
         let class = waiter.class();
         if gate.limits().rate().is_none() || gate.token_queue.lets_pass(class) {
-            match self.open(path, &gate.limits(), waiter).await {
+            match self.open_at(gate, waiter).await {
                 Err(wait) if wait.reason == Reason::RateLimited => {}
                 decided => {
-                    record_decision(gate, &decided, waiter);
+                    count_grant(gate, &decided, waiter);
                     return decided;
                 }
             }
@@ -113,12 +121,12 @@ impl Throttle {
             if waiter.next_class().is_none() {
                 return Err(Wait::for_token(Duration::ZERO));
             }
-            match self.open(path, &gate.limits(), waiter).await {
+            match self.open_at(gate, waiter).await {
                 Err(wait) if wait.reason == Reason::RateLimited => {
                     sleep_until_retry(gate, &ticket, &mut mode, wait.retry_after).await;
                 }
                 decided => {
-                    record_decision(gate, &decided, waiter);
+                    count_grant(gate, &decided, waiter);
                     return decided;
                 }
             }
@@ -126,11 +134,10 @@ impl Throttle {
     }
 }
 
-/// Counts the token that came with a slot, or records the refusal.
-fn record_decision(gate: &Gate, decided: &Result<SlotGuard, Wait>, waiter: &Arc<dyn Waiter>) {
-    match decided {
-        Ok(_) => gate.token_queue.served(waiter.class()),
-        Err(wait) => gate.record_refusal(wait.reason),
+/// Counts the token that came with a slot.
+fn count_grant(gate: &Gate, decided: &Result<SlotGuard, Wait>, waiter: &Arc<dyn Waiter>) {
+    if decided.is_ok() {
+        gate.token_queue.served(waiter.class());
     }
 }
 
@@ -142,7 +149,6 @@ async fn sleep_until_retry(
     mode: &mut watch::Receiver<Mode>,
     time: Duration,
 ) {
-    gate.record_refusal(Reason::RateLimited);
     tokio::select! {
         () = sleep(time) => {}
         () = gate.limits_changed.notified() => {}

@@ -230,6 +230,19 @@ impl<T: Send + Sync + 'static> Directory<T> {
         Ok(())
     }
 
+    /// Drops the records that have expired in the bucket from this process's memory, because a watch does not report
+    /// expiry. Returns how many records remain.
+    pub fn forget(&self, has_expired: impl Fn(&T) -> bool) -> usize {
+        let records = &mut self.cache.write().records;
+        records.retain(|_, (_, record)| {
+            let value = record
+                .as_ref()
+                .and_then(|record| record.value.as_ref().ok());
+            value.is_some_and(|value| !has_expired(value))
+        });
+        records.len()
+    }
+
     async fn store(&self) -> Result<Store, ChangeError> {
         let store = self.jetstream.get_key_value(self.bucket).await;
         store.map_err(refused)

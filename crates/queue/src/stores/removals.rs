@@ -9,9 +9,10 @@ impl Directory<DirectoryRecord> {
     pub fn removal(&self, tenant: &Tenant) -> Option<Removal> {
         match &*self.get(&removal_key(tenant))?.value.ok()? {
             DirectoryRecord::Removal(removal) => Some(removal.clone()),
-            DirectoryRecord::Domain(_) | DirectoryRecord::Tenant(_) | DirectoryRecord::Key(_) => {
-                None
-            }
+            DirectoryRecord::Domain(_)
+            | DirectoryRecord::Tenant(_)
+            | DirectoryRecord::Key(_)
+            | DirectoryRecord::Limits(..) => None,
         }
     }
 

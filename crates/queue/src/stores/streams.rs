@@ -30,6 +30,10 @@ pub(crate) const DIRECTORY: &str = "directory";
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
+/// The bucket with copies of what workers have learned and counted about paths.
+pub(crate) const PATHS: &str = "paths";
+/// A copy outlives the daily cap that it counts for.
+const PATHS_AGE: Duration = Duration::from_secs(26 * 3600);
 
 /// A job that is published again with the same id within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -73,6 +77,7 @@ pub(crate) async fn set_up(
     for bucket in [DIRECTORY, ORDERS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
+    ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
     ensure_object_store(jetstream, settings).await
 }
 
@@ -277,6 +282,7 @@ pub(crate) async fn missing(
         format!("KV_{DIRECTORY}"),
         SUPPRESSIONS.to_owned(),
         format!("KV_{ORDERS}"),
+        format!("KV_{PATHS}"),
         format!("OBJ_{BODIES}"),
     ];
     let lanes = lanes.lanes().flat_map(lane_streams);

@@ -78,6 +78,7 @@ end
 local is_preemptor
 if slot ~= '' then
   redis.call('ZREMRANGEBYSCORE', KEYS[3], '-inf', int(now))
+  connections = math.min(connections, tonumber(redis.call('GET', KEYS[3] .. '|refused')) or connections)
   local preemptor = redis.call('GET', preemption_key(KEYS[3]))
   is_preemptor = preemptor == slot_owner(slot)
   if is_preemptor then

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- The epoch distinguishes a wiped Redis from an idle one. Both scripts start with this file.
+-- The epoch distinguishes a wiped Redis from an idle one. admit.lua and beat.lua start with this file.
 --
 -- The first worker that finds no epoch creates one. If a worker remembers a different epoch, Redis
 -- was wiped. A new cluster has no such worker, so it starts at once.

@@ -182,9 +182,10 @@ impl QuotaMeter {
         }
         match &*self.directory.get(&tenant_key(tenant))?.value.ok()? {
             DirectoryRecord::Tenant(tenant) => Some(tenant.quotas),
-            DirectoryRecord::Domain(_) | DirectoryRecord::Key(_) | DirectoryRecord::Removal(_) => {
-                None
-            }
+            DirectoryRecord::Domain(_)
+            | DirectoryRecord::Key(_)
+            | DirectoryRecord::Removal(_)
+            | DirectoryRecord::Limits(..) => None,
         }
     }
 

@@ -217,6 +217,7 @@ fn created(directory: &Directory<DirectoryRecord>) -> Vec<Arc<ApiKey>> {
             DirectoryRecord::Key(key) => Some(Arc::clone(key)),
             DirectoryRecord::Domain(_)
             | DirectoryRecord::Tenant(_)
+            | DirectoryRecord::Limits(..)
             | DirectoryRecord::Removal(_) => None,
         })
         .collect();

@@ -345,7 +345,10 @@ fn found(path: String, record: Record<DirectoryRecord>) -> Result<Found, Status>
             revision,
         }),
         Ok(
-            DirectoryRecord::Domain(_) | DirectoryRecord::Tenant(_) | DirectoryRecord::Removal(_),
+            DirectoryRecord::Domain(_)
+            | DirectoryRecord::Tenant(_)
+            | DirectoryRecord::Removal(_)
+            | DirectoryRecord::Limits(..),
         ) => Err(unreadable(&path, "is not an API key record")),
         Err(problem) => Err(unreadable(&path, problem)),
     }

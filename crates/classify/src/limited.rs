@@ -1,0 +1,82 @@
+//! Says what a refusal limits, and for whom.
+
+use model::EnhancedCode;
+use serde::Deserialize;
+
+use crate::rules::plain;
+use crate::{Classifier, Reason, Refusal, SmtpStage};
+
+/// What a provider limits with a refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Limited {
+    /// The messages from our source address.
+    Rate,
+    /// The open connections from our source address.
+    Connections,
+    /// The messages on one connection.
+    MessagesPerConnection,
+    /// The messages of one sending domain, from any address.
+    SendingDomain,
+    /// The messages to one mailbox.
+    Mailbox,
+}
+
+impl Classifier {
+    /// What `refusal` limits. `None` if sending less would not help.
+    ///
+    /// A permanent refusal counts only before RCPT TO. Later, a recipient or a message could cause it, and would
+    /// slow everybody's mail.
+    pub fn limited(&self, refusal: &Refusal<'_>) -> Option<Limited> {
+        let knows_the_recipient = refusal.stage.is_none_or(SmtpStage::knows_the_recipient);
+        let reason = self.diagnose(refusal).reason;
+        if reason == Reason::Greylisted || knows_the_recipient && !refusal.is_temporary() {
+            return None;
+        }
+        let implied = match reason {
+            Reason::Speeding => Some(Limited::Rate),
+            Reason::TooManyConnections => Some(Limited::Connections),
+            _ if refusal.is_temporary() => None,
+            _ => return None,
+        };
+        let limited = self.rules.limited(&plain(refusal)).unwrap_or(implied)?;
+        // X.1.X is about the address, and X.2.X about the mailbox (RFC 3463).
+        match refusal.enhanced {
+            Some(EnhancedCode(_, 1 | 2, _)) if knows_the_recipient => Some(Limited::Mailbox),
+            Some(_) | None => Some(limited),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_says_what_is_limited() {
+        use Limited::{Connections, Mailbox, Rate};
+
+        let classifier = Classifier::builtin().unwrap();
+        for (line, expected) in [
+            ("450 4.7.1 Error: rate limited, slow down", Some(Rate)),
+            (
+                "421 4.7.0 Too many concurrent SMTP connections",
+                Some(Connections),
+            ),
+            ("452 4.2.1 Slow down", Some(Mailbox)),
+            (
+                "451 4.7.1 Greylisted because of an unusual rate of mail",
+                None,
+            ),
+            ("452 4.2.2 Mailbox full", None),
+            ("451 4.3.0 Temporary system problem", None),
+            ("550 5.7.1 Sender has exceeded the messages per hour", None),
+            (
+                "553 5.7.2 [TSS09] All messages from 192.0.2.1 will be permanently deferred",
+                None,
+            ),
+        ] {
+            assert_eq!(classifier.limited(&Refusal::read(line)), expected, "{line}");
+        }
+    }
+}

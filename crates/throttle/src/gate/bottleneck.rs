@@ -1,0 +1,102 @@
+//! Says what stops or delays the mail of a path.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::Class;
+use tokio::time::Instant;
+
+use super::Gate;
+use crate::learning::sharing::now;
+use crate::learning::timestamp;
+use crate::{Bottleneck, Reason, Wait, Waiter};
+
+/// How long a refusal counts as the path's bottleneck.
+const BOTTLENECK_TTL: Duration = Duration::from_secs(2);
+
+impl Gate {
+    /// Refuses the mail of `waiter` during a pause, or if a cap is used up.
+    pub(crate) fn check_open(&self, waiter: &Arc<dyn Waiter>) -> Result<(), Wait> {
+        if self.tracker().is_plain() {
+            return Ok(());
+        }
+        let stop = |class| self.tracker().stop(class, now());
+        if stop(Class::Bulk).is_none() {
+            return Ok(());
+        }
+        if stop(Class::Transactional).is_none() {
+            waiter.skip_bulk();
+        }
+        stop(waiter.class()).map_or(Ok(()), |(_, wait)| Err(wait))
+    }
+
+    /// Records a refusal, for [`bottleneck`](Self::bottleneck) and for learning.
+    pub(crate) fn record_refusal(&self, reason: Reason) {
+        let (mut tracker, mut state) = (self.tracker(), self.state());
+        let is_learning = tracker.given.is_learning();
+        match reason {
+            Reason::RateLimited => {
+                state.no_token_at = Some(Instant::now());
+                tracker.news.replies.waited = is_learning;
+            }
+            Reason::ConnectionsInUse => {
+                state.no_connection_at = Some(Instant::now());
+                tracker.news.waited_for_connection =
+                    state.limits.connections < tracker.given.connections;
+            }
+            Reason::Paused | Reason::Capped => {}
+        }
+    }
+
+    /// The limit that delays the path's mail. The rate takes precedence over the connections, because sessions that
+    /// wait for tokens also use up the connections.
+    pub(crate) fn bottleneck(&self) -> Option<Bottleneck> {
+        let is_waited_for = !self.token_queue.is_empty();
+        let (tracker, state) = (self.tracker(), self.state());
+        let stop = tracker.stop(Class::Bulk, now()).map(|(stop, _)| stop);
+        let probing = tracker.paused_until().map(timestamp).map(Bottleneck::Pause);
+        if let Some(stop) = stop.or(probing) {
+            return Some(stop);
+        }
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < BOTTLENECK_TTL);
+        let has_no_token =
+            is_recent(state.no_token_at) || is_waited_for && state.no_token_at.is_some();
+        if let Some(rate) = state.limits.rate.filter(|_| has_no_token) {
+            return Some(match tracker.state.pace.is_searching() {
+                _ if tracker.given.rate == Some(rate) => Bottleneck::Rate(rate),
+                true => Bottleneck::GrowingRate(rate.per_second_f64()),
+                false => Bottleneck::LearnedRate(rate.per_second_f64()),
+            });
+        }
+        let count = state.limits.connections;
+        is_recent(state.no_connection_at).then(|| match count < tracker.given.connections {
+            true => Bottleneck::LearnedConnections(count),
+            false => Bottleneck::Connections(count),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Path, Provider, Rate};
+
+    use super::*;
+    use crate::{Limits, Scope};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_bottleneck_is_the_rate_if_both_limits_refuse() {
+        let path = Path {
+            provider: Provider::new("small"),
+            source: "mta-1".parse().unwrap(),
+        };
+        let rate = Rate::per_second(5);
+        let gate = Gate::new("test", Scope::Path(path), &Limits::new(Some(rate), 1));
+        assert_eq!(gate.bottleneck(), None);
+        gate.record_refusal(Reason::ConnectionsInUse);
+        assert_eq!(gate.bottleneck(), Some(Bottleneck::Connections(1)));
+        gate.record_refusal(Reason::RateLimited);
+        assert_eq!(gate.bottleneck(), Some(Bottleneck::Rate(rate)));
+        tokio::time::advance(BOTTLENECK_TTL).await;
+        assert_eq!(gate.bottleneck(), None);
+    }
+}

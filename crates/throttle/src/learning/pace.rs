@@ -1,0 +1,262 @@
+//! The rule that learns a rate: it measures what the provider accepts, and stays just below that (ADR 50).
+//!
+//! 1. Grow fast until the provider refuses more than a few messages.
+//! 2. Pause, and then probe with single messages until one is accepted.
+//! 3. Cut the rate to a little less than the provider has accepted since the previous cut.
+//! 4. Hold that rate for a while, and then grow slowly until step 2.
+
+use serde::{Deserialize, Serialize};
+
+use super::{DAY, HOUR, Seconds};
+
+/// Growth per second before the first cut, and per tick after it.
+const FAST_GROWTH: f64 = 1.2;
+const SLOW_GROWTH: f64 = 1.05;
+/// A tick is the time for this many messages, from a second to a minute. So slow paths learn from as many replies
+/// as fast ones.
+const TICK_MESSAGES: f64 = 50.0;
+/// After a cut, the rate holds for this many ticks, or this many times as long as the provider was closed.
+const HOLD_TICKS: f64 = 20.0;
+const HOLD_CLOSURES: f64 = 10.0;
+/// Refusals among the latest replies that cause a pause: many among few, or a steady trickle. Fewer are noise.
+const ALARMS: [(f64, f64); 2] = [(7.5, 50.0), (25.0, 500.0)];
+const FIRST_PAUSE: Seconds = 1.0;
+const PAUSE_GROWTH: f64 = 1.5;
+const MAX_PAUSE: Seconds = 600.0;
+/// The share of the measured rate that is used.
+const MARGIN: f64 = 0.96;
+/// Rates are in messages per second.
+const MIN_RATE: f64 = 1.0 / 60.0;
+const MAX_RATE: f64 = 1e6;
+/// Where mail without a starting rate begins after its first pause.
+const FIRST_RATE: f64 = 5.0;
+
+/// The operator's part of the rule, in messages per second.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bounds {
+    /// `None`: no limit until the provider refuses mail.
+    pub(crate) start: Option<f64>,
+    pub(crate) ceiling: f64,
+}
+
+/// What happened since the last call.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Replies {
+    /// Replies that are not about our pace, whether they accept the message or not.
+    pub(crate) passed: u32,
+    pub(crate) refused: u32,
+    /// Whether mail had to wait for the rate.
+    pub(crate) waited: bool,
+}
+
+/// What the rule remembers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Pace {
+    /// `None`: the starting rate.
+    rate: Option<f64>,
+    pause: Option<Pause>,
+    cut: Option<Cut>,
+    step: Step,
+    /// The end of the latest pause. Replies to earlier attempts say nothing about the present rate.
+    valid_from: Seconds,
+    /// The recent refusals for each of [`ALARMS`]. They fade with each reply that passes.
+    refusals: [f64; 2],
+    /// About the replies in the second before `seen_at`.
+    recent: f64,
+    seen_at: Seconds,
+    /// Replies that passed since the last cut.
+    passed: f64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Pause {
+    since: Seconds,
+    length: Seconds,
+    /// The sum of the pauses so far.
+    total: Seconds,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Cut {
+    at: Seconds,
+    to: f64,
+    /// How long the provider was closed. 0 if it accepted the first probe.
+    closure: Seconds,
+}
+
+/// The time in which the rate earns its next growth.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+struct Step {
+    from: Seconds,
+    until: Seconds,
+    passed: f64,
+    waited: bool,
+}
+
+impl Pace {
+    /// Messages per second, outside of pauses. `None`: no limit.
+    pub(crate) fn rate(&self, bounds: Bounds) -> Option<f64> {
+        let rate = match (self.cut, self.rate, bounds.start) {
+            (None, Some(grown), Some(start)) => grown.max(start),
+            (_, rate, start) => rate.or(start)?,
+        };
+        Some(rate.min(bounds.ceiling))
+    }
+
+    /// The rate, if it is no longer the starting rate.
+    pub(crate) fn learned(&self) -> Option<f64> {
+        self.rate
+    }
+
+    /// Nothing may be sent until this time, and then only probes.
+    pub(crate) fn paused_until(&self) -> Option<Seconds> {
+        self.pause.map(|_| self.valid_from)
+    }
+
+    /// Attempts that began before this time must not be reported.
+    pub(crate) fn valid_from(&self) -> Seconds {
+        self.valid_from
+    }
+
+    /// Whether no limit was found yet.
+    pub(crate) fn is_searching(&self) -> bool {
+        self.cut.is_none() && self.pause.is_none()
+    }
+
+    /// Starts anew a day after the last pause, or after an idle hour if no limit was found.
+    pub(crate) fn forget_old(&mut self, now: Seconds) {
+        let end = match self.is_searching() {
+            true => self.seen_at + HOUR,
+            false => self.valid_from + DAY,
+        };
+        if now > end {
+            *self = Self::default();
+        }
+    }
+
+    /// Learns from `replies`.
+    pub(crate) fn observe(&mut self, replies: Replies, bounds: Bounds, now: Seconds) {
+        match self.pause {
+            Some(pause) if replies.refused > 0 => {
+                let length = (pause.length * PAUSE_GROWTH).min(MAX_PAUSE);
+                self.pause_for(length, pause, now);
+            }
+            Some(pause) if replies.passed > 0 => self.resume(pause, bounds, now),
+            Some(_) => {}
+            None => {
+                self.count(replies, now);
+                if self.is_alarmed() {
+                    let first = Pause {
+                        since: now,
+                        length: 0.0,
+                        total: 0.0,
+                    };
+                    self.pause_for(FIRST_PAUSE, first, now);
+                } else if now >= self.step.until {
+                    self.grow(bounds, now);
+                }
+            }
+        }
+    }
+
+    fn count(&mut self, replies: Replies, now: Seconds) {
+        let (passed, refused) = (f64::from(replies.passed), f64::from(replies.refused));
+        for (refusals, (_, among)) in self.refusals.iter_mut().zip(ALARMS) {
+            *refusals = *refusals * (-passed / among).exp() + refused;
+        }
+        self.recent = self.recent * (self.seen_at - now).min(0.0).exp() + passed + refused;
+        self.seen_at = now;
+        self.passed += passed;
+        self.step.passed += passed;
+        self.step.waited |= replies.waited;
+    }
+
+    fn is_alarmed(&self) -> bool {
+        let mut alarms = self.refusals.iter().zip(ALARMS);
+        alarms.any(|(refusals, (alarm, _))| *refusals >= alarm)
+    }
+
+    fn pause_for(&mut self, length: Seconds, pause: Pause, now: Seconds) {
+        let total = pause.total + length;
+        self.pause = Some(Pause {
+            length,
+            total,
+            ..pause
+        });
+        self.valid_from = now + length;
+    }
+
+    /// Ends a pause with a cut.
+    fn resume(&mut self, pause: Pause, bounds: Bounds, now: Seconds) {
+        let mut hold = 0.0;
+        match self.rate(bounds) {
+            Some(rate) => {
+                let cut = self.cut_from(rate, pause);
+                hold = (HOLD_TICKS * tick(cut.to)).max(HOLD_CLOSURES * cut.closure);
+                (self.rate, self.cut) = (Some(cut.to), Some(cut));
+            }
+            // Nothing was measured, because there was no limit. Search for it from below.
+            None => self.rate = Some(FIRST_RATE),
+        }
+        (self.pause, self.refusals, self.passed) = (None, [0.0; 2], 0.0);
+        self.seen_at = now;
+        self.begin_step(hold, now);
+    }
+
+    fn cut_from(&self, rate: f64, pause: Pause) -> Cut {
+        // A rate far above what was sent has not caused the refusals.
+        let present = rate.min(2.0 * self.recent);
+        let measured = |last: Cut| MARGIN * self.passed / (pause.since - last.at).max(FIRST_PAUSE);
+        let was_closed = pause.length > FIRST_PAUSE;
+        // The measurement is too low if mail was scarce, or the provider was closed. So there is a floor.
+        let floor = match (was_closed, self.cut) {
+            (false, None) => 0.7 * present,
+            (false, Some(last)) if rate > last.to => last.to.max(0.7 * present),
+            (false, Some(_)) => 0.5 * present,
+            (true, Some(last)) if rate > last.to && last.closure > 0.0 => 0.9 * present,
+            (true, _) => 0.6 * present,
+        };
+        let to = self.cut.map_or(0.0, measured).max(floor);
+        Cut {
+            at: pause.since,
+            to: to.min(MARGIN * present).max(MIN_RATE),
+            closure: if was_closed { pause.total } else { 0.0 },
+        }
+    }
+
+    /// Raises the rate if it has held mail back, and the provider has accepted that mail.
+    fn grow(&mut self, bounds: Bounds, now: Seconds) {
+        let Some(rate) = self.rate(bounds).filter(|_| self.step.passed > 0.0) else {
+            return;
+        };
+        let is_used = self.step.passed >= 0.5 * rate * (now - self.step.from);
+        let is_earned = self.step.waited && is_used && rate < bounds.ceiling;
+        let (growth, length) = match &mut self.cut {
+            None => (FAST_GROWTH, 1.0),
+            Some(cut) => {
+                cut.closure *= 0.9;
+                (SLOW_GROWTH, tick(rate).max(cut.closure))
+            }
+        };
+        if is_earned {
+            self.rate = Some((rate * growth).min(bounds.ceiling).min(MAX_RATE));
+        }
+        self.begin_step(length, now);
+    }
+
+    fn begin_step(&mut self, length: Seconds, now: Seconds) {
+        self.step = Step {
+            from: now,
+            until: now + length,
+            ..Step::default()
+        };
+    }
+}
+
+fn tick(rate: f64) -> Seconds {
+    (TICK_MESSAGES / rate).clamp(1.0, 60.0)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,203 @@
+//! Shares the states of scopes among workers.
+//!
+//! A worker applies the rules to its own copy, and stores the result unless Redis has a newer version. Otherwise it
+//! takes that one and tries again. So all workers learn as one sender, and a flushed Redis gets the state back with
+//! the next change. While Redis is away, each worker goes on with its copy: it may cut a limit, but raises none.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use model::{Class, Clock as _, Reply, SystemClock, Timestamp};
+
+use super::state::State;
+use super::tracker::{Answer, Change};
+use super::{Seconds, seconds};
+use crate::gate::Gate;
+use crate::link::Unavailable;
+use crate::path_use::PathUse;
+use crate::slot_table::SlotId;
+use crate::throttle::{Inner, Throttle};
+use crate::{Limits, Scope};
+
+/// How often a worker shares its news about the scopes that it uses. Refusals are shared at once.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// How many scopes are shared concurrently.
+const CONCURRENCY: usize = 32;
+/// How often a change is tried while other workers are faster.
+const MAX_TRIES: usize = 16;
+
+/// Finds the copy of a scope's state that is kept outside of Redis.
+pub(crate) struct Backup(Box<Find>);
+type Find = dyn Fn(&Scope) -> Option<Arc<State>> + Send + Sync;
+
+impl std::fmt::Debug for Backup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Backup")
+    }
+}
+
+pub(crate) fn now() -> Seconds {
+    seconds(SystemClock.now())
+}
+
+impl Throttle {
+    /// Sets where the copies from [`take_changed`](Self::take_changed) are found. With them, a state survives the
+    /// loss of Redis and of its workers at once. `find` must not block. Only the first call has an effect.
+    pub fn restore_from(
+        &self,
+        find: impl Fn(&Scope) -> Option<Arc<State>> + Send + Sync + 'static,
+    ) {
+        let _ = self.inner.backup.set(Backup(Box::new(find)));
+    }
+
+    /// The states that this worker has changed since the last call.
+    pub fn take_changed(&self) -> Vec<State> {
+        let changed = std::mem::take(&mut *self.inner.changed.lock());
+        let gates = changed
+            .iter()
+            .filter_map(|scope| self.inner.existing_gate(scope));
+        gates.map(|gate| gate.tracker().state.clone()).collect()
+    }
+
+    /// Learns from the answer to an attempt in `scope` that began at `began`.
+    pub async fn record(
+        &self,
+        scope: Scope,
+        limits: &Limits,
+        answer: Answer<'_>,
+        began: Timestamp,
+    ) {
+        let gate = self.inner.gate(scope, limits);
+        self.inner.record(&gate, answer, began).await;
+    }
+}
+
+impl Inner {
+    pub(crate) async fn record(&self, gate: &Arc<Gate>, answer: Answer<'_>, began: Timestamp) {
+        self.mark_active(gate);
+        let is_urgent = gate.tracker().record(answer, began);
+        if is_urgent {
+            Box::pin(self.share_state(gate, None)).await;
+        }
+    }
+
+    /// Learns from a connection that the provider has refused as one too many, and frees its slot. Returns how many
+    /// others are open.
+    pub(crate) async fn record_refused_connection(
+        &self,
+        gate: &Gate,
+        id: SlotId,
+        reply: &Reply,
+    ) -> u32 {
+        gate.slot_table().release(id);
+        let mut open = Err(Unavailable);
+        if let Some(connection) = self.link.connection() {
+            let script = self.scripts.refused(&gate.slots_key, &self.member(id));
+            open = self.link.run_script(&connection, &script).await;
+        }
+        let own = || gate.slot_table().len() as u32 * self.workers();
+        let open = open.unwrap_or_else(|Unavailable| own());
+        if open > 0 {
+            let mut tracker = gate.tracker();
+            tracker.news.open_when_refused = Some(open);
+            tracker.record_reply(reply);
+        }
+        self.share_state(gate, None).await;
+        open
+    }
+
+    /// Includes `gate` in the next round of sharing.
+    pub(crate) fn mark_active(&self, gate: &Arc<Gate>) {
+        if gate.activate() {
+            self.active.lock().push(Arc::clone(gate));
+        }
+    }
+
+    /// Shares the states of the scopes in use, forever.
+    pub(crate) async fn keep_sharing(&self) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let active = std::mem::take(&mut *self.active.lock());
+            let share = |gate: Arc<Gate>| async move {
+                gate.deactivate();
+                self.share_state(&gate, None).await;
+            };
+            stream::iter(active)
+                .for_each_concurrent(CONCURRENCY, share)
+                .await;
+        }
+    }
+
+    /// Takes over the backup of the gate's state, if it is newer.
+    pub(crate) fn restore(&self, gate: &Gate) {
+        if let Some(state) = self.backup.get().and_then(|backup| backup.0(&gate.scope)) {
+            gate.tracker().adopt(&state, now());
+            gate.refresh();
+        }
+    }
+
+    /// Exchanges news with the other workers. Also gets an allowance under the caps for mail of the `wanted` class.
+    pub(crate) async fn share_state(&self, gate: &Gate, wanted: Option<Class>) {
+        let _sharing = gate.sharing_lock.lock().await;
+        if wanted.is_some_and(|class| gate.tracker().has_allowance(class)) {
+            return;
+        }
+        self.restore(gate);
+        gate.tracker().state.forget_old(now());
+        let Some(mut change) = gate.tracker().take_change(wanted) else {
+            return;
+        };
+        // A rate is not tested while workers keep to their shares of it.
+        change.news.replies.waited &= !gate.uses_share();
+        let is_stored = self.store(gate, &change).await.is_ok();
+        if !is_stored && !change.is_empty() {
+            change.news.waited_for_connection = false;
+            // The others send, too, and cannot tell this worker how much.
+            let senders = match gate.path_use() {
+                PathUse::Among(users) => users,
+                PathUse::Newcomer => self.workers(),
+            };
+            let (mut tracker, now) = (gate.tracker(), now());
+            let proposal = tracker.propose(&change, senders, now);
+            tracker.commit(proposal, now);
+        }
+        if !change.is_empty() {
+            self.changed.lock().insert(gate.scope.clone());
+        }
+        gate.refresh();
+    }
+
+    /// Applies `change` to the newest state in Redis. An empty change only reads.
+    async fn store(&self, gate: &Gate, change: &Change) -> Result<(), Unavailable> {
+        let connection = self.link.connection().ok_or(Unavailable)?;
+        for _ in 0..MAX_TRIES {
+            let now = now();
+            let proposal = gate.tracker().propose(change, 1, now);
+            let bytes = (!change.is_empty()).then(|| proposal.0.to_bytes());
+            let script = self
+                .scripts
+                .swap(&gate.state_key, proposal.0.version, bytes);
+            let newer: Option<(u64, Vec<u8>)> = self.link.run_script(&connection, &script).await?;
+            let mut tracker = gate.tracker();
+            match newer {
+                Some((version, bytes)) => {
+                    if let Ok(state) = State::read(&bytes) {
+                        tracker.adopt(&state, now);
+                    }
+                    // A state that cannot be read is replaced.
+                    tracker.state.version = tracker.state.version.max(version);
+                }
+                None if change.is_empty() => {}
+                None => {
+                    tracker.commit(proposal, now);
+                    break;
+                }
+            }
+            if change.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

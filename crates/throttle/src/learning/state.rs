@@ -1,0 +1,202 @@
+//! What all workers have learned and counted about one scope, and the limits that follow from it.
+
+use model::{Rate, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::caps::{Sent, Window};
+use super::connections::Connections;
+use super::pace::{Bounds, Pace, Replies};
+use super::{DAY, Seconds, seconds, timestamp};
+use crate::{Limits, Scope};
+
+/// After a cut, the burst is the messages of this many seconds. A provider that counts by the second would take a
+/// longer burst for an excess.
+const BURST_AFTER_CUT: Seconds = 0.4;
+
+/// What all workers have learned and counted about one scope. It is stored as JSON.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct State {
+    scope: Scope,
+    /// Grows with every change.
+    pub(crate) version: u64,
+    pub(crate) changed_at: Seconds,
+    pub(crate) pace: Pace,
+    connections: Connections,
+    /// The messages that one connection may carry, and when that was learned.
+    messages: Option<(u32, Seconds)>,
+    /// The reply that caused the last cut, and its time.
+    cause: Option<(String, Seconds)>,
+    pub(crate) sent: Sent,
+}
+
+/// The learned values of a scope. `None`: nothing was learned.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Learned {
+    /// Messages per second.
+    pub rate: Option<f64>,
+    /// Open connections.
+    pub connections: Option<u32>,
+    /// Messages on one connection.
+    pub messages_per_connection: Option<u32>,
+    /// Nothing is sent until this time, and then only probes until the provider accepts one.
+    pub paused_until: Option<Timestamp>,
+    /// The reply that caused the last cut, and its time.
+    pub cause: Option<(String, Timestamp)>,
+}
+
+/// What one worker has seen since it last changed the state.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct News {
+    pub(crate) replies: Replies,
+    /// [`Pace::valid_from`], as the worker knew it when it counted the replies.
+    pub(crate) valid_from: Seconds,
+    pub(crate) waited_for_connection: bool,
+    /// How many connections were open when one more was refused.
+    pub(crate) open_when_refused: Option<u32>,
+    /// How many messages a connection had carried when one more was refused.
+    pub(crate) carried_when_refused: Option<u32>,
+    /// The latest refusal.
+    pub(crate) reply: String,
+}
+
+impl State {
+    pub(crate) fn new(scope: Scope) -> Self {
+        Self {
+            scope,
+            version: 0,
+            changed_at: 0.0,
+            pace: Pace::default(),
+            connections: Connections::default(),
+            messages: None,
+            cause: None,
+            sent: Sent::default(),
+        }
+    }
+
+    /// Reads the stored form, or says why it cannot.
+    pub fn read(bytes: &[u8]) -> Result<Self, String> {
+        serde_json::from_slice(bytes).map_err(|error| error.to_string())
+    }
+
+    /// The stored form.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Whose mail it is about.
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    /// The attempts in the window that ends at `now`. They are counted only while there is a cap.
+    pub fn sent_in(&self, window: Window, now: Timestamp) -> u32 {
+        self.sent.within(window, seconds(now))
+    }
+
+    /// The learned values that have not expired at `now`.
+    pub fn learned(&self, now: Timestamp) -> Learned {
+        let mut state = self.clone();
+        state.forget_old(seconds(now));
+        Learned {
+            rate: state.pace.learned(),
+            connections: state.connections.learned,
+            messages_per_connection: state.messages.map(|(count, _)| count),
+            paused_until: state.pace.paused_until().map(timestamp),
+            cause: state.cause.map(|(reply, at)| (reply, timestamp(at))),
+        }
+    }
+
+    /// Whether everything in it has expired at `now`.
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        seconds(now) > self.changed_at + DAY + super::HOUR
+    }
+
+    /// Whether it is newer than `copy`, and differs from it in more than the counts of replies.
+    pub fn outdates(&self, copy: Option<&Self>) -> bool {
+        let (now, nothing) = (timestamp(self.changed_at), Self::new(self.scope.clone()));
+        let copy = copy.unwrap_or(&nothing);
+        self.version > copy.version
+            && (self.sent != copy.sent || self.learned(now) != copy.learned(now))
+    }
+
+    /// Takes over `other` if it is newer. Counts are merged in any case: they may have diverged while Redis was away.
+    pub(crate) fn adopt(&mut self, other: &Self) {
+        let mut sent = std::mem::take(&mut self.sent);
+        sent.merge(&other.sent);
+        if other.version > self.version {
+            self.clone_from(other);
+        }
+        self.sent = sent;
+    }
+
+    /// Applies the rules to `news`.
+    pub(crate) fn observe(&mut self, news: &News, given: &Limits, now: Seconds) {
+        let Some(start) = given.start else { return };
+        let before = self.pace.valid_from();
+        // Another worker may have paused in the meantime, for the same excess.
+        if (news.valid_from - before).abs() < 0.001 {
+            self.pace.observe(news.replies, bounds(given), now);
+        }
+        let count = self.connections.count(start.connections, given.connections);
+        let Replies { passed, waited, .. } = news.replies;
+        match news.open_when_refused {
+            Some(open) => self.connections.refused(open, count, now),
+            // Sessions that wait for the rate occupy connections, too.
+            None if news.waited_for_connection && passed > 0 && !waited => {
+                self.connections.needed(count, given.connections, now);
+            }
+            None => {}
+        }
+        if let Some(carried) = news.carried_when_refused {
+            self.messages = Some((carried, now));
+        }
+        let is_cut = news
+            .open_when_refused
+            .or(news.carried_when_refused)
+            .is_some();
+        if is_cut || self.pace.valid_from() > before {
+            self.cause = Some((news.reply.clone(), now));
+        }
+    }
+
+    pub(crate) fn forget_old(&mut self, now: Seconds) {
+        self.pace.forget_old(now);
+        self.connections.forget_old(now);
+        self.sent.forget_old(now);
+        self.messages.take_if(|(_, at)| now > *at + DAY);
+        self.cause.take_if(|(_, at)| now > *at + DAY);
+    }
+
+    /// The limits in force: what was learned, under the ceilings of `given`.
+    pub(crate) fn limits(&self, given: &Limits) -> Limits {
+        let Some(start) = given.start else {
+            return *given;
+        };
+        let messages = self.messages.map_or(u32::MAX, |(count, _)| count);
+        let limits = Limits {
+            connections: self.connections.count(start.connections, given.connections),
+            messages_per_connection: given.messages_per_connection.min(messages),
+            ..*given
+        };
+        let bounds = bounds(given);
+        let (rate, burst) = match self.pace.rate(bounds) {
+            // Probes go one at a time, over all workers.
+            rate if self.pace.paused_until().is_some() => (rate.unwrap_or(1.0).min(1.0), 1.0),
+            Some(rate) if rate < bounds.ceiling && self.pace.is_searching() => (rate, rate),
+            Some(rate) if rate < bounds.ceiling => (rate, rate * BURST_AFTER_CUT),
+            Some(_) | None => return limits,
+        };
+        let rate = Some(Rate::per_second((rate * 1000.0).ceil() as u32).fraction(1, 1000));
+        Limits { rate, ..limits }.with_burst(burst as u32)
+    }
+}
+
+fn bounds(given: &Limits) -> Bounds {
+    let start = given.start.and_then(|start| start.rate);
+    Bounds {
+        start: start.map(|rate| rate.per_second_f64()),
+        ceiling: given
+            .rate
+            .map_or(f64::INFINITY, |rate| rate.per_second_f64()),
+    }
+}

@@ -1,0 +1,214 @@
+//! A worker's copy of a scope's state, with its news and its allowance under the caps. Has no I/O.
+
+use std::time::Duration;
+
+use model::{Class, Reply, Timestamp};
+
+use super::state::{News, State};
+use super::{Seconds, seconds, timestamp};
+use crate::{Bottleneck, Limits, Reason, Scope, Wait};
+
+/// The most characters of a reply that are kept.
+const MAX_REPLY_CHARS: usize = 300;
+/// One allowance takes at most this part of what is left under the caps, so that other workers get some, too.
+const ALLOWANCE_PART: u32 = 8;
+
+/// What a provider has answered, as far as limits are concerned.
+#[derive(Debug, Clone, Copy)]
+pub enum Answer<'a> {
+    /// A reply that is not about our pace, whether it accepts the message or not.
+    Passed,
+    /// A refusal, because mail comes too fast.
+    TooFast(&'a Reply),
+    /// A refusal, because the connection has carried this many messages.
+    TooManyMessages(&'a Reply, u32),
+}
+
+#[derive(Debug)]
+pub(crate) struct Tracker {
+    /// The limits that the caller has given.
+    pub(crate) given: Limits,
+    pub(crate) state: State,
+    pub(crate) news: News,
+    allowance: Allowance,
+    /// The size of the next allowance: twice what was used of the last one.
+    demand: u32,
+}
+
+/// Attempts that are counted against the caps already, and that this worker may make.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Allowance {
+    count: u32,
+    left: u32,
+    at: Seconds,
+    includes_bulk: bool,
+}
+
+/// What a worker wants to change in the state.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) news: News,
+    unused: Allowance,
+    /// The class of the mail that needs a new allowance.
+    wanted: Option<Class>,
+}
+
+impl Change {
+    pub(crate) fn is_empty(&self) -> bool {
+        let nothing = News {
+            valid_from: self.news.valid_from,
+            ..News::default()
+        };
+        self.news == nothing && self.unused.left == 0 && self.wanted.is_none()
+    }
+}
+
+impl Tracker {
+    pub(crate) fn new(scope: Scope, given: Limits) -> Self {
+        Self {
+            given,
+            state: State::new(scope),
+            news: News::default(),
+            allowance: Allowance::default(),
+            demand: 1,
+        }
+    }
+
+    /// The limits in force.
+    pub(crate) fn limits(&self) -> Limits {
+        self.state.limits(&self.given)
+    }
+
+    /// Whether a message needs nothing but a token.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.paused_until().is_none() && self.given.caps.is_empty()
+    }
+
+    /// The pause or cap that stops mail of `class` at `now`.
+    pub(crate) fn stop(&self, class: Class, now: Seconds) -> Option<(Bottleneck, Wait)> {
+        let wait = |reason, until: Seconds| Wait {
+            reason,
+            retry_after: Duration::try_from_secs_f64(until - now).unwrap_or_default(),
+        };
+        if let Some(until) = self.paused_until().filter(|until| *until > now) {
+            return Some((
+                Bottleneck::Pause(timestamp(until)),
+                wait(Reason::Paused, until),
+            ));
+        }
+        if self.has_allowance(class) {
+            return None;
+        }
+        let (cap, until) = self.state.sent.full(self.given.caps, class, now)?;
+        Some((
+            Bottleneck::Cap(cap, timestamp(until)),
+            wait(Reason::Capped, until),
+        ))
+    }
+
+    pub(crate) fn paused_until(&self) -> Option<Seconds> {
+        self.given.start.and(self.state.pace.paused_until())
+    }
+
+    pub(crate) fn has_allowance(&self, class: Class) -> bool {
+        self.allowance.left > 0 && (self.allowance.includes_bulk || class == Class::Transactional)
+    }
+
+    /// Counts one attempt against the caps. Returns false if that needs a new allowance.
+    pub(crate) fn spend(&mut self, class: Class) -> bool {
+        let has_allowance = self.has_allowance(class);
+        self.allowance.left -= u32::from(has_allowance);
+        has_allowance || self.given.caps.is_empty()
+    }
+
+    /// Notes the answer to an attempt that began at `began`. Returns whether the other workers must know at once.
+    pub(crate) fn record(&mut self, answer: Answer<'_>, began: Timestamp) -> bool {
+        if self.given.start.is_none() || seconds(began) < self.state.pace.valid_from() {
+            return false;
+        }
+        match answer {
+            Answer::Passed => {
+                self.news.replies.passed += 1;
+                return self.paused_until().is_some();
+            }
+            Answer::TooFast(reply) => {
+                self.news.replies.refused += 1;
+                self.record_reply(reply);
+            }
+            Answer::TooManyMessages(reply, carried) => {
+                self.news.carried_when_refused = Some(carried);
+                self.record_reply(reply);
+            }
+        }
+        true
+    }
+
+    pub(crate) fn record_reply(&mut self, reply: &Reply) {
+        self.news.reply = reply.to_string().chars().take(MAX_REPLY_CHARS).collect();
+    }
+
+    /// Takes the news and the rest of the allowance. `None` if the scope has no state and needs none: most paths
+    /// never meet a limit.
+    pub(crate) fn take_change(&mut self, wanted: Option<Class>) -> Option<Change> {
+        let news = News {
+            valid_from: self.state.pace.valid_from(),
+            ..std::mem::take(&mut self.news)
+        };
+        let unused = std::mem::take(&mut self.allowance);
+        if unused.count > 0 {
+            self.demand = (unused.count - unused.left).saturating_mul(2).max(1);
+        }
+        let has_met_limit =
+            news.replies.waited || news.waited_for_connection || !news.reply.is_empty();
+        let is_needed = self.state.version > 0 || has_met_limit || wanted.is_some();
+        is_needed.then_some(Change {
+            news,
+            unused,
+            wanted,
+        })
+    }
+
+    /// The state after `change`, and the allowance that it grants. Each attempt counts `weight` times.
+    pub(crate) fn propose(&self, change: &Change, weight: u32, now: Seconds) -> (State, Allowance) {
+        let mut state = self.state.clone();
+        state.version += 1;
+        state.changed_at = now;
+        state.observe(&change.news, &self.given, now);
+        state.sent.give_back(change.unused.left, change.unused.at);
+        let Some(class) = change.wanted else {
+            return (state, Allowance::default());
+        };
+        let room = |class| state.sent.room(self.given.caps, class, now);
+        let count = match weight {
+            1 => self.demand.min(room(class).div_ceil(ALLOWANCE_PART)),
+            _ => room(class).min(1),
+        };
+        let includes_bulk = room(Class::Bulk) >= count;
+        state.sent.reserve(count * weight, now);
+        (
+            state,
+            Allowance {
+                count,
+                left: count,
+                at: now,
+                includes_bulk,
+            },
+        )
+    }
+
+    /// Makes a proposal this worker's state.
+    pub(crate) fn commit(&mut self, (state, allowance): (State, Allowance), now: Seconds) {
+        self.allowance = allowance;
+        self.adopt(&state, now);
+    }
+
+    /// Takes over `state` if it is newer.
+    pub(crate) fn adopt(&mut self, state: &State, now: Seconds) {
+        let before = self.state.pace.valid_from();
+        self.state.adopt(state);
+        self.state.forget_old(now);
+        if self.state.pace.valid_from() > before {
+            self.news.replies = super::pace::Replies::default();
+        }
+    }
+}
