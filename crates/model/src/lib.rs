@@ -28,9 +28,16 @@ pub use directory::limit::{
     ALL_PROVIDERS, LIMITS_PREFIX, LimitSettings, Rates, RatesError, limits_key,
 };
 pub use directory::order::{Action, Issuer, Order, Selectable, Selection, order_key};
+pub use directory::pool::{
+    DEFAULT_NAME, Fallback, Pool, PoolMember, PoolName, PoolRule, SOURCES_KEY, SourcePlan,
+};
 pub use directory::removal::Removal;
 pub use directory::sending_domain::{
     DkimAlgorithm, DkimKey, DomainState, KeyStage, LabelError, ReturnPathLabel, SendingDomain,
+};
+pub use directory::source::{
+    Endpoint, EndpointError, Login, OUTAGE_PREFIX, RelayTls, SourceOutage, SourceRecord, Way,
+    outage_key,
 };
 pub use directory::tenant_record::{Quotas, TenantRecord};
 pub use directory::{
