@@ -114,6 +114,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   smtp_in/a_slow_smtp_client_delays_no_other \
   smtp_in/inbound_smtp_smuggling_fails \
   smtp_in/password_guessing_delays_no_valid_login \
+  sources/mail_leaves_from_its_pool \
   storage/a_backlog_costs_little \
   storage/large_bodies_leave_the_store)
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
@@ -129,7 +130,7 @@ sabotage: tools ## Break each guarantee in turn, and check that a test fails
 powercut: tools ## Cut the power of nats-servers while mail is accepted (needs root)
 	cargo test --locked --release --package tests --test powercut -- --ignored --nocapture --test-threads 1
 
-peers: tools ## Deliver to Postfix, Exim, OpenSMTPD and aiosmtpd (needs root)
+peers: tools ## Deliver to Postfix, Exim, OpenSMTPD and aiosmtpd, and through proxies (needs root)
 	@tests/scripts/peers.sh
 	cargo test --locked --package tests --features peers --test peers -- --nocapture --test-threads 1
 

@@ -134,13 +134,20 @@ impl Cell {
 
     /// Adds a sending domain. Its mail is signed from then on.
     pub(crate) async fn add_domain(&self, name: &str) -> anyhow::Result<()> {
+        self.command(KEY, &format!("domain add {name}")).await
+    }
+
+    /// Runs a client command, split at spaces, with this API key.
+    pub(crate) async fn command(&self, key: &str, line: &str) -> anyhow::Result<()> {
         let mut command = Command::new(program()?);
-        command.args(["domain", "add", name, "--server", &self.url()]);
+        command
+            .args(line.split(' '))
+            .args(["--server", &self.url()]);
         command.arg("--client-config=/dev/null");
-        let added = command.args(["--api-key", KEY]).output().await;
-        let added = added.context("run postrider domain add")?;
-        let error = String::from_utf8_lossy(&added.stderr);
-        anyhow::ensure!(added.status.success(), "add the domain {name}: {error}");
+        let ended = command.args(["--api-key", key]).output().await;
+        let ended = ended.with_context(|| format!("run postrider {line}"))?;
+        let error = String::from_utf8_lossy(&ended.stderr);
+        anyhow::ensure!(ended.status.success(), "{line}: {error}");
         Ok(())
     }
 

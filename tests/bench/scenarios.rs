@@ -6,6 +6,7 @@ mod idle;
 mod ingest;
 mod scale;
 mod signatures;
+mod sources;
 mod submission;
 mod telemetry;
 mod throughput;
@@ -42,6 +43,8 @@ pub(crate) enum Scenario {
     Scale,
     /// The same mail with DKIM signatures and without.
     Signatures,
+    /// The same mail from one source and from a pool of 16.
+    Sources,
     /// The same mail without telemetry, and with a collector that takes it, hangs, refuses or is slow.
     Telemetry,
 }
@@ -66,6 +69,7 @@ impl Scenario {
             Self::Ingest => ingest::run(bench, table).await,
             Self::Scale => scale::run(bench, table).await,
             Self::Signatures => signatures::run(bench, table).await,
+            Self::Sources => sources::run(bench, table).await,
             Self::Telemetry => telemetry::run(bench, table).await,
         }
     }

@@ -6,6 +6,7 @@ mod limits;
 mod operate;
 mod send;
 mod smtp_in;
+mod sources;
 mod storage;
 mod submit;
 mod support;

@@ -5,6 +5,7 @@
 mod corpus;
 mod dkimpy;
 mod peer;
+mod sources;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -86,6 +86,24 @@ END
         echo "nobody unix - n n - 10 pipe user=mailbox argv=$dir/nobody" >>"$dir/etc/master.cf"
         printf '%s\n' "virtual_transport = nobody" "default_transport = smtp:$PEER_BOUNCES" "disable_dns_lookups = yes" >>"$dir/etc/main.cf"
     fi
+    # With a certificate beside DIR, take mail only after a login: PLAIN with STARTTLS, or LOGIN with implicit TLS at 127.0.2.5.
+    if [ -e "$dir/../relay.pem" ]; then
+        local sasl=$root/../sasl multiarch
+        multiarch=$(basename "$sasl"/usr/lib/*-linux-gnu)
+        # Cyrus SASL looks for its plugins in a fixed place.
+        mount -t tmpfs tmpfs /mnt
+        mkdir /mnt/upper /mnt/work
+        mount -t overlay overlay -o "lowerdir=$sasl/usr/lib/$multiarch:/usr/lib/$multiarch,upperdir=/mnt/upper,workdir=/mnt/work" "/usr/lib/$multiarch"
+        echo -n 'correct horse' | "$sasl/usr/sbin/saslpasswd2" -p -c -f "$dir/etc/sasldb" -u mx1.postfix.example ann
+        chmod 644 "$dir/etc/sasldb"
+        mkdir "$dir/etc/sasl"
+        printf '%s\n' "mech_list: PLAIN LOGIN" "sasldb_path: $dir/etc/sasldb" >"$dir/etc/sasl/smtpd.conf"
+        echo "127.0.2.5:$port inet n - n - 50 smtpd -o smtpd_tls_wrappermode=yes -o smtpd_sasl_mechanism_filter=login" >>"$dir/etc/master.cf"
+        sed -i 's/^virtual_mailbox_domains = .*/& sub.postfix.example/' "$dir/etc/main.cf"
+        printf '%s\n' "smtpd_tls_chain_files = $dir/../relay.pem" "smtpd_tls_security_level = encrypt" \
+            "smtpd_sasl_auth_enable = yes" 'smtpd_sasl_local_domain = $myhostname' "cyrus_sasl_config_path = $dir/etc/sasl" \
+            "smtpd_client_restrictions = permit_sasl_authenticated, reject" >>"$dir/etc/main.cf"
+    fi
     (cd "$dir/queue" && mkdir -p active bounce corrupt defer deferred flush hold incoming maildrop pid private public saved trace &&
         chown postfix active bounce corrupt defer deferred flush hold incoming maildrop private public saved trace &&
         chgrp postdrop maildrop public && chmod 730 maildrop && chmod 710 public && chmod 700 private)

@@ -29,6 +29,8 @@ unpack() {
 }
 
 unpack postfix postfix libicu72 libdb5.3 libsasl2-2 libnsl2 libtirpc3
+unpack sasl sasl2-bin libsasl2-modules libsasl2-modules-db
+unpack proxies dante-server microsocks libwrap0 libnsl2 libtirpc3
 unpack exim exim4-daemon-light libidn12 libgnutls-dane0 libunbound8 libevent-2.1-7 libdb5.3
 unpack opensmtpd opensmtpd libevent-2.1-7 libdb5.3
 

@@ -41,6 +41,14 @@ impl From<FieldError> for DecodeError {
     }
 }
 
+/// Leaves the password out.
+impl std::fmt::Debug for v1::SetSourceRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut shown = f.debug_struct("SetSourceRequest");
+        shown.field("source", &self.source).finish_non_exhaustive()
+    }
+}
+
 fn invalid(field: &'static str, problem: impl Display) -> FieldError {
     let problem = problem.to_string();
     FieldError { field, problem }

@@ -161,7 +161,7 @@ fn outage(site: &Site) -> Option<String> {
 
 /// The limit that holds back a site, and its configured value.
 pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
-    let Some(source) = site.candidates().first().map(|at| &site.sources[*at]) else {
+    let Some(source) = site.sources.iter().find(|source| source.outlet.works()) else {
         return (Limit::Source, outage(site).unwrap_or_default());
     };
     let connections = || (Limit::Connections, site.max_connections().to_string());

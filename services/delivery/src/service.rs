@@ -110,11 +110,6 @@ impl Delivery {
             "postpone",
             maintain_sites(Arc::clone(&intake), tasks.clone()),
         );
-        let (watching, until) = (
-            Arc::clone(&intake.sources).watch(),
-            tasks.shutdown().token(),
-        );
-        tasks.spawn("watch sources", until.run_until_cancelled_owned(watching));
         serve_inspection(&queue, &intake, members, &tasks);
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
@@ -178,6 +173,7 @@ async fn assemble(
     queue_state: QueueState,
     tasks: &Tasks,
 ) -> anyhow::Result<Arc<Intake>> {
+    let sources = sources(&deps, &queue_state, connector.clone(), tasks);
     let Deps {
         queue,
         history,
@@ -215,20 +211,12 @@ async fn assemble(
         orders: Orders::new(queue_state.orders, Arc::clone(&clock)),
         clock: Arc::clone(&clock),
     };
-    let (routing, hosts) = (Arc::clone(&connector.routing), connector.hosts.clone());
-    let sources = Arc::new(Sources::new(
-        queue_state.directory.clone(),
-        connector,
-        sealer.clone(),
-        Arc::clone(&clock),
-    ));
-    metrics::observe_sources(&metrics, &sources);
     let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());
     signatures.check_secret();
     let duplicates = Duplicates::default();
     metrics::observe(&metrics, &throttle, &duplicates, queue_state.untaken);
     let sender = Arc::new(Sender {
-        hosts,
+        hosts: connector.hosts,
         throttle,
         screen: screen.clone(),
         blobs,
@@ -248,7 +236,7 @@ async fn assemble(
     });
     let sites = Sites::new(config, sender, tasks.clone());
     Ok(Arc::new(Intake {
-        routing,
+        routing: connector.routing,
         sources,
         history,
         publisher,
@@ -261,6 +249,26 @@ async fn assemble(
         connections: queue.connections(),
         redis_is_down: AtomicBool::default(),
     }))
+}
+
+/// Follows the sources and pools, and watches whether they work.
+fn sources(
+    deps: &Deps,
+    queue_state: &QueueState,
+    configured: Connector,
+    tasks: &Tasks,
+) -> Arc<Sources> {
+    let (directory, clock) = (queue_state.directory.clone(), Arc::clone(&deps.clock));
+    let sources = Arc::new(Sources::new(
+        directory,
+        configured,
+        deps.sealer.clone(),
+        clock,
+    ));
+    metrics::observe_sources(&deps.metrics, &sources);
+    let (watching, until) = (Arc::clone(&sources).watch(), tasks.shutdown().token());
+    tasks.spawn("watch sources", until.run_until_cancelled_owned(watching));
+    sources
 }
 
 fn judge(config: &Config) -> anyhow::Result<Judge> {

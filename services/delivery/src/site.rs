@@ -42,6 +42,8 @@ pub(crate) struct Site {
     pub(crate) transport: Transport,
     state: Mutex<State>,
     arrived: Notify,
+    /// Held by the session that waits for any of several sources.
+    pub(crate) admission: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -66,7 +68,11 @@ impl Site {
         transport: Transport,
     ) -> Self {
         let Placement { route, pool } = placement;
-        let choice = SourceChoice::new(sources.iter().map(|source| source.weight));
+        let choice = SourceChoice::new(
+            sources
+                .iter()
+                .map(|one| (one.weight, one.limits.messages_per_connection)),
+        );
         Self {
             route,
             pool,
@@ -78,6 +84,7 @@ impl Site {
                 ..State::default()
             }),
             arrived: Notify::new(),
+            admission: tokio::sync::Mutex::default(),
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -36,6 +37,12 @@ pub struct Entry {
     pub provider: String,
     /// The session's id.
     pub session: String,
+    /// The address that the client connected from; `None` in the ledgers of earlier versions.
+    #[serde(default)]
+    pub client: Option<IpAddr>,
+    /// The client's name in EHLO or HELO.
+    #[serde(default)]
+    pub ehlo_name: String,
     /// The reverse-path; empty for `<>`.
     pub sender: String,
     /// The forward-path.
@@ -152,6 +159,8 @@ mod tests {
 
     fn entry(recipient: &str) -> Entry {
         Entry {
+            client: None,
+            ehlo_name: String::new(),
             time: Timestamp::UNIX_EPOCH,
             provider: "gmail".into(),
             session: "s".into(),

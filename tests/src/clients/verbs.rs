@@ -7,6 +7,8 @@ use anyhow::Context as _;
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::{ADMIN_KEY, Cluster};
+
 /// Runs client commands against one server with one key.
 #[derive(Debug, Clone)]
 pub struct Verbs {
@@ -30,6 +32,16 @@ impl Printed {
     /// The one JSON document on standard output.
     pub fn json(&self) -> anyhow::Result<Value> {
         serde_json::from_str(&self.out).with_context(|| format!("read as JSON: {self:?}"))
+    }
+}
+
+impl Cluster {
+    /// Runs `command`, split at spaces, with the admin key. Returns its output, or its error text if it fails.
+    pub async fn administer(&self, command: &str) -> anyhow::Result<String> {
+        let args: Vec<&str> = command.split(' ').collect();
+        let printed = self.verbs_with(ADMIN_KEY)?.run(&args).await?;
+        anyhow::ensure!(printed.code == Some(0), "{command}: {}", printed.err);
+        Ok(printed.out)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The alerts, with the text of their runbooks.
 
 mod processes;
+mod sources;
 
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, SOURCE_OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
@@ -22,6 +23,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         processes::process_is_down(),
         processes::no_feedback(),
         provider_defers(),
+        sources::source_is_down(),
         source_is_blocked(),
         mail_bounces(),
         recipients_complain(),
@@ -60,7 +62,7 @@ fn nothing_delivered() -> Alert {
              assigned to this worker`.",
         ],
         act: &[
-            "If port 25 is closed, ask the hosting provider to open it, or send from other machines.",
+            "If port 25 is closed, ask the hosting provider to open it, or send through a relay: `postrider relay set`.",
             "Postrider retries all mail by itself until it expires.",
         ],
         faults: vec![vec![
@@ -213,8 +215,8 @@ fn source_is_blocked() -> Alert {
         ],
         act: &[
             "First stop the campaign or the tenant that caused the problem. Then ask the blocklist to remove the address.",
-            "Until then, if you have workers with other addresses, stop the workers of this source. The others take over \
-             its mail within seconds.",
+            "Until then, take the source out of its pools with `postrider pool set`. Their other sources take over its \
+             mail within seconds.",
         ],
         faults: vec![vec![at("google"), at("yahoo")]],
     }

@@ -20,11 +20,17 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// `None` at shutdown, if no job waits or no source works, or if all slots are in use and the site has other sessions.
 pub(super) async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
     let admitting = async {
-        if site.sources.len() > 1
-            && let Some(admitted) = first_free(sender, site).await
-        {
+        if site.sources.len() == 1 {
+            return wait_for_any(sender, site).await;
+        }
+        if let Some(admitted) = first_free(sender, site).await {
             return Some(admitted);
         }
+        // Waiting costs a request to Redis for each source, so only one session does it.
+        let Ok(_only) = site.admission.try_lock() else {
+            sleep(RECHECK_INTERVAL).await;
+            return None;
+        };
         wait_for_any(sender, site).await
     };
     tokio::select! {
@@ -40,17 +46,17 @@ async fn first_free(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGua
     let mut asked = Vec::new();
     while site.has_waiting() {
         let claim = site.claim(|number| !asked.contains(&number))?;
-        let source = claim.source();
-        // Do not overtake sessions that wait for a token.
-        if sender.throttle.bottleneck(&source.path) != Some(Reason::RateLimited)
-            && let Ok(slot) = sender
-                .throttle
-                .open(&source.path, &source.limits.shared(), &waiter)
-                .await
-        {
-            return Some((claim, slot));
-        }
         asked.push(claim.number);
+        let (path, limits) = (&claim.source().path, claim.source().limits.shared());
+        // Do not overtake sessions that wait for a token.
+        if claim.is_full() || sender.throttle.bottleneck(path) == Some(Reason::RateLimited) {
+            continue;
+        }
+        match sender.throttle.open(path, &limits, &waiter).await {
+            Ok(slot) => return Some((claim, slot)),
+            Err(wait) if wait.reason == Reason::ConnectionsInUse => claim.record_full(),
+            Err(_) => {}
+        }
     }
     None
 }
@@ -63,6 +69,8 @@ async fn wait_for_any(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotG
         .map(|number| Box::pin(wait_for_slot(sender, site, *number)));
     let waits: Vec<_> = waits.collect();
     if waits.is_empty() {
+        // A session that ends is replaced at once.
+        sleep(RECHECK_INTERVAL).await;
         return None;
     }
     let changed = async {

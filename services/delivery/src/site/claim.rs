@@ -85,6 +85,18 @@ impl Claim {
         self.site.lock().choice.connections(self.number)
     }
 
+    /// Whether all connections of the source were in use a moment ago.
+    pub(crate) fn is_full(&self) -> bool {
+        self.site.lock().choice.is_full(self.number, Instant::now())
+    }
+
+    pub(crate) fn record_full(&self) {
+        self.site
+            .lock()
+            .choice
+            .record_full(self.number, Instant::now());
+    }
+
     pub(crate) fn record_connect(&mut self) {
         self.is_connected = true;
         self.site.lock().choice.record_connect(self.number);

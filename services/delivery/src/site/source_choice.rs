@@ -8,8 +8,12 @@ use std::time::Duration;
 use rand::RngExt as _;
 use tokio::time::Instant;
 
-/// How many messages an open connection is expected to send yet.
-const MESSAGES_AHEAD: f64 = 50.0;
+/// An open connection is expected to send half of the messages that it may, and at most this many.
+const MAX_MESSAGES_AHEAD: u32 = 50;
+/// If all connections of a source are in use, it is not asked again for the first time, and lighter sources keep to
+/// their share for the second.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(250);
+const FULL_TIME: Duration = Duration::from_secs(1);
 /// All counts are halved when one reaches this. So a source that was down does not get all mail for long.
 const MAX_COUNT: f64 = 2000.0;
 /// How long a source is left out after a failed connection.
@@ -26,6 +30,8 @@ pub(crate) struct SourceChoice(Vec<Use>);
 #[derive(Debug)]
 struct Use {
     weight: f64,
+    /// How many messages an open connection is expected to send yet.
+    ahead: f64,
     /// Recent messages. Starts at a random value, so that a site's first connection also follows the weights.
     sent: f64,
     /// Sessions that have chosen it, and those of them that are connected.
@@ -35,11 +41,25 @@ struct Use {
     /// Whether it has failed since the site's last result.
     has_failed: bool,
     unfit_until: Option<Instant>,
+    /// When it had no free connection, unless one of this site has closed since.
+    full_at: Option<Instant>,
 }
 
 impl Use {
     fn load(&self) -> f64 {
-        (self.sent + f64::from(self.claimed) * MESSAGES_AHEAD) / self.weight
+        (self.sent + f64::from(self.claimed) * self.ahead) / self.weight
+    }
+
+    fn was_full(&self, within: Duration, now: Instant) -> bool {
+        self.full_at.is_some_and(|at| now < at + within)
+    }
+
+    /// Whether it has its share of the connections of a heavier source that can get no more.
+    fn has_share_of(&self, other: &Self, now: Instant) -> bool {
+        let share = f64::from(other.connected.max(1)) * self.weight / other.weight;
+        other.weight > self.weight
+            && other.was_full(FULL_TIME, now)
+            && f64::from(self.claimed) >= share
     }
 
     /// Lower is better: 0 fine, 1 has just failed, 2 has the wrong address family.
@@ -53,24 +73,34 @@ impl Use {
 }
 
 impl SourceChoice {
-    pub(crate) fn new(weights: impl Iterator<Item = u32>) -> Self {
-        let unused = |weight| Use {
+    /// Takes the weight of each source, and how many messages one of its connections may send.
+    pub(crate) fn new(sources: impl Iterator<Item = (u32, u32)>) -> Self {
+        let sources = sources
+            .map(|(weight, messages)| (weight, messages.div_ceil(2).min(MAX_MESSAGES_AHEAD)));
+        let unused = |(weight, ahead)| Use {
             weight: f64::from(weight),
+            ahead: f64::from(ahead),
+            full_at: None,
             // The smallest of exponential values over their weights is each one's with the probability of its weight.
-            sent: -(1.0 - rand::rng().random::<f64>()).ln() * MESSAGES_AHEAD,
+            sent: -(1.0 - rand::rng().random::<f64>()).ln() * f64::from(ahead),
             claimed: 0,
             connected: 0,
             avoided_until: None,
             has_failed: false,
             unfit_until: None,
         };
-        Self(weights.map(unused).collect())
+        Self(sources.map(unused).collect())
     }
 
     /// The sources to try among those that are `working`, the best first.
     pub(crate) fn order(&self, mut working: Vec<usize>, now: Instant) -> Vec<usize> {
         let best = working.iter().map(|at| self.0[*at].rank(now)).min();
         working.retain(|at| Some(self.0[*at].rank(now)) == best);
+        // Without this, busy workers would fill all connections of all sources, whatever their weights.
+        let full = self.0.iter().filter(|one| one.was_full(FULL_TIME, now));
+        if let Some(heaviest) = full.max_by(|a, b| a.weight.total_cmp(&b.weight)) {
+            working.retain(|at| !self.0[*at].has_share_of(heaviest, now));
+        }
         working.sort_by(|a, b| self.0[*a].load().total_cmp(&self.0[*b].load()));
         working
     }
@@ -93,6 +123,17 @@ impl SourceChoice {
 
     pub(crate) fn record_disconnect(&mut self, source: usize) {
         self.0[source].connected -= 1;
+        self.0[source].full_at = None;
+    }
+
+    /// Records that all connections of `source` are in use, by any site or worker.
+    pub(crate) fn record_full(&mut self, source: usize, now: Instant) {
+        self.0[source].full_at = Some(now);
+    }
+
+    /// Whether asking for a connection of `source` is useless now.
+    pub(crate) fn is_full(&self, source: usize, now: Instant) -> bool {
+        self.0[source].was_full(ASK_AGAIN_AFTER, now)
     }
 
     /// The open connections of `source`.
@@ -144,7 +185,7 @@ mod tests {
     use super::*;
 
     fn choice(weights: &[u32]) -> SourceChoice {
-        SourceChoice::new(weights.iter().copied())
+        SourceChoice::new(weights.iter().map(|weight| (*weight, 100)))
     }
 
     #[tokio::test]

@@ -240,5 +240,5 @@ fn not_found(reason: &str, kind: &str, name: &str) -> Status {
 fn no_secret() -> Status {
     let problem = "passwords are stored encrypted, and this server has no secret; set domains.secret_file \
                    in ingest and delivery";
-    status(Code::FailedPrecondition, "NO_SECRET", problem)
+    status(Code::FailedPrecondition, "SECRET_NOT_CONFIGURED", problem)
 }

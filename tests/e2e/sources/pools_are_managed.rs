@@ -1,0 +1,128 @@
+//! Only the administrator manages sources and pools, by command or by `apply`. They always fit together. A message can
+//! name a pool that its tenant is allowed.
+
+use std::net::Ipv4Addr;
+
+use ingest::config::ListenerTls;
+use tests::{PATIENCE, Setup, eventually};
+
+use crate::PROGRAM;
+
+const FILE: &str = r#"
+pool_rules = [{ pool = "news", tenant = "initech", class = "bulk" }]
+pools = [{ name = "news", sources = ["mta-1=3"], tenants = ["acme", "initech"], fallback = "ses", fallback_after = "1h" }]
+tenants = [{ name = "initech" }]
+sources = [
+  { name = "mta-1", address = "127.0.9.1" },
+  { name = "ses", relay = "smtp.example.com:465", username = "ann", password_file = "password" },
+]
+"#;
+
+#[tokio::test]
+async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).administered().tenant("globex");
+    let cluster = setup
+        .taking_smtp(&[ListenerTls::Starttls])
+        .start_with(1)
+        .await?;
+    let apply = async |text: &str, password: &str| {
+        std::fs::write(cluster.file("all.toml"), text)?;
+        std::fs::write(cluster.file("password"), password)?;
+        cluster
+            .administer(&format!(
+                "apply --prune --file {}",
+                cluster.file("all.toml").display()
+            ))
+            .await
+    };
+    let added = "+ source mta-1\n+ source ses\n+ pool news\n~ pool rules:\n    news: tenant initech, class bulk\n+ tenant initech\n";
+    assert_eq!(apply(FILE, "first").await?, added);
+    assert_eq!(apply(FILE, "first").await?, "nothing to change\n");
+    assert_eq!(apply(FILE, "second").await?, "~ source ses\n");
+    assert_eq!(
+        apply("tenants = [{ name = 'initech' }]", "").await?,
+        "nothing to change\n"
+    );
+
+    for (command, expected) in [
+        (
+            "source remove mta-1",
+            "the pool news needs a source named mta-1",
+        ),
+        (
+            "pool remove news",
+            "rule 1 needs a pool or source named news",
+        ),
+        (
+            "pool add-rule ses --tenant initech --position 1",
+            "rule 2 can never match",
+        ),
+        (
+            "relay set ses evil.example:465 --username ann",
+            "password: is missing",
+        ),
+        (
+            "relay set ses smtp.example.com:25 --username ann --tls opportunistic",
+            "needs verified TLS",
+        ),
+    ] {
+        let refused = cluster.administer(command).await.unwrap_err().to_string();
+        assert!(refused.contains(expected), "{command}: {refused}");
+    }
+    assert!(
+        cluster
+            .verbs()?
+            .run(&["source", "list"])
+            .await?
+            .err
+            .contains("needs the admin key")
+    );
+
+    let send = [
+        "send",
+        "--from=a@acme.example",
+        "--to=ann@gmail.example",
+        "--text=Hi",
+        "--pool=news",
+    ];
+    let refused = cluster.verbs_of(1)?.run(&send).await?;
+    assert!(
+        refused.err.contains("pool: the tenant globex may not use"),
+        "{refused:?}"
+    );
+    assert_eq!(cluster.verbs()?.run(&send).await?.code, Some(0));
+    let mut smtp = cluster.dialogue(Ipv4Addr::LOCALHOST).await?;
+    smtp.log_in("acme", cluster.key(0)?).await?;
+    let message = "From: a@acme.example\r\nX-Postrider-Pool: news\r\n\r\nHi\r\n.";
+    for line in [
+        "MAIL FROM:<a@acme.example>",
+        "RCPT TO:<bob@gmail.example>",
+        "DATA",
+        message,
+    ] {
+        smtp.grant(format!("{line}\r\n")).await?;
+    }
+    drop(smtp);
+    let ledger = eventually("both arrive", PATIENCE, async || {
+        Ok(Some(cluster.ledger()?).filter(|all| all.len() == 2))
+    })
+    .await?;
+    assert!(
+        ledger
+            .iter()
+            .all(|entry| entry.client == "127.0.9.1".parse().ok()),
+        "{ledger:?}"
+    );
+
+    cluster.administer("tenant remove initech").await?;
+    let pools = cluster.administer("pool list").await?;
+    assert!(
+        pools.contains("acme") && !pools.contains("initech"),
+        "{pools}"
+    );
+    assert_eq!(
+        apply("pools = []\nsources = []", "").await?,
+        "- pool news\n- source mta-1\n- source ses\n"
+    );
+    cluster.finish().await
+}
