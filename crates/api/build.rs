@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "operations",
         "sources",
         "warm_up",
+        "limits",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [

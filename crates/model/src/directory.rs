@@ -1,6 +1,7 @@
 //! The records of the directory, and their keys.
 
 pub(crate) mod api_key;
+pub(crate) mod limit;
 pub(crate) mod order;
 pub(crate) mod pool;
 pub(crate) mod removal;
@@ -11,7 +12,8 @@ pub(crate) mod tenant_record;
 use std::sync::Arc;
 
 use crate::{
-    ApiKey, Domain, KeyName, Removal, SendingDomain, SourceOutage, SourcePlan, Tenant, TenantRecord,
+    ApiKey, Domain, KeyName, LimitSettings, Provider, Removal, SendingDomain, SourceOutage,
+    SourcePlan, Tenant, TenantRecord,
 };
 
 /// A record of the directory.
@@ -19,6 +21,8 @@ use crate::{
 pub enum DirectoryRecord {
     /// A domain that a tenant sends from.
     Domain(SendingDomain),
+    /// The limits that an operator has set for a provider.
+    Limits(Provider, LimitSettings),
     /// A tenant.
     Tenant(TenantRecord),
     /// An API key of a tenant.

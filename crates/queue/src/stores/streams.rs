@@ -32,6 +32,10 @@ pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 pub(crate) const WARM_UPS: &str = "warm-ups";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
+/// The bucket with copies of what workers have learned and counted about paths.
+pub(crate) const PATHS: &str = "paths";
+/// A copy outlives the daily cap that it counts for.
+const PATHS_AGE: Duration = Duration::from_secs(26 * 3600);
 
 /// A job that is published again with the same id within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -75,6 +79,7 @@ pub(crate) async fn set_up(
     for bucket in [DIRECTORY, ORDERS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
+    ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
     ensure_object_store(jetstream, settings).await
 }
 
@@ -280,6 +285,7 @@ pub(crate) async fn missing(
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),
         format!("KV_{ORDERS}"),
+        format!("KV_{PATHS}"),
         format!("OBJ_{BODIES}"),
     ];
     let lanes = lanes.lanes().flat_map(lane_streams);
