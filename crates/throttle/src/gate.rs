@@ -5,8 +5,8 @@
 
 mod bottleneck;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use model::Class;
@@ -51,6 +51,8 @@ pub(crate) struct Gate {
     pub(crate) releases: Releases,
     /// Held while the learned state is exchanged with Redis.
     pub(crate) sharing_lock: tokio::sync::Mutex<()>,
+    /// The gate that counts for a shared warm-up, once the path has had one.
+    pub(crate) group: OnceLock<Arc<Gate>>,
     /// Whether it takes part in the next round of sharing.
     is_active: AtomicBool,
     /// If both are needed, this is locked before `state`.
@@ -116,6 +118,7 @@ impl Gate {
             slot_wanted: tokio::sync::Notify::new(),
             releases: Releases::default(),
             sharing_lock: tokio::sync::Mutex::default(),
+            group: OnceLock::new(),
             is_active: AtomicBool::new(false),
             tracker: Mutex::new(tracker),
             scope,
@@ -159,6 +162,12 @@ impl Gate {
         }
         state.limits = limits;
         self.limits_changed.notify_one();
+    }
+
+    /// The gate that also counts this one's messages, while they share a warm-up.
+    pub(crate) fn group(&self) -> Option<&Arc<Self>> {
+        let group = self.group.get()?;
+        self.tracker().given.shared_warm_up.and(Some(group))
     }
 
     /// The limits in force.

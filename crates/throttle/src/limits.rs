@@ -3,9 +3,9 @@
 pub(crate) mod defaults;
 pub(crate) mod scope;
 
-use model::Rate;
+use model::{Class, Rate};
 
-use crate::learning::caps::Caps;
+use crate::learning::caps::{Caps, warm_up_share};
 use crate::path_use::PathUse;
 
 /// The limits of one path, for all workers together.
@@ -16,6 +16,8 @@ pub struct Limits {
     pub(crate) connections: u32,
     pub(crate) messages_per_connection: u32,
     pub(crate) caps: Caps,
+    /// The name of a group of providers, and the daily cap of the warm-up that they share.
+    pub(crate) shared_warm_up: Option<(&'static str, u32)>,
     /// `None`: nothing is learned.
     pub(crate) start: Option<Start>,
 }
@@ -40,6 +42,7 @@ impl Limits {
             connections,
             messages_per_connection: u32::MAX,
             caps: Caps::default(),
+            shared_warm_up: None,
             start: None,
         }
         .with_burst(rate.map_or(1, messages_per_second))
@@ -67,6 +70,19 @@ impl Limits {
     /// Whether refusals change these limits.
     pub fn is_learning(&self) -> bool {
         self.start.is_some()
+    }
+
+    /// As [`with_warm_up`](Self::with_warm_up), but all paths of the source that name this `group` share the cap. It is
+    /// counted on the path whose provider has the group's name, so that path must not be in the group.
+    pub fn with_shared_warm_up(mut self, group: &'static str, per_day: u32) -> Self {
+        self.shared_warm_up = Some((group, per_day));
+        self
+    }
+
+    /// The messages of `class` that a warm-up allows in a day. `None` without a warm-up.
+    pub fn warm_up(&self, class: Class) -> Option<u32> {
+        let per_day = self.shared_warm_up.map(|(_, per_day)| per_day);
+        Some(warm_up_share(per_day.or(self.caps.warm_up)?, class))
     }
 
     /// Sets the burst: how many messages may go at once after a pause. The minimum is 1.

@@ -62,6 +62,14 @@ impl Inner {
         gate: &Arc<Gate>,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<(), Wait> {
+        self.count_at(gate, waiter).await?;
+        match gate.group() {
+            Some(group) => self.count_at(group, waiter).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn count_at(&self, gate: &Arc<Gate>, waiter: &Arc<dyn Waiter>) -> Result<(), Wait> {
         loop {
             gate.check_open(waiter)?;
             let class = waiter.class();

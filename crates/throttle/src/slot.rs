@@ -167,7 +167,7 @@ impl SlotGuard {
     /// Asks for a token for the next message: the one that came with the slot, or else [`Throttle::take`].
     pub async fn take(&self, limits: &Limits) -> Result<(), Wait> {
         let OwnedSlot { throttle, gate, .. } = &self.slot;
-        gate.set_limits(limits);
+        throttle.inner.set_limits(gate, limits);
         if !self.first_token().await {
             throttle.inner.take(gate, &self.waiter).await?;
         }
@@ -178,7 +178,7 @@ impl SlotGuard {
     /// Waits for a token for the next message: the one that came with the slot, or else [`Throttle::token`].
     pub async fn token(&self, limits: &Limits) {
         let OwnedSlot { throttle, gate, .. } = &self.slot;
-        gate.set_limits(limits);
+        throttle.inner.set_limits(gate, limits);
         if !self.first_token().await {
             throttle.token_at(gate, &self.waiter).await;
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use model::{Path, Sabotage};
+use model::{Path, Provider, Sabotage};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -237,7 +237,7 @@ impl Throttle {
     /// Puts new limits in force for the waiters and sessions that `path` has already.
     pub fn update(&self, path: &Path, limits: &Limits) {
         if let Some(gate) = self.inner.existing_gate(&path.into()) {
-            gate.set_limits(limits);
+            self.inner.set_limits(&gate, limits);
         }
     }
 
@@ -355,8 +355,19 @@ impl Inner {
     /// Returns the gate of `scope`, and sets its limits.
     pub(crate) fn gate(&self, scope: Scope, limits: &Limits) -> Arc<Gate> {
         let gate = self.get_or_create_gate(scope, limits);
-        gate.set_limits(limits);
+        self.set_limits(&gate, limits);
         gate
+    }
+
+    /// Sets the limits of `gate`, and those of the group with which it shares a warm-up.
+    pub(crate) fn set_limits(&self, gate: &Gate, limits: &Limits) {
+        if let (Some((group, per_day)), Scope::Path(path)) = (limits.shared_warm_up, &gate.scope) {
+            let (provider, source) = (Provider::new(group), path.source.clone());
+            let scope = Scope::Path(Path { provider, source });
+            let group = self.gate(scope, &Limits::new(None, 1).with_warm_up(per_day));
+            gate.group.get_or_init(|| group);
+        }
+        gate.set_limits(limits);
     }
 
     fn get_or_create_gate(&self, scope: Scope, limits: &Limits) -> Arc<Gate> {

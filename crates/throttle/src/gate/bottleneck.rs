@@ -20,6 +20,9 @@ impl Gate {
         if self.tracker().is_plain() {
             return Ok(());
         }
+        if let Some(group) = self.group() {
+            group.check_open(waiter)?;
+        }
         let stop = |class| self.tracker().stop(class, now());
         if stop(Class::Bulk).is_none() {
             return Ok(());
@@ -51,6 +54,9 @@ impl Gate {
     /// The limit that delays the path's mail. The rate takes precedence over the connections, because sessions that
     /// wait for tokens also use up the connections.
     pub(crate) fn bottleneck(&self) -> Option<Bottleneck> {
+        if let Some(cap) = self.group().and_then(|group| group.bottleneck()) {
+            return Some(cap);
+        }
         let is_waited_for = !self.token_queue.is_empty();
         let (tracker, state) = (self.tracker(), self.state());
         let stop = tracker.stop(Class::Bulk, now()).map(|(stop, _)| stop);

@@ -75,9 +75,9 @@ impl Caps {
         ];
         caps.into_iter()
             .filter_map(move |(count, window, is_warm_up)| {
-                let count = match (class, is_warm_up) {
-                    (Class::Bulk, true) => count? - count? / RESERVED_PART,
-                    (Class::Bulk | Class::Transactional, _) => count?,
+                let count = match is_warm_up {
+                    true => warm_up_share(count?, class),
+                    false => count?,
                 };
                 Some(Cap {
                     count,
@@ -85,6 +85,14 @@ impl Caps {
                     is_warm_up,
                 })
             })
+    }
+}
+
+/// The part of a warm-up's cap that mail of `class` may use.
+pub(crate) fn warm_up_share(cap: u32, class: Class) -> u32 {
+    match class {
+        Class::Bulk => cap - cap / RESERVED_PART,
+        Class::Transactional => cap,
     }
 }
 

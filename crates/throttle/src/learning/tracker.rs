@@ -81,7 +81,9 @@ impl Tracker {
 
     /// Whether a message needs nothing but a token.
     pub(crate) fn is_plain(&self) -> bool {
-        self.paused_until().is_none() && self.given.caps.is_empty()
+        self.paused_until().is_none()
+            && self.given.caps.is_empty()
+            && self.given.shared_warm_up.is_none()
     }
 
     /// The pause or cap that stops mail of `class` at `now`.

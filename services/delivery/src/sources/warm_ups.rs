@@ -15,7 +15,7 @@ pub(crate) struct WarmUps {
 
 impl WarmUps {
     /// The messages a day that `path` may send. `None` if its source is warm at its provider.
-    pub(crate) fn cap(&self, path: &Path) -> Option<u32> {
+    fn cap(&self, path: &Path) -> Option<u32> {
         let name = match path.source == self.configured {
             true => DEFAULT_NAME,
             false => path.source.as_str(),
@@ -31,7 +31,9 @@ impl WarmUps {
     pub(crate) fn apply(&self, path: &Path, limits: Limits) -> Limits {
         match (self.cap(path), provider_group(&path.provider)) {
             (None, _) => limits,
-            (Some(cap), OTHER_PROVIDERS) => limits.with_shared_warm_up(OTHER_PROVIDERS, cap),
+            (Some(cap), group) if group != path.provider.as_str() => {
+                limits.with_shared_warm_up(OTHER_PROVIDERS, cap)
+            }
             (Some(cap), _) => limits.with_warm_up(cap),
         }
     }
