@@ -156,13 +156,17 @@ fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 	@tests/scripts/fuzz.sh
 
 ##@ Measure speed
-.PHONY: bench bench-quick bench-tools bench-smtp bench-feedback tokio-console
+.PHONY: bench bench-quick bench-limits bench-tools bench-smtp bench-feedback tokio-console
 
 bench: bench-tools ## Compare the throughput with Postfix: target/bench/throughput.json
 	target/production/bench
 
 bench-quick: bench-tools ## Like `bench`, in 7 minutes instead of 30
 	target/production/bench --quick
+
+bench-limits: tools ## Send against hidden limits, in 7 minutes. ARGS="--row closing --time 90s" shortens it
+	cargo build --locked --profile production --package postrider --package tests --bin postrider --bin bench
+	target/production/bench limits $(ARGS)
 
 bench-tools: tools
 	@deploy/tools.sh bench

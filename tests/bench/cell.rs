@@ -84,6 +84,8 @@ impl Cell {
         config.delivery.dns_servers = vec![dns.to_string()];
         config.delivery.mx_port = layout.sink.unwrap_or(mx.port());
         config.delivery.dialable = vec!["127.0.0.0/8".into()];
+        // Above what any machine sends, so that the runs are short and still take tokens.
+        config.delivery.limits.start_rate = "1000000/s".into();
         config.delivery.ehlo_name = "postrider.bench.example".into();
         config.domains.spf_include = "spf.bench.example".into();
         config.domains.return_path_host = "bounces.bench.example".into();

@@ -7,6 +7,7 @@
 mod cell;
 mod distance;
 mod hosts;
+mod limits;
 mod postfix;
 mod probe;
 mod report;
@@ -19,7 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::Parser;
+use clap::{Parser, Subcommand};
 use tests::Disk;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
@@ -32,6 +33,9 @@ const START: Duration = Duration::from_secs(60);
 /// Flags of `bench`.
 #[derive(Debug, Parser)]
 struct Args {
+    #[command(subcommand)]
+    other: Option<Other>,
+
     /// Fewer and shorter runs: for a first look, and not for figures.
     #[arg(long)]
     quick: bool,
@@ -58,6 +62,13 @@ struct Args {
     dir: PathBuf,
 }
 
+/// Benchmarks that do not compare with Postfix.
+#[derive(Debug, Subcommand)]
+enum Other {
+    /// Send against hidden limits, with and without learning.
+    Limits(limits::LimitsArgs),
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
     match bench(Args::parse()).await {
@@ -70,6 +81,9 @@ async fn main() -> ExitCode {
 }
 
 async fn bench(args: Args) -> anyhow::Result<()> {
+    if let Some(Other::Limits(args)) = &args.other {
+        return limits::run(args).await;
+    }
     let scenarios = Scenario::all(&args.only);
     if scenarios.contains(&Scenario::Cluster) && !args.any_disk && !Disk::is_possible() {
         bail!(

@@ -60,7 +60,7 @@ pub use suppression::{
 };
 pub use tenant::{NameError, Tenant};
 pub use terminal::{escape_line, escape_lines, shell_flag, shell_operand};
-pub use units::{ByteSize, Rate, UnitError, parse_duration, parse_nonzero_duration};
+pub use units::{ByteSize, Rate, UnitError, describe_rate, parse_duration, parse_nonzero_duration};
 
 /// Wall time in UTC, to the nanosecond.
 pub use jiff::Timestamp;

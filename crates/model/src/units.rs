@@ -109,6 +109,15 @@ impl fmt::Display for Rate {
     }
 }
 
+/// A measured rate in words: "48/s", "2.5/s" or "12/min".
+pub fn describe_rate(per_second: f64) -> String {
+    match per_second {
+        10.0.. => format!("{per_second:.0}/s"),
+        1.0.. => format!("{per_second:.1}/s"),
+        _ => format!("{:.0}/min", per_second * 60.0),
+    }
+}
+
 /// A number of bytes. Parses binary units ("25MiB" is 25 × 2²⁰) and decimal units ("25MB" is 25 × 10⁶).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);

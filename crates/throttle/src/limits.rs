@@ -64,6 +64,11 @@ impl Limits {
         self
     }
 
+    /// How many messages one connection may carry.
+    pub fn messages_per_connection(&self) -> u32 {
+        self.messages_per_connection
+    }
+
     /// Whether refusals change these limits.
     pub fn is_learning(&self) -> bool {
         self.start.is_some()

@@ -159,6 +159,11 @@ impl SlotGuard {
         }
     }
 
+    /// Whether refusals change the limits of its path.
+    pub fn is_learning(&self) -> bool {
+        self.slot.gate.limits().is_learning()
+    }
+
     /// How many messages its connection may carry.
     pub fn max_messages(&self) -> u32 {
         self.slot.gate.limits().messages_per_connection

@@ -41,6 +41,16 @@ pub enum Bottleneck {
     Cap(Cap, Timestamp),
 }
 
+impl Bottleneck {
+    /// Whether mail waits for tokens.
+    pub fn is_rate(&self) -> bool {
+        matches!(
+            self,
+            Self::Rate(_) | Self::LearnedRate(_) | Self::GrowingRate(_)
+        )
+    }
+}
+
 /// A refusal: its reason, and how long to wait before asking again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {

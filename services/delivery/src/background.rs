@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use model::{DirectoryRecord, Order};
 use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue, Untaken};
 use runtime::{Shutdown, Tasks};
@@ -26,6 +26,8 @@ pub(crate) struct QueueState {
     pub(crate) cancellations: Cancellations,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) orders: Directory<Order>,
+    /// The copies of what all workers have learned and counted.
+    pub(crate) paths: Directory<throttle::State>,
     /// Counts the jobs in this worker's shared lanes that are not yet pulled.
     pub(crate) untaken: Untaken,
     /// Records the events of jobs. Its task ends when the last clone is dropped.
@@ -41,6 +43,7 @@ impl Background {
         let (cancellations, follow_cancellations) = queue.cancellations();
         let (directory, follow_directory) = queue.directory(api::read_record);
         let (orders, follow_orders) = queue.orders(api::read_order);
+        let (paths, follow_paths) = queue.paths(|_, bytes| throttle::State::read(bytes));
         let members = Arc::new(queue.members());
         tasks.spawn_vital("record events", until(Shutdown::default(), record_events));
         tasks.spawn_vital("keep time", until(end.clone(), queue.keep_time()));
@@ -51,6 +54,7 @@ impl Background {
         );
         tasks.spawn_vital("follow directory", until(end.clone(), follow_directory));
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
+        tasks.spawn_vital("follow paths", until(end.clone(), follow_paths));
         let (membership, leave) = (Arc::clone(&members), shutdown.clone());
         tasks.spawn_vital("keep membership", async move {
             until(leave, membership.keep()).await
@@ -59,6 +63,7 @@ impl Background {
             cancellations,
             directory,
             orders,
+            paths,
             untaken: leases.untaken(),
             events,
         };
@@ -83,12 +88,13 @@ impl Background {
 }
 
 impl QueueState {
-    /// Waits until cancellations, the directory and orders are loaded, or until `shutdown`.
+    /// Waits until cancellations, the directory, orders and paths are loaded, or until `shutdown`.
     pub(crate) async fn loaded(&self, shutdown: &Shutdown) {
-        let loading = join3(
+        let loading = join4(
             self.cancellations.loaded(),
             self.directory.loaded(),
             self.orders.loaded(),
+            self.paths.loaded(),
         );
         tokio::select! {
             _ = loading => {}

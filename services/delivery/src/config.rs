@@ -17,7 +17,7 @@ use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use limits::{LimitTable, Limits, RawLimits, RawProviderLimits};
+pub use limits::{LimitTable, RawLimits, RawProviderLimits};
 pub(crate) use own::ehlo_name;
 pub use timeouts::Timeouts;
 pub use transport::{RawChunking, RawDomain, RawTls, Security, Transport, TransportTable};

@@ -68,6 +68,8 @@ pub(crate) struct Connection {
     pub(crate) is_second_choice: bool,
     /// How many messages were delivered over it.
     pub(crate) delivered: u32,
+    /// How many transactions have had an outcome.
+    pub(crate) transactions: u32,
     /// Whether the server has answered an envelope that was pipelined behind a message.
     pub(crate) has_answered_ahead: bool,
     /// Whether to close it after the current message: the server accepts no more over it, or
@@ -355,6 +357,7 @@ impl Connector {
                     hop,
                     is_second_choice: used_helo,
                     delivered: 0,
+                    transactions: 0,
                     has_answered_ahead: false,
                     is_retired: false,
                     file: FilePermit::default(),

@@ -3,6 +3,7 @@
 //!
 //! Changes nothing, and costs nothing if there are no questions.
 
+pub(crate) mod limits;
 pub(crate) mod site_counts;
 mod survey;
 
@@ -10,16 +11,16 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::internal::{HeldJob, WorkerQuestion};
+use api::internal::{HeldJob, WorkerAnswer, WorkerQuestion};
 use api::v1::Limit;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use model::{Domain, JobId, Tenant};
+use model::{Domain, JobId, Provider, Tenant};
 use prost::Message as _;
 use queue::{Members, Queue};
 use routing::Routing;
 use runtime::Shutdown;
-use throttle::Reason;
+use throttle::Bottleneck;
 
 use self::survey::Survey;
 use crate::job::duplicates::Duplicates;
@@ -72,12 +73,23 @@ impl Inspection {
 
     async fn answer_one(&self, question: Bytes) -> Vec<Bytes> {
         let question = WorkerQuestion::decode(question).unwrap_or_default();
+        if let Some(request) = &question.limits {
+            return vec![
+                self.list_limits(&request.provider)
+                    .await
+                    .encode_to_vec()
+                    .into(),
+            ];
+        }
         let names = question.domains.iter();
         let asked: Vec<Domain> = names.filter_map(|name| name.parse().ok()).collect();
         self.look_up(&asked).await;
         let mut survey = Survey::default();
         for site in self.sites.all() {
             survey.add_site(&site, limit(&self.sites, &site));
+        }
+        for (scope, bottleneck) in self.sites.limiter().domains.bottlenecks() {
+            survey.add_limited_domain(scope, limits::describe(bottleneck));
         }
         let add = |mail: &(Tenant, Domain), accepted_at| survey.add_job(mail, accepted_at);
         self.duplicates.inspect(add);
@@ -94,6 +106,46 @@ impl Inspection {
             self.add_domain(&mut survey, domain).await;
         }
         survey.into_parts(self.active_jobs(&question.job_ids))
+    }
+
+    /// The limits of the provider `name`, or of all if it is empty.
+    async fn list_limits(&self, name: &str) -> WorkerAnswer {
+        let only = (!name.is_empty()).then(|| Provider::new(name));
+        let limits = self.sites.limiter().list(only.as_ref());
+        let provider = match only {
+            Some(only) if !limits.learned.is_empty() => Some(only),
+            Some(only) => self.provider_named(only).await,
+            None => None,
+        };
+        WorkerAnswer {
+            limits: Some(limits),
+            provider: provider
+                .as_ref()
+                .map(Provider::to_string)
+                .unwrap_or_default(),
+            ..WorkerAnswer::default()
+        }
+    }
+
+    /// The provider with this `name`, or else the provider of the domain with this name.
+    async fn provider_named(&self, name: Provider) -> Option<Provider> {
+        let sites = self.sites.all();
+        let mut sources = sites.iter().flat_map(|site| &site.sources);
+        if self.sites.limiter().knows(&name) || sources.any(|source| source.path.provider == name) {
+            return Some(name);
+        }
+        // A provider is named after its hosts, which often serve a parent domain.
+        let domain: Domain = name.as_str().parse().ok()?;
+        let domains: Vec<Domain> = domain.ancestors().collect();
+        self.look_up(&domains).await;
+        let provider =
+            async |domain| Some(self.routing.last_route(domain).await?.provider().clone());
+        for domain in &domains {
+            if provider(domain).await.as_ref() == Some(&name) {
+                return Some(name);
+            }
+        }
+        provider(&domain).await
     }
 
     /// Resolves the providers of `domains`, within `LOOKUP_TIMEOUT`. A new worker has no route for
@@ -167,11 +219,10 @@ pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
     let connections = || (Limit::Connections, site.max_connections().to_string());
     match (site.connect_limit(), sites.bottleneck(source)) {
         (Some(ConnectLimit::CircuitBreaker), _) => (Limit::CircuitBreaker, String::new()),
-        (_, Some(Reason::RateLimited)) => {
-            let rate = source.limits.rate.map(|rate| rate.to_string());
-            (Limit::Rate, rate.unwrap_or_default())
+        (Some(ConnectLimit::AllInUse), None) | (_, Some(Bottleneck::Connections(_))) => {
+            connections()
         }
-        (Some(ConnectLimit::AllInUse), None) | (_, Some(Reason::ConnectionsInUse)) => connections(),
+        (_, Some(bottleneck)) => limits::describe(bottleneck),
         (None, None) => (Limit::Unspecified, String::new()),
     }
 }

@@ -33,6 +33,8 @@ pub(crate) struct ActiveJob {
     pub(crate) overflowed: bool,
     /// Whether the job was already moved to another mail exchanger because one had a problem.
     pub(crate) was_moved: bool,
+    /// Whether it has had its turn under the limit of its sending domain.
+    pub(crate) has_domain_token: bool,
     pub(crate) times: Times,
     /// The job's share of a window. Dropping it frees the share.
     pub(crate) occupancy: Occupancy,

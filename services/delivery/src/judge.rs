@@ -20,6 +20,10 @@ const SECOND_CHOICE_RETRIES: u32 = 3;
 /// A retry after a 5xx reply uses at least this step of the backoff: the cause needs a manual fix.
 const PERMANENT_REPLY_BACKOFF_STEP: u32 = 4;
 
+/// The first attempts of a job are retried after [`PACED_DELAY`] if they are refused for our pace.
+const PACED_RETRIES: u32 = 3;
+const PACED_DELAY: Duration = Duration::from_secs(5);
+
 /// What to do with the job after an attempt.
 pub(crate) enum Disposition {
     /// Store the outcome or the next attempt.
@@ -118,6 +122,8 @@ pub(crate) struct Judgement {
     pub(crate) event: Event,
     /// The stage at which the server refused the message, if it did.
     pub(crate) refused_at: Option<SmtpStage>,
+    /// Whether the refusal is about our pace, and the throttle reacts to it.
+    pub(crate) is_paced: bool,
 }
 
 impl Judgement {
@@ -126,6 +132,7 @@ impl Judgement {
         Self {
             event,
             refused_at: None,
+            is_paced: false,
         }
     }
 }
@@ -177,7 +184,36 @@ impl Judge {
             next_attempt_at,
             ..event(kind)
         };
-        Judgement { event, refused_at }
+        Judgement {
+            event,
+            refused_at,
+            is_paced: false,
+        }
+    }
+
+    /// Changes the `judgement` of a refusal that the throttle reacts to. The job is due again in seconds, and then
+    /// waits for the learned limit. After [`PACED_RETRIES`] attempts, the retry schedule begins.
+    pub(crate) fn paced(&self, job: &Job, mut judgement: Judgement) -> Judgement {
+        let event = &mut judgement.event;
+        let is_temporary = event
+            .reply
+            .as_ref()
+            .is_some_and(|reply| !reply.is_permanent());
+        if let Some(next) = event.next_attempt_at.as_mut().filter(|_| is_temporary) {
+            let (now, step) = (
+                event.occurred_at,
+                event.attempt.saturating_sub(PACED_RETRIES),
+            );
+            let sooner = match step {
+                0 => now.checked_add(PACED_DELAY).ok(),
+                step => self.backoff.next(step, now, job.expires_at),
+            };
+            *next = sooner.map_or(*next, |sooner| sooner.min(*next));
+        }
+        Judgement {
+            is_paced: true,
+            ..judgement
+        }
     }
 
     /// The class and permanence of a failure. `None` if the message was delivered.
@@ -356,6 +392,35 @@ pub(crate) mod tests {
         assert!((2880..=4320).contains(&delayed), "{delayed}");
         assert_eq!(pause(Party::Peer, 550, "user unknown"), None);
         assert_eq!(pause(Party::Us, 550, "TLS is required"), None);
+    }
+
+    #[test]
+    fn a_paced_refusal_skips_the_schedule_three_times() {
+        let judge = Judge {
+            classifier: Classifier::builtin().unwrap(),
+            backoff: Backoff::new([100, 10_000].map(Duration::from_secs).into()).unwrap(),
+        };
+        let pauses = [0, 1, 2, 3, 4].map(|attempt| {
+            let result = AttemptResult::Refused {
+                by: Party::Peer,
+                is_second_choice: false,
+                stage: SmtpStage::MailFrom,
+                reply: Reply::new(421, None, "slow down"),
+            };
+            let job = Job { attempt, ..job() };
+            let judged = judge.judge(&job, &Provider::new("b.example"), result, None, at(0));
+            judge
+                .paced(&job, judged)
+                .event
+                .next_attempt_at
+                .unwrap()
+                .as_second()
+                - NOW
+        });
+        assert!(
+            matches!(pauses, [5, 5, 5, 80..=120, 8000..=12_000]),
+            "{pauses:?}"
+        );
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! The other modules:
 //!
 //! - `job`: a job in progress, and the locks that keep it from being sent twice.
+//! - `limiter`: the limits of each provider, and of the sending domains that it slows.
 //! - `inspect`: answers the queries of `postrider top` and `postrider why`.
 //! - `service` and `background`: start and stop the tasks, with [`config`] and [`metrics`].
 //!
@@ -28,6 +29,7 @@ mod connect;
 mod inspect;
 mod job;
 mod judge;
+mod limiter;
 mod message;
 pub mod metrics;
 mod pull;

@@ -1,5 +1,7 @@
 //! The metrics of a worker. docs/metrics.md, the dashboards and the alerts are generated from this list.
 
+pub mod limits;
+
 use std::sync::Arc;
 
 use model::{BounceClass, Class, Event, EventKind, Path, Provider};
@@ -27,6 +29,10 @@ pub const METRICS: &[&Metric] = &[
     &CONNECTIONS,
     &ACTIVE_JOBS,
     &LOCAL_LIMITS,
+    &limits::LEARNED_RATE,
+    &limits::LEARNED_CONNECTIONS,
+    &limits::CUT_TIME,
+    &limits::CAP_USE,
 ];
 
 /// Outcomes by provider and class.

@@ -21,13 +21,14 @@ use crate::background::{Background, QueueState};
 use crate::config::Config;
 use crate::connect::Connector;
 use crate::connect::setup::connector;
-use crate::inspect::{Inspection, site_counts};
+use crate::inspect::{Inspection, limits, site_counts};
 use crate::job::duplicates::Duplicates;
 use crate::job::orders::Orders;
 use crate::job::poison::PoisonGuard;
 use crate::job::screen::Screen;
 use crate::job::send_locks::SendLocks;
 use crate::judge::Judge;
+use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
 use crate::message::signatures::Signatures;
 use crate::metrics::{self, Tally};
@@ -144,10 +145,12 @@ fn serve_inspection(queue: &Queue, intake: &Intake, members: &Arc<Members>, task
 /// `sites`, because the event recorder ends only after all its users are dropped.
 async fn drain(sites: Sites, tasks: &Tasks, deadline: Duration) {
     sites.give_back_waiting();
+    let limiter = Arc::clone(sites.limiter());
     drop(sites);
     if let Err(busy) = tasks.finish(deadline).await {
         tracing::warn!(%busy, "delivery stopped at its deadline");
     }
+    limiter.flush().await;
 }
 
 /// Reports site metrics and readiness until shutdown.
@@ -174,6 +177,7 @@ async fn assemble(
     tasks: &Tasks,
 ) -> anyhow::Result<Arc<Intake>> {
     let sources = sources(&deps, &queue_state, connector.clone(), tasks);
+    let limiter = limiter(config, &deps, &queue_state, tasks)?;
     let Deps {
         queue,
         history,
@@ -218,6 +222,7 @@ async fn assemble(
     let sender = Arc::new(Sender {
         hosts: connector.hosts,
         throttle,
+        limiter,
         screen: screen.clone(),
         blobs,
         bodies: Bodies::new(config.window_bytes.0),
@@ -271,6 +276,25 @@ fn sources(
     sources
 }
 
+/// Follows the limits, and stores copies of what is learned.
+fn limiter(
+    config: &Config,
+    deps: &Deps,
+    queue_state: &QueueState,
+    tasks: &Tasks,
+) -> anyhow::Result<Arc<Limiter>> {
+    let (directory, saved) = (queue_state.directory.clone(), queue_state.paths.clone());
+    let (throttle, clock) = (deps.throttle.clone(), Arc::clone(&deps.clock));
+    let limiter = Arc::new(Limiter::new(config, directory, saved, throttle, clock)?);
+    limits::observe(&deps.metrics, &limiter);
+    let (keeping, until) = (Arc::clone(&limiter).keep(), tasks.shutdown().token());
+    tasks.spawn(
+        "store learned limits",
+        until.run_until_cancelled_owned(keeping),
+    );
+    Ok(limiter)
+}
+
 fn judge(config: &Config) -> anyhow::Result<Judge> {
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
     Ok(Judge {
@@ -294,7 +318,9 @@ async fn maintain_sites(intake: Arc<Intake>, tasks: Tasks) {
     while !shutdown.is_requested() {
         tokio::select! {
             () = shutdown.requested() => return,
+            () = sites.limiter().domain_refused.notified() => sites.hold_limited_domains(),
             _ = interval.tick() => {
+                sites.apply_limits();
                 sites.apply_orders();
                 for active in sites.take_misplaced(&intake.sources.pools()) {
                     let intake = Arc::clone(&intake);

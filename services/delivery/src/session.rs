@@ -4,6 +4,7 @@ mod admit;
 pub(crate) mod attempt;
 pub(crate) mod open;
 pub(crate) mod outgoing;
+mod pace;
 pub(crate) mod refusal_warnings;
 mod reroute;
 pub(crate) mod sender;
@@ -106,7 +107,7 @@ impl SessionLoop<'_> {
 
     /// Whether the current message must be the last on this connection.
     fn is_used_up(&self) -> bool {
-        let is_at_limit = self.sent >= self.claim.source().limits.messages_per_connection;
+        let is_at_limit = self.sent >= self.slot.max_messages();
         is_at_limit || self.slot.is_wanted() || !self.slot.is_valid()
     }
 
@@ -131,7 +132,15 @@ impl SessionLoop<'_> {
             .settler
             .traces
             .carried(&outgoing.active.job.traceparent);
-        let sending = attempt(sender, site, connection, outgoing, next.as_ref(), is_first);
+        let sending = attempt(
+            sender,
+            site,
+            &self.slot,
+            connection,
+            outgoing,
+            next.as_ref(),
+            is_first,
+        );
         let sending = telemetry::following(traced, sending);
         tokio::pin!(sending);
         tokio::select! {
@@ -155,7 +164,7 @@ impl SessionLoop<'_> {
     /// Updates the site after a message. Only the first message of a connection affects the circuit
     /// breaker. The breaker opens if the connection ended without a reply or with 421. Any other
     /// reply is about the message. So is a 421 after the final dot, if the site accepts other
-    /// messages (ADR 11).
+    /// messages (ADR 11). A refusal for our pace is left to the throttle.
     fn update_site(&self, disposition: &Disposition) {
         let (Disposition::Settle(judgement), site) = (disposition, self.site) else {
             return;
@@ -170,7 +179,7 @@ impl SessionLoop<'_> {
         let reply = judgement.event.reply.as_ref();
         let is_about_message = reply.is_some_and(|reply| reply.code() != 421)
             || was_read && site.has_delivered_recently();
-        if self.connection.session.is_reusable() || is_about_message {
+        if self.connection.session.is_reusable() || is_about_message || judgement.is_paced {
             site.resume_connecting();
         } else {
             site.pause_connecting();
@@ -249,7 +258,6 @@ async fn wait_for_message(
     claim: &Claim,
     slot: &SlotGuard,
 ) -> Option<Outgoing> {
-    let limits = claim.source().limits.shared();
     let token_timeout = (sender.idle * TOKEN_TIMEOUT_FACTOR).max(MIN_TOKEN_TIMEOUT);
     loop {
         let turn = tokio::select! {
@@ -258,6 +266,7 @@ async fn wait_for_message(
             turn = site.next_turn(sender.idle) => turn?,
             () = slot.wanted() => return None,
         };
+        let limits = claim.source().limits();
         tokio::select! {
             biased;
             () = sender.shutdown().requested() => return None,
@@ -304,7 +313,7 @@ async fn try_next_message(
         return None;
     }
     let turn = site.turn()?;
-    slot.take(&claim.source().limits.shared()).await.ok()?;
+    slot.take(&claim.source().limits()).await.ok()?;
     let active = turn.take()?;
     prepare_or_dispose(sender, site, encoding, active).await
 }

@@ -71,7 +71,7 @@ impl Site {
         let choice = SourceChoice::new(
             sources
                 .iter()
-                .map(|one| (one.weight, one.limits.messages_per_connection)),
+                .map(|one| (one.weight, one.limits().messages_per_connection())),
         );
         Self {
             route,
@@ -174,6 +174,11 @@ impl Site {
         let needed = state.postponing.update_delay(oldest, waiting, now);
         let has_none_to_postpone = waiting > 0 && state.waiting.postponable() == 0;
         needed.filter(|_| !has_none_to_postpone)
+    }
+
+    /// Notes whether the site's rate is still growing fast.
+    pub(crate) fn set_growing(&self, is_growing: bool) {
+        self.lock().postponing.is_growing = is_growing;
     }
 
     /// The base delay for new jobs, if the site is known to be slow.
@@ -308,6 +313,10 @@ impl Site {
 impl Waiter for Site {
     fn next_class(&self) -> Option<Class> {
         self.lock().waiting.next_class()
+    }
+
+    fn skip_bulk(&self) {
+        self.lock().waiting.skip_bulk();
     }
 }
 

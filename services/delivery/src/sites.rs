@@ -1,5 +1,7 @@
 //! All sites of a worker: opens their sessions, postpones their jobs, and removes sites without work.
 
+mod limits;
+
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -8,9 +10,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
 use runtime::Tasks;
-use throttle::Reason;
+use throttle::Bottleneck;
 
-use crate::config::{Config, LimitTable, Transport, TransportTable};
+use crate::config::{Config, Transport, TransportTable};
 use crate::job::ActiveJob;
 use crate::job::window::{Stay, Window};
 use crate::judge::Judge;
@@ -45,7 +47,6 @@ type ByKey = HashMap<(routing::Site, Transport, Arc<ActivePool>), Arc<Site>>;
 #[derive(Clone)]
 pub(crate) struct Sites {
     by_key: Arc<Mutex<ByKey>>,
-    limits: Arc<LimitTable>,
     transport: Arc<TransportTable>,
     misnamed: Arc<MisnamedProviders>,
     /// The most jobs that the worker has in progress.
@@ -65,7 +66,6 @@ impl Sites {
         let slow_jobs = config.window / SLOW_SHARE;
         Self {
             by_key: Arc::default(),
-            limits: Arc::new(config.limits.clone()),
             transport: Arc::new(config.transport.clone()),
             misnamed: Arc::new(MisnamedProviders::among(config.named_providers())),
             window: config.window,
@@ -88,6 +88,9 @@ impl Sites {
         let Placement { route, pool } = &placement;
         self.misnamed
             .check(active.job.destination(), route.provider());
+        if let Some(domain) = self.limited_domain(route.provider(), &active) {
+            return self.hold(domain, placement, active);
+        }
         let mut by_key = self.lock();
         if self.tasks.shutdown().is_requested() {
             self.tasks.spawn("give back", active.give_back());
@@ -128,8 +131,8 @@ impl Sites {
         self.lock().values().map(Arc::clone).collect()
     }
 
-    /// Whether mail from `source` waits for a token or for a connection. All workers share these.
-    pub(crate) fn bottleneck(&self, source: &SiteSource) -> Option<Reason> {
+    /// The limit that delays mail from `source`. All workers share it.
+    pub(crate) fn bottleneck(&self, source: &SiteSource) -> Option<Bottleneck> {
         self.sender.throttle.bottleneck(&source.path)
     }
 
@@ -209,6 +212,7 @@ impl Sites {
             } else {
                 0
             };
+            site.set_growing(self.is_growing(&site));
             site.set_share(
                 self.min_share().min(part),
                 part,
@@ -300,7 +304,7 @@ impl Sites {
             SiteSource {
                 outlet: Arc::clone(outlet),
                 weight: *weight,
-                limits: self.limits.of(&path.provider),
+                limits: self.limiter().of(&path).into(),
                 path,
             }
         };

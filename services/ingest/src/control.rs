@@ -1,6 +1,7 @@
-//! The gRPC services that do not accept mail: messages, operations, sources, suppressions and administration.
+//! The gRPC services that do not accept mail: limits, messages, operations, sources, suppressions and administration.
 
 pub(crate) mod admin;
+pub(crate) mod limits;
 pub(crate) mod messages;
 pub(crate) mod operations;
 pub(crate) mod sources;

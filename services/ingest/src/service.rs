@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
+use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
 use api::v1::sources_server::SourcesServer;
@@ -37,6 +38,7 @@ use crate::access::memory::Memory;
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
+use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Overview};
 use crate::control::sources::SourcesService;
@@ -214,10 +216,12 @@ async fn start_services(
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
     let bouncer = bouncer(deps, directory.clone(), agent.clone())?;
     tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
+    let limits = LimitsService::new(deps.queue.clone(), directory.clone())?;
     let services = Routes::new(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
         .add_service(submission(agent.clone(), largest_call, tasks))
+        .add_service(LimitsServer::new(limits))
         .add_service(sources(deps, directory.clone()))
         .add_service(messages(memory, deps, directory, tasks).await?)
         .add_service(AdminServer::new(AdminService {

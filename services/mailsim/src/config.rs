@@ -1,5 +1,6 @@
 //! The configuration of mailsim.
 
+mod hidden;
 mod manner;
 mod provider;
 
@@ -13,6 +14,7 @@ use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use hidden::{HiddenLimit, HiddenWindow, RawHiddenLimit};
 pub(crate) use manner::asked_by;
 pub use manner::{At, Frequency, Habit, HabitError};
 pub use provider::{

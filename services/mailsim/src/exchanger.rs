@@ -4,6 +4,7 @@
 pub(crate) mod behaviour;
 pub(crate) mod clients;
 pub(crate) mod counters;
+mod hidden;
 mod memory;
 
 use std::net::IpAddr;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use self::behaviour::Behaviour;
 use self::clients::{ClientLimits, ConnectionGuard};
 use self::counters::Counters;
+use self::hidden::HiddenCounts;
 use self::memory::Memory;
 use crate::authentication::Authenticator;
 use crate::config::{Config, Mx, Policy, Provider, UnauthenticatedBulk};
@@ -46,6 +48,7 @@ pub(crate) struct Exchanger {
     greylist: Duration,
     domains: Domains,
     clients: ClientLimits,
+    hidden: HiddenCounts,
     greylisted: Memory,
     dropped: Memory,
     parser: MessageParser,
@@ -97,6 +100,7 @@ impl Exchanger {
             greylist: config.greylist,
             domains: Domains::of(slice::from_ref(provider)),
             clients: ClientLimits::default(),
+            hidden: HiddenCounts::default(),
             greylisted: Memory::default(),
             dropped: Memory::default(),
             parser: MessageParser::new()
@@ -118,6 +122,13 @@ impl Exchanger {
             Some(rate) => self.clients.admit(client, rate, now),
             None => true,
         }
+    }
+
+    /// Counts a recipient of `sender` against the hidden limits. Returns the refusal if it is above one.
+    pub(crate) fn hidden_refusal(&self, client: IpAddr, sender: &Sender) -> Option<Reply> {
+        let limits = &self.provider.conduct.hidden_limits;
+        self.hidden
+            .refusal(limits, client, sender.address.as_ref(), Instant::now())
     }
 
     /// Whether bulk mail that fails DMARC is refused.

@@ -252,6 +252,10 @@ impl Handler for Session {
         self.guard = self.exchanger.enter(self.client);
         if self.guard.is_none() {
             self.exchanger.counters.count_turned_away();
+            tracing::info!(
+                provider = self.exchanger.provider.name,
+                "connection turned away"
+            );
             let refusal = reply(421, (4, 7, 0), "too many connections from your address");
             return self.answer(Act::SayAndClose(refusal));
         }
@@ -296,6 +300,8 @@ impl Handler for Session {
         let act = if self.is_one_domain_too_many(address) {
             let text = "more domains than RCPTDOMAINMAX in one session";
             Act::Say(reply(452, (4, 5, 3), text))
+        } else if let Some(refusal) = self.exchanger.hidden_refusal(self.client, sender) {
+            Act::SayAndClose(refusal)
         } else {
             self.exchanger
                 .judge_recipient(sender, address, Instant::now())

@@ -15,8 +15,8 @@ use telemetry::Telemetry;
 
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
-    Output, apply, cancel, domain, events, key, send, status, suppression, suspend, tenant, top,
-    why,
+    Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
+    top, why,
 };
 use crate::config::{Config, RawConfig, keys, list_keys, reference};
 use crate::local::Playground;
@@ -131,7 +131,7 @@ enum Client {
     Tenant(tenant::TenantArgs),
     /// Manage API keys.
     Key(key::KeyArgs),
-    /// Apply tenants, domains, API keys, sources and pools from a file. Print the differences first.
+    /// Apply tenants, domains, API keys, limits, sources and pools from a file. Print the differences first.
     Apply(apply::ApplyArgs),
     /// Send mail through another mail server (a smart host).
     Relay(relay::RelayArgs),
@@ -147,6 +147,10 @@ enum Client {
     Suspend(Box<suspend::SuspendArgs>),
     /// Release suspended mail.
     Resume(suspend::ResumeArgs),
+    /// Retry deferred mail now. The limits still apply. Scheduled and suspended mail stays as it is.
+    Retry(suspend::ResumeArgs),
+    /// Show and change how fast mail goes to each provider.
+    Limit(Box<limit::LimitArgs>),
     /// Show events as they happen.
     Events(events::EventsArgs),
     /// Send 5,000 messages through a cluster on this machine. Starts the cluster, and compares all records at the end.
@@ -284,6 +288,8 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Top(args) => top::run(args).await,
         Client::Why(args) => why::run(args).await,
         Client::Suspend(args) => suspend::suspend(args).await,
+        Client::Retry(args) => suspend::retry(args).await,
+        Client::Limit(args) => limit::run(args).await,
         Client::Resume(args) => suspend::resume(args).await,
         Client::Events(args) => events::run(args).await,
         Client::Demo(args) => demo::run(args).await,

@@ -8,6 +8,7 @@ pub mod cancel;
 pub mod domain;
 pub mod events;
 pub mod key;
+pub mod limit;
 pub mod send;
 pub mod sources;
 pub mod status;

@@ -1,6 +1,7 @@
 //! `postrider demo`: starts a cluster on this machine, sends mail through it, and compares all records at the end.
 
 mod balance;
+mod learning;
 mod progress;
 mod records;
 mod traffic;
@@ -19,6 +20,7 @@ use self::progress::Progress;
 use self::records::Records;
 use self::world::{SENDERS, TENANTS, world};
 use crate::client::{ApiClient, ServerArgs, refuse_flags};
+use crate::local::secrets::random_key;
 use crate::local::{Stack, StackOptions, ledger_in};
 use crate::print::{print, print_stderr};
 
@@ -68,12 +70,13 @@ pub async fn run(args: &DemoArgs) -> anyhow::Result<ExitCode> {
 async fn run_cluster(args: &DemoArgs, shutdown: &Shutdown) -> anyhow::Result<ExitCode> {
     let tasks = Tasks::new(shutdown.clone());
     let (dir, _temporary) = directory(args)?;
+    let admin_key = random_key();
     let mut stack = tokio::select! {
-        started = start(args, dir) => started?,
+        started = start(args, dir, &admin_key) => started?,
         () = shutdown.requested() => bail!("interrupted"),
     };
     let outcome = tokio::select! {
-        outcome = send_and_watch(args, &mut stack, &tasks) => outcome,
+        outcome = send_and_watch(args, &mut stack, &admin_key, &tasks) => outcome,
         () = shutdown.requested() => Err(anyhow::anyhow!("interrupted")),
     };
     shutdown.request();
@@ -111,18 +114,20 @@ fn directory(args: &DemoArgs) -> anyhow::Result<(std::path::PathBuf, Option<temp
     Ok((temporary.path().to_owned(), Some(temporary)))
 }
 
-async fn start(args: &DemoArgs, dir: std::path::PathBuf) -> anyhow::Result<Stack> {
+async fn start(args: &DemoArgs, dir: std::path::PathBuf, admin_key: &str) -> anyhow::Result<Stack> {
     print_stderr(format!(
         "starting NATS, Redis, the simulator, ingest, feedback and {} worker(s) ...",
         args.workers
     ));
     let program = std::env::current_exe().context("find this program")?;
     let tenants = TENANTS.map(str::to_owned).into();
+    let mut config = world();
+    config.ingest.admin_key_sha256 = Some(ingest::config::key_sha256(admin_key));
     let mut stack = Stack::start(StackOptions {
         program,
         dir,
         tenants,
-        config: world(),
+        config,
     })
     .await?;
     stack.start_ingest().await?;
@@ -144,6 +149,7 @@ fn worker(number: usize) -> String {
 async fn send_and_watch(
     args: &DemoArgs,
     stack: &mut Stack,
+    admin_key: &str,
     tasks: &Tasks,
 ) -> anyhow::Result<Records> {
     let clients = clients(stack)?;
@@ -153,6 +159,9 @@ async fn send_and_watch(
     }
     let (accepted, mut submitted) = tokio::sync::mpsc::channel(1024);
     tasks.spawn("submit", traffic::submit(clients, args.messages, accepted));
+    let (notes, mut noted) = tokio::sync::mpsc::channel(16);
+    let admin = ApiClient::new(&ServerArgs::new(stack.url(), admin_key.to_owned()))?;
+    tasks.spawn("watch limits", learning::watch(admin, notes));
 
     let mut records = Records::default();
     let mut progress = Progress::new(args.messages, std::io::stderr().is_terminal());
@@ -176,6 +185,7 @@ async fn send_and_watch(
                     }
                 }
             },
+            Some(note) = noted.recv() => progress.note(&note),
             _ = refresh.tick() => progress.show(&records),
             () = tokio::time::sleep_until(deadline) => break,
         }

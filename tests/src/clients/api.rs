@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use anyhow::Context as _;
 use api::v1::admin_client::AdminClient;
+use api::v1::limits_client::LimitsClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
 use api::v1::submission_client::SubmissionClient;
@@ -83,6 +84,11 @@ impl Api {
     /// `postrider.v1.Operations`.
     pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, Key>> {
         OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Limits`.
+    pub fn limits(&self) -> LimitsClient<InterceptedService<Channel, Key>> {
+        LimitsClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// Submits one message.

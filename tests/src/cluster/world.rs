@@ -10,6 +10,8 @@ pub fn world() -> RawConfig {
     config.nats.ack_wait = "10s".into();
     config.delivery.retry_delays = ["2s", "3s", "4s"].map(String::from).into();
     config.delivery.ehlo_name = "mail.postrider.example".into();
+    // Tests send at full speed from the first message on.
+    config.delivery.limits.learning = false;
     config.mailsim.greylist = "1s".into();
     config.mailsim.providers = vec![
         provider("gmail"),

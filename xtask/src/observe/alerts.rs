@@ -99,7 +99,7 @@ fn mail_is_stuck() -> Alert {
         ],
         act: &[
             "If mail for all providers waits, start more workers.",
-            "If mail for one provider waits, its limits may be too low (`delivery.providers`), or the provider defers \
+            "If mail for one provider waits, its limits may be too low (`postrider limit list`), or the provider defers \
              our mail.",
         ],
         faults: vec![vec![(
@@ -172,7 +172,7 @@ fn provider_defers() -> Alert {
              `postrider classify replies` explains them.",
         ],
         act: &[
-            "`rate_limited`: lower this provider's `rate` or `connections` in `delivery.providers`.",
+            "`rate_limited`: `postrider limit list` shows what was learned. If learning is off, lower the limits with `postrider limit set`.",
             "`reputation`: hold this provider's mail back with `postrider suspend --provider P --for 2h --reason TEXT`, and check which tenants have many complaints and bounces.",
             "Technical problem: wait. Postrider retries the mail by itself.",
         ],

@@ -1,5 +1,6 @@
 //! The panels of each dashboard.
 
+mod limits;
 mod overview;
 
 use delivery::metrics::{
@@ -85,7 +86,7 @@ fn providers() -> Dashboard {
         title: "Providers",
         about: "Does each mailbox provider accept our mail?",
         variables: vec![("provider", shown(&OUTCOMES))],
-        panels: vec![
+        panels: [
             Panel::lines(
                 "Delivered",
                 PER_SECOND,
@@ -130,7 +131,7 @@ fn providers() -> Dashboard {
                 COUNT,
                 of(&CONNECTIONS).sum(by),
                 name,
-                "SMTP connections of all workers. `delivery.providers` limits them.",
+                "SMTP connections of all workers. `postrider limit list` shows their limits.",
             ),
             Panel::lines(
                 "SMTP transaction time, p95",
@@ -139,7 +140,10 @@ fn providers() -> Dashboard {
                 name,
                 "A provider that answers slowly keeps connections busy.",
             ),
-        ],
+        ]
+        .into_iter()
+        .chain(limits::panels())
+        .collect(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use model::{Provider, Rate};
+use model::{LimitSettings, Provider};
 use runtime::Faults;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,8 +13,13 @@ use super::{RawConfig, RawProvider, optional};
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawLimits {
-    /// The most messages in a time: "100/s", "600/min", "5000/h". Empty: no limit.
+    /// The most messages, in one or more windows: "100/s", or "600/min, 5000/h, 20000/d". A figure per second or minute
+    /// is spread evenly. A figure per hour or day is a cap. Empty: no ceiling.
     pub rate: String,
+    /// Whether to learn each provider's limits from its refusals, below the ceilings in this section.
+    pub learning: bool,
+    /// The rate at which learning starts. Empty: the provider's default, from 2/s to 20/s.
+    pub start_rate: String,
     /// The most connections that are open at the same time.
     pub connections: u32,
     /// The most messages that are sent over one connection.
@@ -25,8 +30,13 @@ pub struct RawLimits {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawProviderLimits {
-    /// As `delivery.limits.rate`, which applies if this is missing. Empty: no limit.
+    /// As `delivery.limits.rate`, which applies to the windows that are missing here. Empty: no ceiling.
     pub rate: Option<String>,
+    /// As `delivery.limits.learning`, which applies if this is missing.
+    pub learning: Option<bool>,
+    /// The rate at which learning starts. If this is missing: the provider's own `rate`, or else
+    /// `delivery.limits.start_rate`.
+    pub start_rate: Option<String>,
     /// As `delivery.limits.connections`, which applies if this is missing.
     pub connections: Option<u32>,
     /// As `delivery.limits.messages_per_connection`, which applies if this is missing.
@@ -37,35 +47,19 @@ impl Default for RawLimits {
     fn default() -> Self {
         Self {
             rate: String::new(),
+            learning: true,
+            start_rate: String::new(),
             connections: 20,
             messages_per_connection: 100,
         }
     }
 }
 
-/// The limits of one path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    /// The message rate. `None`: no limit.
-    pub rate: Option<Rate>,
-    /// Connections open at once, over the whole cluster.
-    pub connections: u32,
-    /// The most messages that are sent over one connection.
-    pub messages_per_connection: u32,
-}
-
-impl Limits {
-    /// The limits that all workers share: the rate and the connections.
-    pub(crate) fn shared(&self) -> throttle::Limits {
-        throttle::Limits::new(self.rate, self.connections)
-    }
-}
-
-/// The limits of every provider.
+/// The configured limits.
 #[derive(Debug, Clone)]
 pub struct LimitTable {
-    default: Limits,
-    by_provider: HashMap<Provider, Limits>,
+    all: LimitSettings,
+    by_provider: HashMap<Provider, LimitSettings>,
 }
 
 impl LimitTable {
@@ -76,63 +70,63 @@ impl LimitTable {
 
     /// Parses the limits. Adds errors to `faults`.
     pub(super) fn of_config(faults: &mut Faults, raw: &RawConfig) -> Self {
-        let all = Limits {
-            rate: optional(faults, "limits.rate", &raw.limits.rate),
-            connections: at_least_one(faults, "limits.connections", raw.limits.connections),
-            messages_per_connection: at_least_one(
-                faults,
-                "limits.messages_per_connection",
-                raw.limits.messages_per_connection,
-            ),
+        // An unchanged value is left to the defaults, which have the same one and say where it comes from.
+        let (all, default) = (raw.limits.clone(), RawLimits::default());
+        let all = RawProviderLimits {
+            rate: Some(all.rate),
+            learning: Some(all.learning),
+            start_rate: Some(all.start_rate),
+            connections: Some(all.connections).filter(|count| *count != default.connections),
+            messages_per_connection: Some(all.messages_per_connection)
+                .filter(|count| *count != default.messages_per_connection),
         };
+        let all = settings(faults, "limits", &all);
         let own = |(index, provider): (usize, &RawProvider)| {
             let key = format!("providers[{index}].limits");
-            let limits = limits(faults, &key, &provider.limits, all);
-            (Provider::new(&provider.name), limits)
+            (
+                Provider::new(&provider.name),
+                settings(faults, &key, &provider.limits),
+            )
         };
         Self {
-            default: all,
+            all,
             by_provider: raw.providers.iter().enumerate().map(own).collect(),
         }
     }
 
-    /// The limits that apply to `provider`.
-    pub fn of(&self, provider: &Provider) -> Limits {
-        self.by_provider
-            .get(provider)
-            .copied()
-            .unwrap_or(self.default)
+    /// The settings for all providers.
+    pub(crate) fn all(&self) -> LimitSettings {
+        self.all
+    }
+
+    /// The provider's own settings.
+    pub(crate) fn of(&self, provider: &Provider) -> LimitSettings {
+        self.by_provider.get(provider).copied().unwrap_or_default()
     }
 }
 
-/// The limits of one provider. Missing values come from `all`.
-fn limits(faults: &mut Faults, key: &str, raw: &RawProviderLimits, all: Limits) -> Limits {
-    let mut count = |name, own: Option<u32>, all| {
-        own.map_or(all, |own| {
-            at_least_one(faults, &format!("{key}.{name}"), own)
-        })
-    };
-    let connections = count("connections", raw.connections, all.connections);
-    let messages_per_connection = count(
-        "messages_per_connection",
-        raw.messages_per_connection,
-        all.messages_per_connection,
-    );
-    Limits {
-        rate: match &raw.rate {
-            Some(rate) => optional(faults, &format!("{key}.rate"), rate),
-            None => all.rate,
-        },
-        connections,
-        messages_per_connection,
+fn settings(faults: &mut Faults, key: &str, raw: &RawProviderLimits) -> LimitSettings {
+    let field = |name| format!("{key}.{name}");
+    let rates = raw
+        .rate
+        .as_ref()
+        .and_then(|rate| faults.parse(&field("rate"), rate));
+    let start_rate = raw.start_rate.as_deref().unwrap_or_default();
+    for (name, count) in [
+        ("connections", raw.connections),
+        ("messages_per_connection", raw.messages_per_connection),
+    ] {
+        if count == Some(0) {
+            faults.add(&field(name), "must be at least 1");
+        }
     }
-}
-
-fn at_least_one(faults: &mut Faults, key: &str, count: u32) -> u32 {
-    if count == 0 {
-        faults.add(key, "must be at least 1");
+    LimitSettings {
+        rates,
+        start_rate: optional(faults, &field("start_rate"), start_rate),
+        connections: raw.connections,
+        messages_per_connection: raw.messages_per_connection,
+        learning: raw.learning,
     }
-    count
 }
 
 #[cfg(test)]
@@ -170,8 +164,12 @@ mod tests {
         };
         let table = Config::try_from(raw).unwrap().limits;
         let limits = ["icloud", "google", "yahoo", "mx.example.net"].map(|name| {
-            let limits = table.of(&Provider::new(name));
-            (limits.rate.is_some(), limits.connections)
+            let (provider, origin) = (Provider::new(name), throttle::Origin::Configured);
+            let (own, all) = ([(table.of(&provider), origin)], [(table.all(), origin)]);
+            let limits = throttle::Defaults::builtin()
+                .unwrap()
+                .resolve(&provider, &own, &all);
+            (limits.rate.is_some(), limits.connections.0)
         });
         assert_eq!(limits, [(true, 10), (true, 10), (true, 2), (false, 10)]);
     }

@@ -50,8 +50,10 @@ impl SiteCounts {
 
 fn name(limit: Limit) -> &'static str {
     match limit {
-        Limit::Rate => "rate",
-        Limit::Connections => "connections",
+        Limit::Rate | Limit::LearnedRate | Limit::Paused | Limit::Cap | Limit::SendingDomain => {
+            "rate"
+        }
+        Limit::Connections | Limit::LearnedConnections => "connections",
         Limit::Source => "source",
         Limit::CircuitBreaker => "circuit_breaker",
         // A worker cannot detect these limits.

@@ -2,11 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::internal::{HeldJob, ProviderTraffic, Traffic, WorkerAnswer};
+use api::internal::{HeldJob, LimitedDomain, ProviderTraffic, Traffic, WorkerAnswer};
 use api::v1::Limit;
 use bytes::Bytes;
 use model::{Domain, Provider, Tenant, Timestamp};
 use prost::Message as _;
+use throttle::Scope;
 
 use crate::settle::traffic::{Counts, LastAttempts};
 use crate::site::Site;
@@ -38,6 +39,7 @@ struct ProviderRow {
     max_site_waiting: u64,
     limit: (Limit, String),
     last: LastAttempts,
+    limited_domains: Vec<LimitedDomain>,
 }
 
 impl Survey {
@@ -57,6 +59,20 @@ impl Survey {
         row.connections += connections;
         if waiting > row.max_site_waiting {
             (row.max_site_waiting, row.limit) = (waiting, limit);
+        }
+    }
+
+    /// Adds a sending domain whose mail waits for its own limit.
+    pub(super) fn add_limited_domain(&mut self, scope: Scope, (_, value): (Limit, String)) {
+        if let Scope::Domain {
+            provider,
+            tenant,
+            domain,
+        } = scope
+        {
+            let (tenant, detail) = (tenant.to_string(), format!("{domain}, {value}"));
+            let row = self.providers.entry(provider).or_default();
+            row.limited_domains.push(LimitedDomain { tenant, detail });
         }
     }
 
@@ -163,6 +179,7 @@ fn provider_row((provider, row): (&Provider, &ProviderRow)) -> ProviderTraffic {
         delivered_at: row.last.delivered_at.map(api::timestamp_to_wire),
         failed_at: failure.map(|failure| api::timestamp_to_wire(failure.at)),
         failure: failure.map_or_else(String::new, |failure| failure.text.clone()),
+        limited_domains: row.limited_domains.clone(),
         is_unreachable: failure.is_some_and(|failure| failure.is_unreachable),
     }
 }

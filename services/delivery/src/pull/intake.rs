@@ -182,6 +182,7 @@ impl Intake {
             stored_at,
             overflowed,
             was_moved: false,
+            has_domain_token: false,
             times: Times::new(stored_at, self.clock.now()),
             occupancy,
         })

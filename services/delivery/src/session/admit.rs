@@ -47,9 +47,14 @@ async fn first_free(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGua
     while site.has_waiting() {
         let claim = site.claim(|number| !asked.contains(&number))?;
         asked.push(claim.number);
-        let (path, limits) = (&claim.source().path, claim.source().limits.shared());
+        let (path, limits) = (&claim.source().path, claim.source().limits());
         // Do not overtake sessions that wait for a token.
-        if claim.is_full() || sender.throttle.bottleneck(path) == Some(Reason::RateLimited) {
+        if claim.is_full()
+            || sender
+                .throttle
+                .bottleneck(path)
+                .is_some_and(|limit| limit.is_rate())
+        {
             continue;
         }
         match sender.throttle.open(path, &limits, &waiter).await {
@@ -93,7 +98,7 @@ async fn wait_for_any(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotG
 async fn wait_for_slot(sender: &Sender, site: &Arc<Site>, number: usize) -> Option<SlotGuard> {
     let (source, waiter): (_, Arc<dyn Waiter>) = (&site.sources[number], site.clone());
     while site.has_waiting() {
-        let limits = source.limits.shared();
+        let limits = source.limits();
         let wait = match sender.throttle.slot(&source.path, &limits, &waiter).await {
             Ok(slot) => return Some(slot),
             Err(wait) => wait,

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use model::{BounceClass, Sabotage, Source};
 use smtp::client::{self, Content, Envelope, Party, SessionError, Transaction, Verb};
+use throttle::SlotGuard;
 
 use super::outgoing::{Outgoing, panicked, unsigned};
-use super::reroute;
 use super::sender::Sender;
+use super::{pace, reroute};
 use crate::connect::Connection;
 use crate::connect::handshake::error_chain;
 use crate::judge::{AttemptResult, Disposition, stage};
@@ -29,12 +30,15 @@ type TransactionResult = Result<client::Outcome, SessionError>;
 pub(crate) async fn attempt(
     sender: &Sender,
     site: &Site,
+    slot: &SlotGuard,
     connection: &mut Connection,
     outgoing: &Outgoing,
     next: Option<&Envelope>,
     is_first: IsFirst,
 ) -> Disposition {
-    let sending = AssertUnwindSafe(send(sender, site, connection, outgoing, next, is_first));
+    let sending = AssertUnwindSafe(send(
+        sender, site, slot, connection, outgoing, next, is_first,
+    ));
     let disposition = sending.catch_unwind().await;
     disposition.unwrap_or_else(|_| panicked(sender, &outgoing.active))
 }
@@ -51,6 +55,7 @@ pub(crate) enum IsFirst {
 async fn send(
     sender: &Sender,
     site: &Site,
+    slot: &SlotGuard,
     connection: &mut Connection,
     outgoing: &Outgoing,
     next: Option<&Envelope>,
@@ -68,7 +73,13 @@ async fn send(
     let result = transact(sender, connection, outgoing, &signatures, next).await;
     update_host(sender, connection, &result);
     connection.has_answered_ahead |= was_ahead && result.is_ok();
-    if needs_new_connection(connection, &result, is_first)
+    let is_paced = match &result {
+        Ok(outcome) => {
+            pace::record_outcome(sender, site, slot, connection, &outgoing.active, outcome).await
+        }
+        Err(_) => false,
+    };
+    if !is_paced && needs_new_connection(connection, &result, is_first)
         || has_lost_source(sender, site, &connection.hop.source, &result).await
     {
         return Disposition::PutBack;
@@ -80,6 +91,9 @@ async fn send(
     let (job, provider) = (&outgoing.active.job, &connection.hop.provider);
     let (hop, now) = (Some(connection.hop.clone()), sender.clock.now());
     let judgement = sender.judge.judge(job, provider, result, hop, now);
+    if is_paced {
+        return Disposition::Settle(Box::new(sender.judge.paced(job, judgement)));
+    }
     reroute::reroute(sender, site, connection, outgoing, &judgement)
         .unwrap_or_else(|| Disposition::Settle(Box::new(judgement)))
 }

@@ -7,10 +7,12 @@ use model::Timestamp;
 use throttle::SlotGuard;
 
 use super::admit::admit;
+use super::pace;
 use super::sender::Sender;
 use crate::connect::dial::SourceFault;
 use crate::connect::{Blame, Connection, NotConnected};
-use crate::judge::AttemptResult;
+use crate::job::ActiveJob;
+use crate::judge::{AttemptResult, Judgement};
 use crate::site::Site;
 use crate::site::claim::Claim;
 use crate::site::session_count::SessionState;
@@ -62,7 +64,9 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
                     .refusal_warnings
                     .warn(&path.provider, failure.class, reply);
             }
-            if !is_about_source(sender, site, &claim, &failure).await {
+            if !pace::record_failure(sender, site, &slot, &failure, begun).await
+                && !is_about_source(sender, site, &claim, &failure).await
+            {
                 give_up(sender, site, &failure);
             }
             None
@@ -114,24 +118,26 @@ fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
     }
     site.pause_connecting();
     for active in site.take_all() {
-        let NotConnected {
-            class,
-            detail,
-            reply,
-            refused_at,
-            hop,
-            ..
-        } = failure.clone();
-        let result = AttemptResult::NotConnected {
-            class,
-            reply,
-            refused_at,
-            detail,
-        };
-        let now = sender.clock.now();
-        let judgement = sender
-            .judge
-            .judge(&active.job, site.provider(), result, hop, now);
+        let judgement = judge_failure(sender, site, &active, failure);
         sender.settle(active, Box::new(judgement));
     }
+}
+
+/// Judges a failed connection as an attempt of `active`.
+pub(super) fn judge_failure(
+    sender: &Sender,
+    site: &Site,
+    active: &ActiveJob,
+    failure: &NotConnected,
+) -> Judgement {
+    let result = AttemptResult::NotConnected {
+        class: failure.class,
+        reply: failure.reply.clone(),
+        refused_at: failure.refused_at,
+        detail: failure.detail.clone(),
+    };
+    let (hop, now) = (failure.hop.clone(), sender.clock.now());
+    sender
+        .judge
+        .judge(&active.job, site.provider(), result, hop, now)
 }

@@ -43,7 +43,7 @@ fn remedy(class: BounceClass, reply: &Reply) -> &'static str {
         BounceClass::Reputation => {
             "check whether the source address is on a blocklist, and check its reverse DNS name and delivery.ehlo_name"
         }
-        BounceClass::RateLimited => "lower the provider's limits in delivery.providers",
+        BounceClass::RateLimited => "lower the provider's limits with `postrider limit set`",
         BounceClass::AuthFailure => "check SPF, DKIM and DMARC of the sender's domain",
         BounceClass::Policy => {
             "check the sender's address and domain, and whether this server should accept mail from us"

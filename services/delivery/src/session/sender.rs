@@ -18,6 +18,7 @@ use crate::job::poison::PoisonGuard;
 use crate::job::screen::Screen;
 use crate::job::send_locks::SendLocks;
 use crate::judge::{Judge, Judgement};
+use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
 use crate::message::signatures::Signatures;
 use crate::settle::{CompletionSignal, Settler};
@@ -26,6 +27,7 @@ use crate::settle::{CompletionSignal, Settler};
 pub(crate) struct Sender {
     pub(crate) hosts: Hosts,
     pub(crate) throttle: Throttle,
+    pub(crate) limiter: Arc<Limiter>,
     pub(crate) blobs: Blobs,
     pub(crate) screen: Screen,
     pub(crate) bodies: Bodies,

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use model::Path;
+use parking_lot::Mutex;
+use throttle::Limits;
 use tokio::time::Instant;
 
 use super::Site;
-use crate::config::Limits;
 use crate::sources::outlet::Outlet;
 
 /// A source of a site's pool.
@@ -15,7 +16,19 @@ pub(crate) struct SiteSource {
     pub(crate) weight: u32,
     /// The path of the site's mail from this source.
     pub(crate) path: Path,
-    pub(crate) limits: Limits,
+    /// The path's ceilings and starting values. They are refreshed every second.
+    pub(crate) limits: Mutex<Limits>,
+}
+
+impl SiteSource {
+    pub(crate) fn limits(&self) -> Limits {
+        *self.limits.lock()
+    }
+
+    /// Returns whether they have changed.
+    pub(crate) fn set_limits(&self, limits: Limits) -> bool {
+        std::mem::replace(&mut *self.limits.lock(), limits) != limits
+    }
 }
 
 impl Site {
@@ -52,7 +65,7 @@ impl Site {
         let (weighted, heaviest) = working.fold((0, 1), |(sum, heaviest), one| {
             let weight = u64::from(one.weight);
             (
-                sum + u64::from(one.limits.connections) * weight,
+                sum + u64::from(one.limits().connections()) * weight,
                 weight.max(heaviest),
             )
         });

@@ -113,6 +113,11 @@ impl<J: Waiting> FairQueue<J> {
         })
     }
 
+    /// Passes the turn of bulk mail on to transactional mail.
+    pub(crate) fn skip_bulk(&mut self) {
+        self.turns = ClassTurns::default();
+    }
+
     pub(crate) fn pop(&mut self) -> Option<J> {
         let class = self.next_class()?;
         self.turns.record(class);

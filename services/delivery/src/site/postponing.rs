@@ -37,6 +37,12 @@ const MAX_DOUBLINGS: u32 = 7;
 const RETURN_RATE_FACTOR: f64 = 1.25;
 /// Jobs per second that return to a silent site. Also the initial minimum for a site that sends.
 const PROBE_RATE: f64 = 125.0;
+/// While a site's rate is still growing, its jobs return faster by this factor each second, for at most
+/// [`MAX_GROWTH_SECONDS`]. Otherwise a campaign would go on at the starting rate.
+const GROWTH_PER_SECOND: f64 = 1.2;
+const MAX_GROWTH_SECONDS: f64 = 30.0;
+/// A growing site needs about this many times as many jobs until the first ones return.
+const GROWING_CAPACITY_FACTOR: f64 = 4.0;
 /// The longest delay of a postponed job.
 const MAX_DELAY: Duration = Duration::from_secs(135 * 60);
 /// Jobs that would exceed [`MAX_DELAY`] return in groups of this size. A group shares a schedule
@@ -64,6 +70,8 @@ impl MinDelays {
 /// Tracks whether a site is slow, and when its postponed jobs return.
 #[derive(Debug, Default)]
 pub(crate) struct Postponing {
+    /// Whether the site is slow only because its rate is still growing.
+    pub(super) is_growing: bool,
     send_rate: SendRate,
     /// The return time for the next postponed bulk job.
     next_bulk: Option<Instant>,
@@ -161,7 +169,10 @@ impl Postponing {
             }
             _ => min_delay,
         };
-        let until = until.max(SLOW_AFTER * FORECAST_FACTOR);
+        let mut until = until.max(SLOW_AFTER * FORECAST_FACTOR);
+        if self.is_growing {
+            until = until.mul_f64(GROWING_CAPACITY_FACTOR);
+        }
         (self.send_rate.jobs_per_second() * RETURN_RATE_FACTOR * until.as_secs_f64()) as usize
     }
 
@@ -191,7 +202,11 @@ impl Postponing {
             .flatten()
             .fold(earliest, Instant::max);
         let delay = if turn - now < MAX_DELAY {
-            *next = Some(turn + interval);
+            let growing_for = match self.is_growing {
+                true => (turn - earliest).as_secs_f64().min(MAX_GROWTH_SECONDS),
+                false => 0.0,
+            };
+            *next = Some(turn + interval.div_f64(GROWTH_PER_SECOND.powf(growing_for)));
             backoff.max(turn - now)
         } else {
             *next = Some(now + MAX_DELAY);

@@ -7,6 +7,7 @@ mod explain;
 mod jobs;
 mod orders;
 mod overview;
+mod retry;
 mod selection;
 mod top;
 
@@ -16,8 +17,8 @@ use std::time::Duration;
 use api::v1::operations_server::Operations;
 use api::v1::{
     CancelSelectedRequest, CancelSelectedResponse, ExplainRequest, ExplainResponse, Grouping,
-    ListSuspensionsRequest, ListSuspensionsResponse, ResumeRequest, ResumeResponse, SuspendRequest,
-    Suspension, TopOrder, TopRequest, TopResponse, TopRow,
+    ListSuspensionsRequest, ListSuspensionsResponse, ResumeRequest, ResumeResponse, RetryRequest,
+    RetryResponse, SuspendRequest, Suspension, TopOrder, TopRequest, TopResponse, TopRow,
 };
 use model::{Action, Order, Tenant, Timestamp};
 use queue::QueueError;
@@ -159,6 +160,22 @@ impl Operations for OperationsService {
             suspension: visible(order, &caller).map(|order| suspension(&order)),
             due,
         }))
+    }
+
+    async fn retry(
+        &self,
+        request: Request<RetryRequest>,
+    ) -> Result<Response<RetryResponse>, Status> {
+        let caller = Caller::of(&request);
+        let selection = selection(&caller, request.into_inner().selection.unwrap_or_default())?;
+        let found = self.overview.current().await;
+        let found = found.map_err(|error| not_counted(&error))?;
+        if let Caller::Tenant(tenant) = &caller {
+            self.claim_retry(tenant).await?;
+        }
+        let due = self.make_due(&selection, &found.providers()).await?;
+        tracing::info!(?selection, due, "deferred mail made due");
+        Ok(Response::new(RetryResponse { due }))
     }
 
     async fn list_suspensions(

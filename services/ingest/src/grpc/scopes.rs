@@ -12,6 +12,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Messages/Cancel"
         | "Operations/Suspend"
         | "Operations/Resume"
+        | "Operations/Retry"
         | "Operations/CancelSelected"
         | "Suppressions/Add"
         | "Suppressions/Remove"
@@ -36,6 +37,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         }
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
+        "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
         "Sources/ListSources"
         | "Sources/SetSource"
         | "Sources/RemoveSource"

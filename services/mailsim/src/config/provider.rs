@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use smtp::server::{Extension, Extensions};
 
 use super::Habit;
+use super::hidden::{HiddenLimit, RawHiddenLimit, hidden_limits};
 
 /// A mailbox provider: its domains, its mail exchangers and its behaviour.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -50,6 +51,8 @@ pub struct RawProvider {
     /// The rate of messages that it accepts from one client address, with bursts of one second.
     /// Above it, MAIL gets 421. No limit by default.
     pub rate_limit: Option<String>,
+    /// Limits that are no clean token buckets, or apply to one sending domain.
+    pub hidden_limits: Vec<RawHiddenLimit>,
     /// The maximum open connections per client address. Further ones are greeted with 421. No limit
     /// by default.
     pub max_connections: Option<u32>,
@@ -90,6 +93,7 @@ impl Default for RawProvider {
             latency: "0ms".into(),
             greylist: None,
             rate_limit: None,
+            hidden_limits: Vec::new(),
             max_connections: None,
             max_message: "25MiB".into(),
             down: Vec::new(),
@@ -251,6 +255,8 @@ pub struct Conduct {
     pub greylist: Option<Duration>,
     /// Messages from one client address.
     pub rate_limit: Option<Rate>,
+    /// Its other limits for messages.
+    pub hidden_limits: Vec<HiddenLimit>,
     /// Open connections from one client address.
     pub max_connections: Option<NonZeroU32>,
     /// The largest message.
@@ -370,7 +376,9 @@ impl RawProvider {
         let rtt = faults.check(&field("rtt"), parse_duration(&self.rtt));
         let extensions = extensions(faults, &field("extensions"), self.extensions.as_deref());
         let habits = faults.parse_all(&field("manners"), &self.manners);
+        let hidden_limits = hidden_limits(faults, &field("hidden_limits"), &self.hidden_limits);
         Some(Conduct {
+            hidden_limits,
             tls: self.tls,
             policy: self.policy,
             unauthenticated_bulk: self.unauthenticated_bulk,

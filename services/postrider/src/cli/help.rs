@@ -18,7 +18,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Send messages", &["send", "status", "events", "cancel"]),
     (
         "Watch and control the queue",
-        &["top", "why", "suspend", "resume"],
+        &["top", "why", "suspend", "resume", "retry", "limit"],
     ),
     (
         "Manage senders and recipients",

@@ -2,6 +2,7 @@
 
 mod domain;
 mod file;
+mod limits;
 mod sources;
 mod step;
 
@@ -17,6 +18,7 @@ use tonic::Status;
 use tonic_types::StatusExt as _;
 
 use self::file::read;
+use self::limits::WantedLimits;
 use self::sources::WantedSources;
 use self::step::{Known, Step, difference};
 use super::api_client::{ApiClient, refuse_flags, report};
@@ -30,7 +32,7 @@ pub struct ApplyArgs {
     server: ServerArgs,
 
     /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys` and `quotas`. It can also have
-    /// [[sources]], [[pools]] and [[pool_rules]].
+    /// [[limits]], [[sources]], [[pools]] and [[pool_rules]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 
@@ -38,8 +40,8 @@ pub struct ApplyArgs {
     #[arg(long)]
     dry_run: bool,
 
-    /// Also remove tenants, domains and API keys that are not in the file. Those in the configuration stay. Sources and
-    /// pools are removed only if the file has their key.
+    /// Also remove tenants, domains and API keys that are not in the file. Those in the configuration stay. Limits,
+    /// sources and pools are removed only if the file has their key.
     #[arg(long)]
     prune: bool,
 
@@ -54,24 +56,32 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         (Ok(wanted), Ok(sources)) => (wanted, sources),
         (Err(error), _) | (_, Err(error)) => return Ok(refuse_flags(&error)),
     };
-    if args.prune && wanted.is_empty() && sources.is_empty() {
+    let limits = match WantedLimits::read(&args.file) {
+        Ok(limits) => limits,
+        Err(error) => return Ok(refuse_flags(&error)),
+    };
+    let is_about_tenants = !wanted.is_empty() || sources.is_empty() && limits.is_empty();
+    if args.prune && wanted.is_empty() && is_about_tenants {
         let problem = "the file has no [[tenants]], and --prune would remove every tenant; correct the file, or remove tenants with: \
                        postrider tenant remove";
         return Ok(refuse_flags(&anyhow!(problem)));
     }
     let client = ApiClient::new(&args.server)?;
-    let (known, source_steps) = match tokio::try_join!(ask(&client), sources.difference(&client)) {
-        Ok(both) => both,
+    let (known, source_steps, limit_steps) = match tokio::try_join!(
+        ask(&client),
+        sources.difference(&client),
+        limits.difference(&client)
+    ) {
+        Ok(all) => all,
         Err(status) => return Ok(report(&args.server.server, &status)),
     };
     let now = SystemClock.now();
-    // A file with only sources says nothing about tenants.
-    let has_tenants = !wanted.is_empty() || sources.is_empty();
     let steps = difference(&wanted, &known)
         .into_iter()
-        .filter(|_| has_tenants);
+        .filter(|_| is_about_tenants);
     // Pools come first, so that a new tenant's first message has its pool.
     let steps = source_steps.into_iter().map(Step::Sources).chain(steps);
+    let steps = limit_steps.into_iter().map(Step::Limits).chain(steps);
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
     let (removed, mut changes): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(Step::removes);

@@ -1,10 +1,10 @@
-//! `postrider suspend` and `postrider resume`: hold mail back, and release it.
+//! `postrider suspend`, `resume` and `retry`: hold mail back, release it, and make it due.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use api::json::to_json;
-use api::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest};
+use api::v1::{ListSuspensionsRequest, ResumeRequest, RetryRequest, SuspendRequest};
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
 
@@ -53,7 +53,7 @@ enum List {
     List,
 }
 
-/// Flags of `resume`.
+/// Flags of `resume` and `retry`.
 #[derive(Debug, Args)]
 pub struct ResumeArgs {
     #[command(flatten)]
@@ -138,6 +138,24 @@ pub async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
             "resumed; {} can be sent now",
             plural(resumed.due, "waiting message")
         ),
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Makes deferred mail due. Exit codes: 0 done, 2 refused, 75 try again later.
+pub async fn retry(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
+    let client = ApiClient::new(&args.server)?;
+    let request = RetryRequest {
+        selection: Some(args.selection.selection(&args.provider)),
+    };
+    let retried = match client.operations().retry(request).await {
+        Ok(retried) => retried.into_inner(),
+        Err(status) => return Ok(report(&args.server.server, &status)),
+    };
+    print(match (args.output, retried.due) {
+        (Output::Json, _) => to_json(&retried)?.to_string(),
+        (Output::Text, 0) => "no deferred mail matches".to_owned(),
+        (Output::Text, due) => format!("{} can be sent now", plural(due, "deferred message")),
     })?;
     Ok(ExitCode::SUCCESS)
 }

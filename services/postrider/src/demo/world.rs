@@ -11,6 +11,9 @@ pub(crate) const TENANTS: [&str; 2] = ["acme", "globex"];
 /// The domain that each of them sends from.
 pub(crate) const SENDERS: [&str; 2] = ["shop.acme.example", "globex.example"];
 
+/// The limit of the provider that limits the rate. Only the simulator knows it.
+pub(crate) const HIDDEN_RATE: &str = "40/s";
+
 /// A simulated provider: its domain, its share of the mail, and its behaviour.
 pub(crate) struct DemoProvider {
     pub(crate) domain: &'static str,
@@ -85,7 +88,7 @@ pub(crate) fn world() -> RawConfig {
             ..provider("gmail")
         },
         RawProvider {
-            rate_limit: Some("40/s".into()),
+            rate_limit: Some(HIDDEN_RATE.into()),
             ..provider("yahoo")
         },
         RawProvider {

@@ -10,7 +10,7 @@ use model::{
     BounceClass, Class, Event, EventKind, Issuer, Order, Selection, Timestamp, shell_flag,
 };
 
-use super::overview::{has_failed_last, refusal};
+use super::overview::{has_failed_last, limited_domain, refusal};
 
 /// A job that is due this much later than its planned attempt has been postponed.
 const POSTPONED_AFTER: Duration = Duration::from_secs(10);
@@ -200,11 +200,18 @@ impl Case<'_> {
             Limit::Unspecified if has_failed_last(provider) => refusal(provider),
             limit => limit,
         };
-        let raise = |key| {
-            format!(
-                "Raise limits.{key} for this provider in delivery.providers, if it allows more."
-            )
+        let raise = |flag| match self.is_tenant {
+            true => "Ask the operator whether the limit can be raised.".to_owned(),
+            false => {
+                format!("If the provider allows more: postrider limit set {name} --{flag} ...")
+            }
         };
+        if let Some(domain) = limited_domain(provider, Some(self.last.tenant.as_str())) {
+            return (
+                format!("Its turn: {name} limits the mail of the sending domain {domain}."),
+                "Send less from this domain, and only to people who want it. The limit then rises by itself.".to_owned(),
+            );
+        }
         match limit {
             Limit::Rate => (
                 format!("Its turn: the configured rate limit for {name} is {detail}."),
@@ -213,6 +220,22 @@ impl Case<'_> {
             Limit::Connections => (
                 format!("A free connection: all {detail} connections to {name} are in use."),
                 raise("connections"),
+            ),
+            Limit::LearnedRate => (
+                format!("Its turn: the learned rate for {name} is {detail}."),
+                format!("The rate rises while the provider accepts mail. {}", self.backlog_remedy()),
+            ),
+            Limit::LearnedConnections => (
+                format!("A free connection: {name} is known to accept {detail}, and all are in use."),
+                "None is needed: Postrider tries one more connection now and then.".to_owned(),
+            ),
+            Limit::Paused => (
+                format!("The end of a pause, because {name} has refused mail for our pace; {detail}."),
+                "Sending resumes when a probe is accepted. `postrider limit list` shows the reply.".to_owned(),
+            ),
+            Limit::Cap => (
+                format!("Room under a cap: mail to {name} has reached {detail}."),
+                raise("rate"),
             ),
             Limit::CircuitBreaker => (
                 format!("A connection to {name}. The last attempt failed{failure}"),
@@ -228,15 +251,15 @@ impl Case<'_> {
             ),
             Limit::Provider => (
                 format!("{name}, which is deferring mail{failure}"),
-                "Fix any problem that the reply names. If it is about the sending rate, lower limits.rate \
-                 for this provider in delivery.providers."
+                "Fix any problem that the reply names. If it is about the sending rate, see \
+                 `postrider limit list`."
                     .to_owned(),
             ),
             Limit::Unspecified if provider.waiting > 0 && provider.connections == 0 => (
                 format!("A connection to {name}. None is open yet."),
                 self.connection_remedy(),
             ),
-            Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time => (
+            Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time | Limit::SendingDomain => (
                 format!("Its turn: earlier mail for {name} is sent first."),
                 self.backlog_remedy().to_owned(),
             ),
@@ -245,17 +268,30 @@ impl Case<'_> {
 
     /// The remedy for a deferred message.
     fn retry_remedy(&self, diagnosis: Option<&Diagnosis>) -> String {
+        let retry = format!(
+            "postrider retry {}",
+            shell_flag("domain", self.last.recipient.domain().as_str())
+        );
         let fault = diagnosis.map(|diagnosis| diagnosis.reason.fault());
         match (self.last.bounce_class, fault) {
             (Some(BounceClass::Connect | BounceClass::Timeout), None) => self.connection_remedy(),
-            (Some(BounceClass::RateLimited), _) => "Lower limits.rate for this provider in delivery.providers.".to_owned(),
-            (_, Some(Fault::Sender | Fault::Reputation | Fault::Content)) => {
-                "Fix the problem that the last reply names. The message is retried automatically."
+            (Some(BounceClass::RateLimited), _) => {
+                "It is retried automatically. `postrider limit list` shows the provider's limits."
                     .to_owned()
             }
+            // An early retry would only be greylisted again.
+            (Some(BounceClass::Greylisted), _) => {
+                "It is retried automatically (delivery.retry_delays).".to_owned()
+            }
+            (_, Some(Fault::Sender | Fault::Reputation | Fault::Content)) => {
+                format!(
+                    "Fix the problem that the last reply names. The message is retried automatically, or at once with: {retry}"
+                )
+            }
             (_, Some(Fault::Recipient | Fault::Receiver | Fault::Network) | None) => {
-                "It is retried automatically (delivery.retry_delays). To retry now, suspend its domain and resume it."
-                    .to_owned()
+                format!(
+                    "It is retried automatically (delivery.retry_delays). To retry now: {retry}"
+                )
             }
         }
     }

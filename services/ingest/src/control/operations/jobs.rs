@@ -102,6 +102,7 @@ impl Jobs {
                 .iter()
                 .map(|status| status.job_id.clone())
                 .collect(),
+            limits: None,
         };
         ask(&self.queue, &question).await
     }

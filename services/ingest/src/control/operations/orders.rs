@@ -306,7 +306,7 @@ fn not_changed(error: &ChangeError) -> Status {
     }
 }
 
-fn not_reached(error: &QueueError) -> Status {
+pub(super) fn not_reached(error: &QueueError) -> Status {
     tracing::warn!(%error, "operator's order carried out only in part");
     status(
         Code::Unavailable,

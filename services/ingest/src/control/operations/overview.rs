@@ -154,7 +154,7 @@ impl Collector {
         let question = WorkerQuestion {
             traffic: true,
             domains: most_waited_for(&waiting),
-            job_ids: Vec::new(),
+            ..WorkerQuestion::default()
         };
         let reports = ask(&self.queue, &question).await?;
         let waiting = waiting.into_iter();
@@ -228,6 +228,7 @@ fn merge(providers: &mut HashMap<String, ProviderTraffic>, report: ProviderTraff
     if report.waiting > known.waiting {
         (known.limit, known.detail) = (report.limit, report.detail);
     }
+    known.limited_domains.extend(report.limited_domains);
     known.waiting += report.waiting;
     known.connections += report.connections;
     if order(report.delivered_at) > order(known.delivered_at) {
@@ -242,6 +243,16 @@ fn merge(providers: &mut HashMap<String, ProviderTraffic>, report: ProviderTraff
 
 fn order(time: Option<prost_types::Timestamp>) -> Option<(i64, i32)> {
     time.map(|time| (time.seconds, time.nanos))
+}
+
+/// A sending domain that the provider limits, with its limit. With a `tenant`, only one of that tenant.
+pub(super) fn limited_domain<'a>(
+    provider: &'a ProviderTraffic,
+    tenant: Option<&str>,
+) -> Option<&'a str> {
+    let mut domains = provider.limited_domains.iter();
+    let found = domains.find(|domain| tenant.is_none_or(|tenant| tenant == domain.tenant));
+    found.map(|domain| domain.detail.as_str())
 }
 
 /// Whether the last attempt for the provider failed.

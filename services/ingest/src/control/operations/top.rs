@@ -8,7 +8,7 @@ use api::internal::{ProviderTraffic, Traffic};
 use api::v1::{Grouping, Limit, TopOrder, TopResponse, TopRow};
 use model::{Order, Selection, Tenant, Timestamp};
 
-use super::overview::{Snapshot, has_failed_last, refusal};
+use super::overview::{Snapshot, has_failed_last, limited_domain, refusal};
 
 /// The parameters of a `Top` request.
 pub(super) struct TopQuery {
@@ -176,6 +176,14 @@ impl TopQuery {
             Some(order) if sum.waiting > 0 => (Limit::Suspended, order.reason.clone()),
             Some(_) | None => limit(snapshot, &judged, provider),
         };
+        let tenant = self.tenant.as_ref().map(Tenant::as_str);
+        let tenant = tenant.or((self.by == Grouping::Tenant).then_some(name));
+        let (limit, detail) = match (limit, provider.and_then(|of| limited_domain(of, tenant))) {
+            (Limit::Unspecified | Limit::Time, Some(domain)) if sum.waiting > 0 => {
+                (Limit::SendingDomain, domain.to_owned())
+            }
+            _ => (limit, detail),
+        };
         let is_own = self.tenant.is_some();
         let is_refused = matches!(limit, Limit::CircuitBreaker | Limit::Provider);
         TopRow {
@@ -313,6 +321,7 @@ fn limit(
     match provider.limit() {
         Limit::CircuitBreaker => (refusal(provider), provider.failure.clone()),
         Limit::Source => (Limit::Source, provider.detail.clone()),
+        limit @ (Limit::Paused | Limit::Cap) => (limit, provider.detail.clone()),
         _ if is_refused => (refusal(provider), provider.failure.clone()),
         Limit::Unspecified => nothing,
         limit => (limit, provider.detail.clone()),

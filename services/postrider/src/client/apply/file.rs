@@ -17,7 +17,9 @@ use crate::client::args::time::parse_time;
 struct RawInstallation {
     #[serde(default)]
     tenants: Vec<RawTenant>,
-    // The module `sources` reads these.
+    // The modules `limits` and `sources` read these.
+    #[serde(default, rename = "limits")]
+    _limits: IgnoredAny,
     #[serde(default, rename = "sources")]
     _sources: IgnoredAny,
     #[serde(default, rename = "pools")]

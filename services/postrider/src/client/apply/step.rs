@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::file::Installation;
+use super::limits::LimitStep;
 use super::sources::SourceStep;
 use crate::client::api_client::ApiClient;
 
@@ -36,6 +37,7 @@ pub(super) enum Step {
     RevokeKey(RevokeKeyRequest),
     RemoveDomain(RemoveDomainRequest),
     RemoveTenant(RemoveTenantRequest),
+    Limits(LimitStep),
     Sources(SourceStep),
 }
 
@@ -171,6 +173,7 @@ impl Step {
     /// Whether the step removes something.
     pub(super) fn removes(&self) -> bool {
         match self {
+            Self::Limits(step) => matches!(step, LimitStep::Remove(_)),
             Self::Sources(step) => step.removes(),
             Self::RevokeKey(_) | Self::RemoveDomain(_) | Self::RemoveTenant(_) => true,
             Self::AddTenant(_)
@@ -196,6 +199,7 @@ impl Step {
     /// The step in a line, for people.
     pub(super) fn text(&self) -> String {
         match self {
+            Self::Limits(step) => step.text(),
             Self::Sources(step) => step.text(),
             Self::AddTenant(tenant) => {
                 let quotas = tenant.quotas.map(|quotas| shown(&quotas));
@@ -255,6 +259,7 @@ impl Step {
     /// The step for programs.
     pub(super) fn json(&self) -> Value {
         match self {
+            Self::Limits(step) => step.json(),
             Self::Sources(step) => step.json(),
             Self::AddTenant(tenant) => json!({ "change": "add", "tenant": tenant.name }),
             Self::SetQuotas(SetQuotasRequest { tenant, quotas, .. }) => {
@@ -296,6 +301,7 @@ impl Step {
     ) -> Result<Option<CreateKeyResponse>, Status> {
         let mut admin = client.admin();
         match self {
+            Self::Limits(step) => step.make(client).await?,
             Self::Sources(step) => step.make(client).await?,
             Self::AddTenant(request) => admin.add_tenant(request).await.map(drop)?,
             Self::SetQuotas(request) => admin.set_quotas(request).await.map(drop)?,

@@ -65,6 +65,10 @@ fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
         let tone = match row.limit() {
             Limit::Unspecified | Limit::Time => Tone::Plain,
             Limit::Rate | Limit::Connections | Limit::Suspended => Tone::Warning,
+            Limit::LearnedRate | Limit::LearnedConnections | Limit::Cap | Limit::SendingDomain => {
+                Tone::Warning
+            }
+            Limit::Paused => Tone::Bad,
             Limit::CircuitBreaker | Limit::Provider | Limit::NoWorker | Limit::Source => Tone::Bad,
         };
         table.row([
@@ -102,6 +106,11 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
         Limit::Unspecified => "-".to_owned(),
         Limit::Rate => with("our rate limit"),
         Limit::Connections => with("our connection limit"),
+        Limit::LearnedRate => with("the learned rate"),
+        Limit::LearnedConnections => with("the learned connection limit"),
+        Limit::Paused => with("paused after refusals"),
+        Limit::Cap => with("our cap"),
+        Limit::SendingDomain => with("the limit for a sending domain"),
         Limit::CircuitBreaker => {
             let failed_at = row.failed_at.as_ref().and_then(api::timestamp_from_wire);
             let ago = failed_at.map(|at| format!(" {} ago", age(at, now)));

@@ -119,7 +119,10 @@ fn a_message_behind_a_limit_says_which() {
         words.contains("rate limit for google is 5/min"),
         "{explained:?}"
     );
-    assert!(explained.remedy.contains("limits.rate"), "{explained:?}");
+    assert!(
+        explained.remedy.contains("limit set google --rate"),
+        "{explained:?}"
+    );
 }
 
 #[test]
@@ -142,7 +145,7 @@ fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
         assert!(unreachable.contains(advice), "{unreachable}");
     }
     let throttled = remedy(BounceClass::RateLimited, Some("too many messages"));
-    assert!(throttled.starts_with("Lower limits.rate"), "{throttled}");
+    assert!(throttled.contains("postrider limit list"), "{throttled}");
     let greylisted = remedy(BounceClass::Greylisted, Some("4.7.1 Greylisted"));
     assert!(greylisted.contains("To retry now"), "{greylisted}");
 }

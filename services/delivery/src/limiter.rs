@@ -1,0 +1,223 @@
+//! The limits in force in this worker: from the defaults, the configuration and the directory.
+//!
+//! `crates/throttle` keeps them, and learns below them. This module also stores a copy of what it has learned and
+//! counted in JetStream, so that losing Redis and a worker at once starts no cap anew (ADR 50).
+
+pub(crate) mod domains;
+mod listing;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use futures_util::{StreamExt as _, stream};
+use model::{
+    ALL_PROVIDERS, Clock, DirectoryRecord, LIMITS_PREFIX, LimitSettings, Path, Provider, Timestamp,
+};
+use parking_lot::Mutex;
+use queue::{Derived, Directory};
+use throttle::{Defaults, Limits, Origin, ProviderLimits, Scope, State, Throttle, Value};
+use tokio::sync::Notify;
+
+use self::domains::LimitedDomains;
+use crate::config::{Config, LimitTable};
+
+/// How often copies are stored.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How many copies are stored concurrently.
+const CONCURRENCY: usize = 16;
+/// Expired copies are dropped from memory after this many rounds.
+const ROUNDS_PER_SWEEP: u32 = 60;
+/// Every worker has all copies in memory. Beyond this number, only paths with a cap get a new one.
+const MAX_COPIES: usize = 20_000;
+/// The prefixes of the keys of copies.
+const PATHS: &str = "path.";
+const DOMAINS: &str = "domain.";
+
+/// The limits of all providers. One per worker.
+pub(crate) struct Limiter {
+    table: Derived<DirectoryRecord, Table>,
+    /// The providers that are built in or configured.
+    known: BTreeSet<Provider>,
+    saved: Directory<State>,
+    /// The states whose copy is still to be stored, by key.
+    unsaved: Mutex<HashMap<String, State>>,
+    throttle: Throttle,
+    clock: Arc<dyn Clock>,
+    pub(crate) domains: LimitedDomains,
+    /// Notified when a provider refuses the mail of a sending domain, which may have a limit from then on.
+    pub(crate) domain_refused: Notify,
+}
+
+/// The limits before learning.
+struct Table {
+    /// Those of the providers that have values of their own.
+    own: HashMap<Provider, ProviderLimits>,
+    others: ProviderLimits,
+}
+
+impl Table {
+    fn new(
+        defaults: &Defaults,
+        configured: &LimitTable,
+        directory: &Directory<DirectoryRecord>,
+    ) -> Self {
+        let records = directory.list(LIMITS_PREFIX).into_iter();
+        let set: HashMap<Provider, LimitSettings> = records
+            .filter_map(|(_, record)| match &*record.value.ok()? {
+                DirectoryRecord::Limits(provider, settings) => Some((provider.clone(), *settings)),
+                _ => None,
+            })
+            .collect();
+        let settings =
+            |provider: &Provider, configured: LimitSettings| -> [Value<LimitSettings>; 2] {
+                let set = set.get(provider).copied().unwrap_or_default();
+                [(set, Origin::Set), (configured, Origin::Configured)]
+            };
+        let everybody = Provider::new(ALL_PROVIDERS);
+        let all = settings(&everybody, configured.all());
+        let named = defaults.providers().chain(configured.named());
+        let named = named.chain(set.keys().filter(|name| **name != everybody).cloned());
+        let own = named.map(|provider| {
+            let limits = defaults.resolve(
+                &provider,
+                &settings(&provider, configured.of(&provider)),
+                &all,
+            );
+            (provider, limits)
+        });
+        Self {
+            own: own.collect(),
+            others: defaults.resolve(&everybody, &[], &all),
+        }
+    }
+
+    fn of(&self, provider: &Provider) -> ProviderLimits {
+        *self.own.get(provider).unwrap_or(&self.others)
+    }
+}
+
+impl Limiter {
+    /// Follows `directory` and the `saved` copies. Both must be loaded.
+    pub(crate) fn new(
+        config: &Config,
+        directory: Directory<DirectoryRecord>,
+        saved: Directory<State>,
+        throttle: Throttle,
+        clock: Arc<dyn Clock>,
+    ) -> anyhow::Result<Self> {
+        let defaults = Defaults::builtin().context("read the built-in limits")?;
+        let built_in =
+            routing::Providers::with(Vec::new()).context("read the built-in providers")?;
+        let known = built_in
+            .names()
+            .map(Provider::new)
+            .chain(config.named_providers());
+        let (configured, copies) = (config.limits.clone(), saved.clone());
+        throttle.restore_from(move |scope| copies.get(&key(scope))?.value.ok());
+        let limiter = Self {
+            table: Derived::new(directory, move |directory| {
+                Table::new(&defaults, &configured, directory)
+            }),
+            known: known.collect(),
+            saved,
+            unsaved: Mutex::default(),
+            domains: LimitedDomains::new(throttle.clone()),
+            domain_refused: Notify::new(),
+            throttle,
+            clock,
+        };
+        limiter.follow_domains();
+        Ok(limiter)
+    }
+
+    /// The ceilings and starting values of `path`.
+    pub(crate) fn of(&self, path: &Path) -> Limits {
+        self.table.get().of(&path.provider).into()
+    }
+
+    /// Whether refusals change the limits of `provider`.
+    pub(crate) fn is_learning(&self, provider: &Provider) -> bool {
+        self.table.get().of(provider).start_rate.is_some()
+    }
+
+    /// Whether `provider` is built in, is configured, or has limits of its own.
+    pub(crate) fn knows(&self, provider: &Provider) -> bool {
+        self.known.contains(provider) || self.table.get().own.contains_key(provider)
+    }
+
+    /// What all workers have learned and counted about paths.
+    pub(crate) fn saved_paths(&self) -> Vec<Arc<State>> {
+        self.copies(PATHS)
+    }
+
+    /// Stores copies, and follows those of other workers, forever.
+    pub(crate) async fn keep(self: Arc<Self>) {
+        loop {
+            let now = self.clock.now();
+            let has_room = self.saved.forget(|state| state.has_expired(now)) < MAX_COPIES;
+            for _ in 0..ROUNDS_PER_SWEEP {
+                tokio::time::sleep(SAVE_INTERVAL).await;
+                self.follow_domains();
+                self.save(|state| has_room || has_cap(state, now)).await;
+            }
+        }
+    }
+
+    /// Stores the last copies, at shutdown.
+    pub(crate) async fn flush(&self) {
+        let _ = tokio::time::timeout(2 * SAVE_INTERVAL, self.save(|_| true)).await;
+    }
+
+    /// Stores the states that this worker has changed. One without a copy must be `worth` one.
+    async fn save(&self, worth: impl Fn(&State) -> bool) {
+        let changed = self.throttle.take_changed().into_iter();
+        let mut unsaved = std::mem::take(&mut *self.unsaved.lock());
+        unsaved.extend(changed.map(|state| (key(state.scope()), state)));
+        unsaved.retain(|key, state| {
+            let copy = self.saved.get(key).and_then(|record| record.value.ok());
+            state.outdates(copy.as_deref()) && (copy.is_some() || worth(state))
+        });
+        let store = |(key, state): (String, State)| async move {
+            if let Err(error) = self.saved.force_put(&key, state.to_bytes()).await {
+                tracing::debug!(%error, "learned limits not stored, trying again");
+                self.unsaved.lock().insert(key, state);
+            }
+        };
+        stream::iter(unsaved)
+            .for_each_concurrent(CONCURRENCY, store)
+            .await;
+    }
+
+    /// Takes over the limits of sending domains that other workers have learned.
+    fn follow_domains(&self) {
+        let now = self.clock.now();
+        for state in self.copies(DOMAINS) {
+            let learned = state.learned(now);
+            if learned.rate.is_some() || learned.paused_until.is_some() {
+                self.domains.watch(state.scope().clone());
+            }
+        }
+        self.domains.remove_unused();
+    }
+
+    fn copies(&self, prefix: &str) -> Vec<Arc<State>> {
+        let records = self.saved.list(prefix).into_iter();
+        records
+            .filter_map(|(_, record)| record.value.ok())
+            .collect()
+    }
+}
+
+fn has_cap(state: &State, now: Timestamp) -> bool {
+    state.sent_in(throttle::Window::Day, now) > 0
+}
+
+/// The key of a scope's copy.
+fn key(scope: &Scope) -> String {
+    match scope {
+        Scope::Path(_) => format!("{PATHS}{}", scope.id()),
+        Scope::Domain { .. } => format!("{DOMAINS}{}", scope.id()),
+    }
+}

@@ -1,0 +1,211 @@
+//! Sending domains that a provider limits.
+//!
+//! Their jobs wait here for a token of the domain, before they go to their site. So they occupy no connection, and
+//! delay no other mail. Only a few seconds' worth of jobs wait in memory. The others return to the queue.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use model::{Class, Job, Provider};
+use parking_lot::{Mutex, RwLock};
+use throttle::{Bottleneck, Limits, Scope, Throttle, Waiter};
+use tokio::time::Instant;
+
+/// A domain keeps as many jobs in memory as it sends in this time.
+const KEPT_FOR: Duration = Duration::from_secs(10);
+/// All domains together keep this many times the share of one.
+const SHARES: usize = 4;
+/// Postponed jobs return at this multiple of the domain's rate, and at least at [`MIN_RETURN_RATE`] a second, so that
+/// the rate can grow.
+const RETURN_RATE_FACTOR: f64 = 1.5;
+const MIN_RETURN_RATE: f64 = 50.0;
+const MAX_DELAY: Duration = Duration::from_secs(2 * 3600);
+/// How long a domain is watched after its last refusal, or after its limit has ended.
+const WATCHED_FOR: Duration = Duration::from_secs(600);
+
+/// The sending domains that have a limit, or whose mail was refused recently.
+pub(crate) struct LimitedDomains {
+    throttle: Throttle,
+    watched: RwLock<HashMap<Scope, Arc<LimitedDomain>>>,
+    /// The jobs of all domains that wait in memory.
+    waiting: AtomicUsize,
+}
+
+/// One sending domain at one provider.
+pub(crate) struct LimitedDomain {
+    scope: Scope,
+    state: Mutex<State>,
+}
+
+struct State {
+    waiting: usize,
+    /// When the next postponed job returns.
+    next_return: Instant,
+    watched_until: Instant,
+}
+
+/// The scope of the sending domain of `job`, unless it has the null sender.
+pub(crate) fn scope_of(provider: &Provider, job: &Job) -> Option<Scope> {
+    Some(Scope::Domain {
+        provider: provider.clone(),
+        tenant: job.tenant.clone(),
+        domain: job.sender.as_ref()?.domain().clone(),
+    })
+}
+
+impl LimitedDomains {
+    pub(super) fn new(throttle: Throttle) -> Self {
+        Self {
+            throttle,
+            watched: RwLock::default(),
+            waiting: AtomicUsize::new(0),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.watched.read().is_empty()
+    }
+
+    /// Starts to watch a domain, or goes on watching it.
+    pub(crate) fn watch(&self, scope: Scope) {
+        let (mut watched, now) = (self.watched.write(), Instant::now());
+        let domain = watched.entry(scope).or_insert_with_key(|scope| {
+            let state = State {
+                waiting: 0,
+                next_return: now,
+                watched_until: now,
+            };
+            Arc::new(LimitedDomain {
+                scope: scope.clone(),
+                state: Mutex::new(state),
+            })
+        });
+        domain.state.lock().watched_until = now + WATCHED_FOR;
+    }
+
+    /// The scope of the sending domain of `job`, if it is watched.
+    pub(crate) fn watched(&self, provider: &Provider, job: &Job) -> Option<Scope> {
+        self.get(provider, job).map(|domain| domain.scope.clone())
+    }
+
+    /// The sending domain of `job`, if `provider` limits it.
+    pub(crate) fn limited(&self, provider: &Provider, job: &Job) -> Option<Arc<LimitedDomain>> {
+        self.get(provider, job)
+            .filter(|domain| self.rate(domain).is_some())
+    }
+
+    /// Waits for a token of `domain` for mail of `class`. The error says for how long to postpone the job instead:
+    /// more than the domain's `share` of jobs wait, or the wait took too long.
+    pub(crate) async fn admit(
+        &self,
+        domain: &LimitedDomain,
+        class: Class,
+        share: usize,
+    ) -> Result<(), Duration> {
+        let rate = self.rate(domain).unwrap_or(f64::INFINITY);
+        let room = ((rate * KEPT_FOR.as_secs_f64()) as usize).min(share).max(1);
+        let place = Place::take(self, domain);
+        // Transactional mail has room beside a campaign.
+        let room = if class == Class::Bulk { room } else { 2 * room };
+        if place.own < room && place.all < SHARES * share {
+            let (limits, waiter): (_, Arc<dyn Waiter>) =
+                (Limits::of_domain(), Arc::new(OneJob(class)));
+            let token = self.throttle.token(domain.scope.clone(), &limits, &waiter);
+            if tokio::time::timeout(2 * KEPT_FOR, token).await.is_ok() {
+                return Ok(());
+            }
+        }
+        Err(domain.next_delay(class, rate))
+    }
+
+    /// The domains whose mail waits in this worker or was postponed by it, each with its limit.
+    pub(crate) fn bottlenecks(&self) -> Vec<(Scope, Bottleneck)> {
+        let watched = self.watched.read();
+        let has_mail = |domain: &&Arc<LimitedDomain>| {
+            let state = domain.state.lock();
+            state.waiting > 0 || state.next_return > Instant::now()
+        };
+        let bottleneck = |domain: &Arc<LimitedDomain>| {
+            let rate = || self.rate(domain).map(Bottleneck::LearnedRate);
+            let bottleneck = self
+                .throttle
+                .bottleneck(domain.scope.clone())
+                .or_else(rate)?;
+            Some((domain.scope.clone(), bottleneck))
+        };
+        watched
+            .values()
+            .filter(has_mail)
+            .filter_map(bottleneck)
+            .collect()
+    }
+
+    pub(super) fn remove_unused(&self) {
+        let is_used = |domain: &LimitedDomain| domain.state.lock().watched_until > Instant::now();
+        self.watched.write().retain(|_, domain| is_used(domain));
+    }
+
+    fn get(&self, provider: &Provider, job: &Job) -> Option<Arc<LimitedDomain>> {
+        let watched = Some(self.watched.read()).filter(|watched| !watched.is_empty())?;
+        watched.get(&scope_of(provider, job)?).cloned()
+    }
+
+    fn rate(&self, domain: &LimitedDomain) -> Option<f64> {
+        self.throttle
+            .rate(domain.scope.clone(), &Limits::of_domain())
+    }
+}
+
+impl LimitedDomain {
+    /// The delay of the next postponed job. Transactional jobs do not queue behind a campaign.
+    fn next_delay(&self, class: Class, rate: f64) -> Duration {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        let interval = 1.0 / (rate * RETURN_RATE_FACTOR).max(MIN_RETURN_RATE);
+        let turn = state.next_return.max(now + KEPT_FOR);
+        state.next_return = (turn + Duration::from_secs_f64(interval)).min(now + MAX_DELAY);
+        match class {
+            Class::Transactional => (turn - now).min(6 * KEPT_FOR),
+            Class::Bulk if turn - now < MAX_DELAY.mul_f64(0.99) => turn - now,
+            Class::Bulk => MAX_DELAY.mul_f64(rand::random_range(0.5..1.0)),
+        }
+    }
+}
+
+/// Counts a job as waiting until it is dropped. Has the numbers of jobs that came before it.
+struct Place<'a> {
+    domains: &'a LimitedDomains,
+    domain: &'a LimitedDomain,
+    own: usize,
+    all: usize,
+}
+
+impl<'a> Place<'a> {
+    fn take(domains: &'a LimitedDomains, domain: &'a LimitedDomain) -> Self {
+        let mut state = domain.state.lock();
+        state.waiting += 1;
+        let all = domains.waiting.fetch_add(1, Ordering::Relaxed);
+        Self {
+            domains,
+            domain,
+            own: state.waiting - 1,
+            all,
+        }
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.domain.state.lock().waiting -= 1;
+        self.domains.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+struct OneJob(Class);
+
+impl Waiter for OneJob {
+    fn next_class(&self) -> Option<Class> {
+        Some(self.0)
+    }
+}

@@ -1,0 +1,132 @@
+//! Tells the throttle what a provider has answered, so that it learns the provider's limits.
+//!
+//! A refusal is *paced* if the throttle reacts to it by sending more slowly. Its message is retried soon, and needs
+//! no circuit breaker and no other mail exchanger: the limit applies to all of them.
+
+use classify::{Limited, Refusal, SmtpStage};
+use model::{Provider, Reply, Timestamp};
+use smtp::client::{Outcome, Party};
+use throttle::{Answer, Limits, SlotGuard};
+
+use super::sender::Sender;
+use crate::connect::{Connection, NotConnected};
+use crate::job::ActiveJob;
+use crate::judge::stage;
+use crate::limiter::domains::scope_of;
+use crate::site::{Site, Turn};
+
+/// Records the outcome of a transaction. Returns whether it is a paced refusal.
+pub(super) async fn record_outcome(
+    sender: &Sender,
+    site: &Site,
+    slot: &SlotGuard,
+    connection: &mut Connection,
+    active: &ActiveJob,
+    outcome: &Outcome,
+) -> bool {
+    let carried = connection.transactions;
+    connection.transactions += 1;
+    let Some(began) = active.times.taken.filter(|_| slot.is_learning()) else {
+        return false;
+    };
+    let refusal = match outcome {
+        Outcome::Refused(refusal) if refusal.by == Party::Us => return false,
+        Outcome::Refused(refusal) => {
+            let limited = limited(
+                sender,
+                &connection.hop.provider,
+                stage(refusal.verb),
+                &refusal.reply,
+            );
+            limited.map(|limited| (limited, &refusal.reply))
+        }
+        Outcome::Delivered(_) => None,
+    };
+    let domains = &sender.limiter.domains;
+    match refusal {
+        None | Some((Limited::Mailbox, _)) => {
+            slot.record(Answer::Passed, began).await;
+            if let Some(scope) = domains.watched(site.provider(), &active.job) {
+                sender
+                    .throttle
+                    .record(scope, &Limits::of_domain(), Answer::Passed, began)
+                    .await;
+            }
+            return false;
+        }
+        Some((Limited::MessagesPerConnection, reply)) => {
+            if connection.delivered > 0 {
+                slot.record(Answer::TooManyMessages(reply, carried), began)
+                    .await;
+            }
+            return false;
+        }
+        Some((Limited::Rate, reply)) => slot.record(Answer::TooFast(reply), began).await,
+        Some((Limited::Connections, reply)) => {
+            connection.is_retired = true;
+            record_too_many_connections(slot, reply, began).await;
+        }
+        Some((Limited::SendingDomain, reply)) => {
+            let Some(scope) = scope_of(site.provider(), &active.job) else {
+                return false;
+            };
+            domains.watch(scope.clone());
+            sender
+                .throttle
+                .record(scope, &Limits::of_domain(), Answer::TooFast(reply), began)
+                .await;
+            sender.limiter.domain_refused.notify_one();
+        }
+    }
+    true
+}
+
+/// Records a connection that failed. Returns whether it is a paced refusal, which has been dealt with: at most one
+/// job loses an attempt, so that operators see the reply, and the others wait.
+pub(super) async fn record_failure(
+    sender: &Sender,
+    site: &Site,
+    slot: &SlotGuard,
+    failure: &NotConnected,
+    began: Timestamp,
+) -> bool {
+    let refusal = failure.refused_at.zip(failure.reply.as_ref());
+    let Some((stage, reply)) = refusal.filter(|_| slot.is_learning()) else {
+        return false;
+    };
+    match limited(sender, site.provider(), stage, reply) {
+        Some(Limited::Connections) => {
+            if record_too_many_connections(slot, reply, began).await > 0 {
+                return true;
+            }
+        }
+        Some(Limited::Rate) => slot.record(Answer::TooFast(reply), began).await,
+        Some(_) | None => return false,
+    }
+    if let Some(active) = site.turn().and_then(Turn::take) {
+        site.not_sent();
+        let judgement = super::open::judge_failure(sender, site, &active, failure);
+        let judgement = sender.judge.paced(&active.job, judgement);
+        sender.settle(active, Box::new(judgement));
+    }
+    true
+}
+
+/// Returns how many other connections are open. If there are none, only a pause can help.
+async fn record_too_many_connections(slot: &SlotGuard, reply: &Reply, began: Timestamp) -> u32 {
+    let open = slot.record_too_many_connections(reply).await;
+    if open == 0 {
+        slot.record(Answer::TooFast(reply), began).await;
+    }
+    open
+}
+
+fn limited(
+    sender: &Sender,
+    provider: &Provider,
+    stage: SmtpStage,
+    reply: &Reply,
+) -> Option<Limited> {
+    let refusal = Refusal::from_reply(stage, reply, provider);
+    sender.judge.classifier.limited(&refusal)
+}

@@ -1,0 +1,90 @@
+//! Applies changed limits to the sites, and holds back the jobs of sending domains that have a limit.
+
+use std::sync::Arc;
+
+use model::Provider;
+use throttle::Bottleneck;
+
+use super::Sites;
+use crate::job::ActiveJob;
+use crate::limiter::Limiter;
+use crate::limiter::domains::LimitedDomain;
+use crate::site::Site;
+use crate::sources::pools::Placement;
+
+impl Sites {
+    pub(crate) fn limiter(&self) -> &Arc<Limiter> {
+        &self.sender.limiter
+    }
+
+    /// Puts changed limits in force. To be called once a second.
+    pub(crate) fn apply_limits(&self) {
+        for source in self.all().iter().flat_map(|site| &site.sources) {
+            let limits = self.limiter().of(&source.path);
+            if source.set_limits(limits) {
+                self.sender.throttle.update(&source.path, &limits);
+            }
+        }
+        self.hold_limited_domains();
+    }
+
+    /// Takes the jobs out of the sites whose sending domain has got a limit since they came.
+    pub(crate) fn hold_limited_domains(&self) {
+        if self.limiter().domains.is_empty() {
+            return;
+        }
+        for site in self.all() {
+            for active in site.take(|active| self.limited_domain(site.provider(), active).is_some())
+            {
+                let (route, pool) = (Arc::clone(&site.route), Arc::clone(&site.pool));
+                self.push(Placement { route, pool }, active);
+            }
+        }
+    }
+
+    /// The sending domain whose token `active` needs before it may go to a site of `provider`.
+    pub(super) fn limited_domain(
+        &self,
+        provider: &Provider,
+        active: &ActiveJob,
+    ) -> Option<Arc<LimitedDomain>> {
+        let domain = self.limiter().domains.limited(provider, &active.job)?;
+        let is_learning = || self.limiter().is_learning(provider);
+        (!active.has_domain_token && is_learning()).then_some(domain)
+    }
+
+    /// Passes a job to its site once it has a token of its sending domain, or postpones it.
+    pub(super) fn hold(
+        &self,
+        domain: Arc<LimitedDomain>,
+        placement: Placement,
+        mut active: ActiveJob,
+    ) {
+        active.occupancy.try_move_to(&self.slow);
+        let this = self.clone();
+        self.tasks.spawn("wait for a sending domain", async move {
+            let (class, share) = (active.job.class, this.min_share());
+            let admitted = tokio::select! {
+                admitted = this.limiter().domains.admit(&domain, class, share) => admitted,
+                () = this.tasks.shutdown().requested() => return active.give_back().await,
+            };
+            let orders = this.sender.screen.orders.current();
+            match orders
+                .suspended_for(&active.job, placement.route.provider())
+                .or(admitted.err())
+            {
+                Some(delay) => this.postpone(active, delay),
+                None => {
+                    active.has_domain_token = true;
+                    this.push(placement, active);
+                }
+            }
+        });
+    }
+
+    /// Whether the site is slow only because its rate is still growing.
+    pub(super) fn is_growing(&self, site: &Site) -> bool {
+        let mut bottlenecks = site.sources.iter().map(|source| self.bottleneck(source));
+        bottlenecks.any(|bottleneck| matches!(bottleneck, Some(Bottleneck::GrowingRate(_))))
+    }
+}

@@ -1,0 +1,232 @@
+//! The gRPC service `Limits`: shows and changes how fast mail is sent to each provider.
+//!
+//! Settings are records in the directory. The workers say what is in force, because only they know their
+//! configuration.
+
+use api::internal::{WorkerAnswer, WorkerQuestion};
+use api::v1::limits_server::Limits;
+use api::v1::{
+    self, ListLimitsRequest, ListLimitsResponse, RemoveLimitsRequest, RemoveLimitsResponse,
+    SetLimitsRequest,
+};
+use model::{
+    ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, limits_key,
+};
+use prost::Message as _;
+use queue::{Directory, Queue};
+use routing::Providers;
+use throttle::Defaults;
+use tonic::{Code, Request, Response, Status};
+
+use crate::access::caller::Caller;
+use crate::refusal::violations::{Violations, quoted, status};
+
+/// Validates and authorises requests.
+pub(crate) struct LimitsService {
+    queue: Queue,
+    directory: Directory<DirectoryRecord>,
+    built_in: Providers,
+    defaults: Defaults,
+}
+
+#[tonic::async_trait]
+impl Limits for LimitsService {
+    async fn list_limits(
+        &self,
+        request: Request<ListLimitsRequest>,
+    ) -> Result<Response<ListLimitsResponse>, Status> {
+        Caller::of(&request).check_admin()?;
+        let only = match request.get_ref().provider.as_str() {
+            "" => None,
+            name => Some(self.known_provider(name).await?),
+        };
+        let answers = self.ask(only.as_ref()).await?;
+        let in_force = answers.into_iter().find_map(|answer| answer.limits);
+        let records = self.directory.list(LIMITS_PREFIX).into_iter();
+        let settings = records.filter_map(|(_, record)| match &*record.value.ok()? {
+            DirectoryRecord::Limits(provider, settings)
+                if only.as_ref().is_none_or(|only| only == provider) =>
+            {
+                Some(api::limits_to_wire(provider, settings))
+            }
+            _ => None,
+        });
+        Ok(Response::new(ListLimitsResponse {
+            settings: settings.collect(),
+            ..in_force.unwrap_or_default()
+        }))
+    }
+
+    async fn set_limits(
+        &self,
+        request: Request<SetLimitsRequest>,
+    ) -> Result<Response<v1::LimitSettings>, Status> {
+        Caller::of(&request).check_admin()?;
+        let SetLimitsRequest {
+            settings,
+            validate_only,
+        } = request.into_inner();
+        let wire = settings.unwrap_or_default();
+        let provider = self.known_provider(&wire.provider).await?;
+        let settings =
+            api::limits_from_wire(&wire).map_err(|(field, problem)| invalid(field, &problem))?;
+        check_keepable(&settings, &self.defaults.published(&provider))?;
+        if !validate_only {
+            let (key, record) = (
+                limits_key(&provider),
+                api::encode_limits(&provider, &settings),
+            );
+            self.directory
+                .force_put(&key, record)
+                .await
+                .map_err(unavailable)?;
+            tracing::info!(%provider, ?settings, "limits set");
+        }
+        Ok(Response::new(api::limits_to_wire(&provider, &settings)))
+    }
+
+    async fn remove_limits(
+        &self,
+        request: Request<RemoveLimitsRequest>,
+    ) -> Result<Response<RemoveLimitsResponse>, Status> {
+        Caller::of(&request).check_admin()?;
+        let provider = provider(&request.get_ref().provider)?;
+        let key = limits_key(&provider);
+        let Some(record) = self.directory.get(&key) else {
+            let problem = format!(
+                "provider: no limits were set for {provider}; those of the configuration can only be changed there, or \
+                 overridden with `postrider limit set`"
+            );
+            return Err(status(Code::NotFound, "LIMITS_NOT_SET", &problem));
+        };
+        self.directory
+            .force_remove(&key, record.revision)
+            .await
+            .map_err(unavailable)?;
+        tracing::info!(%provider, "limits removed");
+        Ok(Response::new(RemoveLimitsResponse {}))
+    }
+}
+
+impl LimitsService {
+    pub(crate) fn new(queue: Queue, directory: Directory<DirectoryRecord>) -> anyhow::Result<Self> {
+        Ok(Self {
+            queue,
+            directory,
+            built_in: Providers::with(Vec::new())?,
+            defaults: Defaults::builtin()?,
+        })
+    }
+
+    /// Refuses a name that no mail can match, such as "gmail.com" for "google".
+    async fn known_provider(&self, name: &str) -> Result<Provider, Status> {
+        let provider = provider(name)?;
+        let is_built_in = name == ALL_PROVIDERS || self.built_in.names().any(|known| known == name);
+        if is_built_in || self.directory.get(&limits_key(&provider)).is_some() {
+            return Ok(provider);
+        }
+        let answers = self.ask(Some(&provider)).await?;
+        let mut named = answers.iter().map(|answer| answer.provider.as_str());
+        if named.clone().any(|known| known == name) {
+            return Ok(provider);
+        }
+        let problem = match named.find(|other| !other.is_empty()) {
+            Some(other) => format!(
+                "{name} is a recipients' domain, and its provider is {other}; use that name"
+            ),
+            None if answers.is_empty() => {
+                let problem = format!(
+                    "{name} is not built in, and no worker has answered whether it exists; start a worker"
+                );
+                return Err(status(Code::Unavailable, "NO_WORKER", &problem));
+            }
+            None => format!(
+                "there is no provider {name}; use a built-in name such as google, yahoo, outlook or microsoft365, one \
+                 that `postrider top` shows, or one from delivery.providers"
+            ),
+        };
+        Err(invalid("provider", &problem))
+    }
+
+    /// Asks the workers for their limits.
+    async fn ask(&self, only: Option<&Provider>) -> Result<Vec<WorkerAnswer>, Status> {
+        let provider = only.map(Provider::to_string).unwrap_or_default();
+        let question = WorkerQuestion {
+            limits: Some(ListLimitsRequest { provider }),
+            ..WorkerQuestion::default()
+        };
+        let answers = self
+            .queue
+            .ask_workers(question.encode_to_vec().into())
+            .await;
+        let parts = answers.map_err(unavailable)?.parts.into_iter();
+        Ok(parts
+            .filter_map(|part| WorkerAnswer::decode(part).ok())
+            .collect())
+    }
+}
+
+fn provider(name: &str) -> Result<Provider, Status> {
+    let provider = Provider::new(name);
+    let is_key = !name.is_empty() && (!name.contains('.') || name.parse::<Domain>().is_ok());
+    if provider.as_str() == name && is_key && !name.ends_with('.') {
+        return Ok(provider);
+    }
+    let problem = format!(
+        "{} is not a provider's name; write it in lower case as `postrider top` does, or all",
+        quoted(name)
+    );
+    Err(invalid("provider", &problem))
+}
+
+/// Refuses settings that contradict each other, or exceed what the provider has `published`.
+fn check_keepable(settings: &LimitSettings, published: &LimitSettings) -> Result<(), Status> {
+    let mut violations = Violations::default();
+    if *settings == LimitSettings::default() {
+        violations.add(
+            "settings",
+            "has no value; set one, or use `postrider limit remove`",
+        );
+    }
+    for (field, count, ceiling) in [
+        ("connections", settings.connections, published.connections),
+        (
+            "messages_per_connection",
+            settings.messages_per_connection,
+            published.messages_per_connection,
+        ),
+    ] {
+        if let Some(ceiling) = ceiling.filter(|ceiling| count > Some(*ceiling)) {
+            violations.add(
+                field,
+                format!("the provider has published a limit of {ceiling}; set {ceiling} or less"),
+            );
+        }
+    }
+    if let Some((start, rate)) = settings
+        .start_rate
+        .zip(settings.rates.and_then(|rates| rates.pace))
+        && start.interval() < rate.interval()
+    {
+        violations.add(
+            "start_rate",
+            format!("{start} is above the rate; set {rate} or less"),
+        );
+    }
+    Ok(violations.finish(Some(()))?)
+}
+
+fn invalid(field: &str, problem: &str) -> Status {
+    let mut violations = Violations::default();
+    violations.add(field, problem);
+    violations.into_refusal().into()
+}
+
+fn unavailable(error: impl std::fmt::Display) -> Status {
+    tracing::warn!(%error, "limits not read or changed");
+    status(
+        Code::Unavailable,
+        "QUEUE_UNAVAILABLE",
+        "the queue cannot be reached; try again",
+    )
+}

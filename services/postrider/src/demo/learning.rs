@@ -1,0 +1,29 @@
+//! Tells the viewer how Postrider learns the limit that one provider hides.
+
+use std::time::Duration;
+
+use model::describe_rate;
+use tokio::sync::mpsc::Sender;
+
+use super::world::HIDDEN_RATE;
+use crate::client::{ApiClient, limit};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Sends a note for each cut of a rate, until nobody reads them. `admin` has the admin key.
+pub(crate) async fn watch(admin: ApiClient, notes: Sender<String>) {
+    let mut told = None;
+    while !notes.is_closed() {
+        tokio::time::sleep(INTERVAL).await;
+        let listed = limit::list(&admin, "").await.unwrap_or_default();
+        let cut = listed
+            .learned
+            .first()
+            .filter(|cut| cut.cut_at.is_some() && cut.cut_at != told && cut.paused_until.is_none());
+        if let Some(cut) = cut {
+            let (provider, rate) = (&cut.provider, describe_rate(cut.messages_per_second));
+            told = cut.cut_at;
+            let _ = notes.send(format!("{provider} refused our pace: learned {rate} (its hidden limit is {HIDDEN_RATE})")).await;
+        }
+    }
+}

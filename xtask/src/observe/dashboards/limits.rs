@@ -1,0 +1,47 @@
+//! The panels about learned limits and caps, on the dashboard Providers.
+
+use delivery::metrics::limits::{CAP_USE, CUT_TIME, LEARNED_CONNECTIONS, LEARNED_RATE};
+
+use super::{COUNT, PER_SECOND, SECONDS};
+use crate::observe::panel::Panel;
+use crate::observe::query::shown;
+
+pub(super) fn panels() -> [Panel; 4] {
+    // All workers report the same values.
+    let of = |metric| {
+        shown(metric)
+            .only("provider", "$provider")
+            .max(&["provider", "source"])
+    };
+    let name = "{{provider}} from {{source}}";
+    [
+        Panel::lines(
+            "Learned rate",
+            PER_SECOND,
+            of(&LEARNED_RATE),
+            name,
+            "It rises while mail waits for it, and is cut when the provider refuses our pace.",
+        ),
+        Panel::lines(
+            "Learned connections",
+            COUNT,
+            of(&LEARNED_CONNECTIONS),
+            name,
+            "After a refusal, the connections that were open. One more is tried now and then.",
+        ),
+        Panel::lines(
+            "Time since the last cut",
+            SECONDS,
+            format!("time() - {}", of(&CUT_TIME)),
+            name,
+            "`postrider limit list` shows the reply that caused it.",
+        ),
+        Panel::lines(
+            "Attempts in 24 hours, where there is a cap",
+            COUNT,
+            of(&CAP_USE),
+            name,
+            "`postrider limit list` shows the caps.",
+        ),
+    ]
+}
