@@ -11,7 +11,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tests::{Setup, deliver_all, number, odd_message, provider, raw};
 
-use super::{PATIENCE, PROGRAM};
+use super::{PROGRAM, TIMEOUT};
 
 /// The number of messages, unless `POSTRIDER_TEST_MESSAGES` is set.
 const MESSAGES: usize = 2000;
@@ -44,7 +44,7 @@ async fn others_find_every_signature_good() -> anyhow::Result<()> {
         )
     };
     let requests = (0..count).map(request).collect();
-    let ended = deliver_all(&cluster.api(0)?, requests, PATIENCE).await?;
+    let ended = deliver_all(&cluster.api(0)?, requests, TIMEOUT).await?;
     let delivered = ended.values().filter(|kind| **kind == EventKind::Delivered);
     assert_eq!(delivered.count(), count);
     for entry in cluster.ledger()? {

@@ -28,6 +28,7 @@ use crate::settle::traffic::Traffic;
 use crate::site::Site;
 use crate::site::session_count::ConnectLimit;
 use crate::sites::Sites;
+use crate::sources::Sources;
 
 /// How many domains are looked up at once, and for how long an answer may wait for that.
 const MAX_LOOKUPS: usize = 64;
@@ -38,6 +39,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The parts of a worker that answers are built from.
 pub(crate) struct Inspection {
     sites: Sites,
+    sources: Arc<Sources>,
     duplicates: Duplicates,
     routing: Arc<Routing>,
     traffic: Arc<Traffic>,
@@ -48,6 +50,7 @@ impl Inspection {
     pub(crate) fn of(intake: &Intake) -> Self {
         Self {
             sites: intake.sites.clone(),
+            sources: Arc::clone(&intake.sources),
             duplicates: intake.duplicates.clone(),
             routing: Arc::clone(&intake.routing),
             traffic: Arc::clone(&intake.settler.traffic),
@@ -111,7 +114,8 @@ impl Inspection {
     /// Adds the provider of `domain` and its last attempts, if the provider is known.
     async fn add_domain(&self, survey: &mut Survey, domain: Domain) {
         let last = self.traffic.last_attempts(&domain).unwrap_or_default();
-        let mut provider = survey.provider_of(&domain);
+        let relay = || self.sources.pools().relay_of(&domain);
+        let mut provider = survey.provider_of(&domain).or_else(relay);
         if provider.is_none() {
             let route = self.routing.last_route(&domain).await;
             provider = route.map(|route| route.provider().clone());

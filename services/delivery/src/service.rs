@@ -296,11 +296,12 @@ async fn maintain_sites(intake: Arc<Intake>, tasks: Tasks) {
             () = shutdown.requested() => return,
             _ = interval.tick() => {
                 sites.apply_orders();
-                for active in sites.take_misplaced(&intake.sources.pools()) {
+                let pools = intake.sources.pools();
+                for active in sites.take_misplaced(&pools) {
                     let intake = Arc::clone(&intake);
                     tasks.spawn("place again", async move { intake.dispatch(active).await });
                 }
-                sites.remove_unused();
+                sites.remove_unused(&pools);
                 sites.open_sessions();
                 sites.postpone_backlogs();
             }

@@ -296,6 +296,12 @@ impl Site {
         sessions.connect_limit(self.max_connections(), Instant::now())
     }
 
+    /// Whether it has no jobs and no sessions.
+    pub(crate) fn is_idle(&self) -> bool {
+        let state = self.lock();
+        state.waiting.len() == 0 && state.sessions.is_unused(Instant::now())
+    }
+
     /// Whether the site can be removed: it has no jobs, no sessions, and no state that later jobs
     /// need.
     pub(crate) fn is_unused(&self) -> bool {

@@ -184,8 +184,11 @@ impl Sites {
         misplaced
     }
 
-    pub(crate) fn remove_unused(&self) {
-        self.lock().retain(|_, site| !site.is_unused());
+    /// Removes the sites without work. No job returns to a site of earlier `pools`.
+    pub(crate) fn remove_unused(&self, pools: &Pools) {
+        let is_replaced = |site: &Site| site.pool.revision != pools.revision && site.is_idle();
+        self.lock()
+            .retain(|_, site| !site.is_unused() && !is_replaced(site));
     }
 
     /// Opens a session for each site that needs one more, for example because its pause after a failure is over.

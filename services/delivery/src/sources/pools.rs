@@ -5,7 +5,10 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{DirectoryRecord, Job, Pool, PoolName, Source, SourcePlan, Timestamp};
+use model::{
+    DirectoryRecord, Domain, Job, Pool, PoolName, Provider, Source, SourcePlan, Timestamp,
+};
+use moka::sync::Cache;
 use queue::Directory;
 use routing::{Route, RouteError, Routing};
 use signing::Sealer;
@@ -16,6 +19,9 @@ use crate::connect::Connector;
 /// How long a new job waits if it names a pool that this worker does not allow. Ingest has allowed it, so the worker
 /// may be behind. After that, the pool counts as removed.
 const MAX_DIRECTORY_LAG: Duration = Duration::from_secs(30);
+
+/// How many domains are remembered as relayed.
+const MAX_RELAYED_DOMAINS: u64 = 50_000;
 
 /// The sources of a pool. Two are equal only if they are the same object, so a change gives new sites.
 pub(crate) struct ActivePool {
@@ -107,6 +113,8 @@ pub(crate) struct Pools {
     outlets: HashMap<PoolName, Arc<Outlet>>,
     /// Also has a pool for each source. Empty if the record cannot be read.
     pools: HashMap<PoolName, Arc<ActivePool>>,
+    /// The relay that has the last job for a domain, if one has. Only for operators.
+    relayed: Cache<Domain, Provider>,
 }
 
 impl Pools {
@@ -131,6 +139,7 @@ impl Pools {
                 .collect(),
             plan,
             pools: HashMap::new(),
+            relayed: Cache::new(MAX_RELAYED_DOMAINS),
         };
         match read {
             Ok(_) => this.pools = this.active_pools(),
@@ -202,11 +211,28 @@ impl Pools {
         let pool = self.pools.get(&self.pool_name(job, routing, now).await?);
         let pool = pool.ok_or(NotPlaced::UnknownPool)?;
         let pool = Arc::clone(pool.fallback_for(job, now).unwrap_or(pool));
+        self.note_relay(job.destination(), pool.relay_route());
         let route = match pool.relay_route() {
             Some(relay) => Arc::clone(relay),
             None => resolve(routing, job).await?,
         };
         Ok(Placement { route, pool })
+    }
+
+    /// The relay that the last job for `domain` was placed at. It stands for the domain's provider.
+    pub(crate) fn relay_of(&self, domain: &Domain) -> Option<Provider> {
+        self.relayed.get(domain)
+    }
+
+    fn note_relay(&self, domain: &Domain, relay: Option<&Arc<Route>>) {
+        let relay = relay.map(|relay| relay.provider());
+        if self.plan.sources.is_empty() || self.relay_of(domain).as_ref() == relay {
+            return;
+        }
+        match relay {
+            Some(relay) => self.relayed.insert(domain.clone(), relay.clone()),
+            None => self.relayed.invalidate(domain),
+        }
     }
 
     /// The pool that the job names, or that of the first matching rule, or the default.

@@ -145,9 +145,16 @@ impl Operations for OperationsService {
         let selection = selection(&caller, selected)?;
         let found = self.overview.current().await;
         let found = found.map_err(|error| not_counted(&error))?;
+        let (plan, _) = self
+            .jobs
+            .tenants
+            .directory
+            .source_plan()
+            .unwrap_or_default();
+        let providers = found.providers().without_relays(&plan, &selection);
         let resumed = self
             .orders
-            .resume(&selection, caller.issuer(), found.providers())
+            .resume(&selection, caller.issuer(), providers)
             .await?;
         let Some((order, due)) = resumed else {
             let problem = "selection: there is no suspension of exactly this mail; `postrider suspend list` shows all \

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{
-    Action, Clock, Domain, Issuer, Order, Provider, Removal, Selectable, Selection, Timestamp,
-    order_key,
+    Action, Clock, Domain, Issuer, Order, Provider, Removal, Selectable, Selection, SourcePlan,
+    Timestamp, Way, order_key,
 };
 use queue::{ChangeError, Directory, Publisher, QueueError, Record};
 use runtime::Tasks;
@@ -245,6 +245,27 @@ impl Orders {
 /// The provider of each domain, as far as the workers know.
 #[derive(Default)]
 pub(super) struct Providers(pub(super) HashMap<Domain, Provider>);
+
+impl Providers {
+    /// Forgets what relays make uncertain: some of a domain's mail may go through one, and the rest directly.
+    pub(super) fn without_relays(mut self, plan: &SourcePlan, selection: &Selection) -> Self {
+        let relays = plan
+            .sources
+            .values()
+            .filter_map(|source| match &source.way {
+                Way::Relay { endpoint, .. } => Some(Provider::new(endpoint.host())),
+                Way::Local(_) | Way::Proxy { .. } => None,
+            });
+        let relays: Vec<Provider> = relays.collect();
+        let selects_relay = selection
+            .provider
+            .as_ref()
+            .is_some_and(|one| relays.contains(one));
+        self.0
+            .retain(|_, provider| !selects_relay && !relays.contains(provider));
+        self
+    }
+}
 
 /// Matches the jobs that an order applies to.
 struct JobFilter {
