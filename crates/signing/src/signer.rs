@@ -1,6 +1,8 @@
 //! Signs messages for one domain.
 
-use mail_auth::common::crypto::{Algorithm, DkimKey as Secret, Sha256, SigningKey};
+use std::cell::OnceCell;
+
+use mail_auth::common::crypto::{Algorithm, DkimKey as Secret, HashOutput, Sha256, SigningKey};
 use mail_auth::common::headers::{HeaderWriter as _, Writable};
 use mail_auth::dkim::DkimSigner;
 use model::{KeyStage, SendingDomain};
@@ -54,9 +56,9 @@ impl Signer {
     /// RSA takes a quarter of a millisecond of CPU.
     pub fn sign(&self, plan: &Plan, head: &[u8], content: &[u8]) -> Result<Vec<u8>, SignError> {
         let mut fields = String::new();
-        let parts = [head, content];
+        let (parts, body_hash) = ([head, content], &OnceCell::new());
         for (selector, secret) in &self.keys {
-            let signature = DkimSigner::from_key(Borrowed(secret))
+            let signature = DkimSigner::from_key(MessageKey { secret, body_hash })
                 .domain(&self.domain)
                 .selector(selector)
                 .headers(&plan.fields)
@@ -88,18 +90,28 @@ impl std::fmt::Debug for Signer {
     }
 }
 
-/// A borrowed key, so that messages with different header fields can be signed concurrently.
-struct Borrowed<'a>(&'a Secret);
+/// A key while it signs one message. It is borrowed, so that several messages can be signed concurrently.
+struct MessageKey<'a> {
+    secret: &'a Secret,
+    /// Shared by all keys of the message: they use the same canonicalisation, and SHA-256.
+    body_hash: &'a OnceCell<HashOutput>,
+}
 
-impl SigningKey for Borrowed<'_> {
+impl SigningKey for MessageKey<'_> {
     type Hasher = Sha256;
 
     fn sign(&self, input: impl Writable) -> mail_auth::Result<Vec<u8>> {
-        self.0.sign(input)
+        self.secret.sign(input)
+    }
+
+    /// mail-auth calls this only for the body, which it canonicalises while it is hashed.
+    fn hash(&self, body: impl Writable) -> HashOutput {
+        let hash = self.body_hash.get_or_init(|| self.secret.hash(body));
+        hash.clone()
     }
 
     fn algorithm(&self) -> Algorithm {
-        self.0.algorithm()
+        self.secret.algorithm()
     }
 }
 
