@@ -2,7 +2,8 @@
 //!
 //! A worker writes the completion record before it publishes the event and settles the job. If the job is delivered
 //! again, the worker that gets it finds the record, publishes the same event and sends nothing. The worker that wrote
-//! the record also remembers it without Redis.
+//! the record also remembers it without Redis. Once the event is in the job's timeline, it need not be published
+//! again, and the record is emptied.
 
 use std::time::Duration;
 
@@ -11,9 +12,14 @@ use model::{JobId, Sabotage};
 
 use crate::{History, HistoryError};
 
+/// Few enough to be answered well within the deadline.
+const RECORDS_PER_PIPELINE: usize = 500;
+
 impl History {
     /// Writes the completion record of `job`, with `event` and `ttl`. If a record exists, keeps it
     /// and returns its event. This process remembers the record even if the write fails.
+    ///
+    /// Removes the job's send lock, because the record denies it from now on.
     pub async fn mark_done(
         &self,
         job: JobId,
@@ -26,7 +32,8 @@ impl History {
         let mut set = self.set_done(job, event, ttl);
         set.arg("NX").arg("GET");
         let mut write = redis::pipe();
-        write.add_command(set);
+        write.atomic().add_command(set);
+        write.del(self.inner.keys.send_lock(job)).ignore();
         let marked: Result<(Option<Bytes>,), _> = self.inner.link.run(&write).await;
         let recent = &self.inner.recent;
         if let Ok((Some(earlier),)) = marked {
@@ -70,12 +77,27 @@ impl History {
         self.inner.link.run(&write).await
     }
 
+    /// Removes the events from the completion records of `jobs`. The records stay. Call it only after these events
+    /// were published and written to their timelines.
+    pub async fn empty_completions(&self, jobs: &[JobId]) -> Result<(), HistoryError> {
+        for part in jobs.chunks(RECORDS_PER_PIPELINE) {
+            let mut write = redis::pipe();
+            for job in part {
+                write.cmd("SET").arg(self.inner.keys.done(*job)).arg("");
+                write.arg("XX").arg("KEEPTTL").ignore();
+            }
+            self.inner.link.run::<()>(&write).await?;
+        }
+        Ok(())
+    }
+
     /// The event that ended `job`, if this process ended it recently. Does not ask Redis.
     pub fn ended_here(&self, job: JobId) -> Option<Bytes> {
         self.inner.recent.get(job)
     }
 
-    /// The event that ended `job`, if there is a completion record.
+    /// The event that ended `job`, if there is a completion record. It is empty after
+    /// [`Self::empty_completions`].
     pub async fn done(&self, job: JobId) -> Result<Option<Bytes>, HistoryError> {
         if let Some(event) = self.inner.recent.get(job) {
             return Ok(Some(event));

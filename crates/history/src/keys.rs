@@ -35,7 +35,12 @@ impl Keys {
         format!("{}:intent:{job}", self.prefix)
     }
 
-    /// A hash: the timeline of the job.
+    /// A string: the beginning of the job's timeline, compressed.
+    pub(crate) fn early_events(&self, tenant: &Tenant, job: JobId) -> String {
+        format!("{}:log:{tenant}:{job}", self.prefix)
+    }
+
+    /// A hash: the rest of the job's timeline.
     pub(crate) fn job(&self, tenant: &Tenant, job: JobId) -> String {
         format!("{}:job:{tenant}:{job}", self.prefix)
     }

@@ -1,7 +1,7 @@
 //! Stores records of recent jobs in Redis: completion records, send locks, poison-message guards,
 //! timelines, idempotency keys and quotas.
 //!
-//! Owns the keys `{cell}:done:*`, `{cell}:reserved:*`, `{cell}:intent:*`, `{cell}:job:*`,
+//! Owns the keys `{cell}:done:*`, `{cell}:reserved:*`, `{cell}:intent:*`, `{cell}:log:*`, `{cell}:job:*`,
 //! `{cell}:msg:*`, `{cell}:idem:*`, `{cell}:unknown:*`, `{cell}:last-use:*`, `{cell}:quota:*`,
 //! `{cell}:paid:*`, `{cell}:reported:*` and `{cell}:told:*` in Redis. Stores events as bytes and never decodes them.
 //! Never has the only copy of important data: a lost completion record causes at most a duplicate,

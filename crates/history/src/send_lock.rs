@@ -19,6 +19,15 @@ impl History {
             return Ok(false);
         }
         let keys = [inner.keys.send_lock(job), inner.keys.done(job)];
+        // Nearly always the lock is free, and two commands cost Redis far less than the script. They need not be
+        // atomic: a lock is removed only after the completion record is written.
+        let mut first = redis::pipe();
+        first.cmd("SET").arg(&keys[0]).arg(&inner.process);
+        first.arg("NX").arg("PX").arg(milliseconds(ttl));
+        first.cmd("EXISTS").arg(&keys[1]);
+        if let Ok((true, has_ended)) = inner.link.run::<(bool, bool)>(&first).await {
+            return Ok(!has_ended);
+        }
         let mut acquire = redis::pipe();
         acquire.cmd("EVAL").arg(ACQUIRE).arg(keys.len()).arg(&keys);
         acquire.arg(&inner.process).arg(milliseconds(ttl));

@@ -1,13 +1,15 @@
 //! Timelines: the events of a job in order, and the jobs of a message.
 //!
-//! A job is a hash. One field has its message, and every other field is an event under its id, so a repeated event
-//! replaces itself. A message is a sorted set of its jobs, without the job whose id follows from the message's id
+//! A timeline is a set of fields. One has the job's message, and every other is an event under its id, so a repeated
+//! event replaces itself. Most jobs end after an attempt or two, so the [`early`] events are one compressed string.
+//! Later events are in a hash, and so are all events that earlier versions wrote. A message is a sorted set of its jobs, without the job whose id follows from the message's id
 //! (ADR 12). [`write`] and [`read`] are the two directions.
 //!
 //! Invariant: a job keeps its first and last [`KEPT_AT_EACH_END`] events, and a message its first
 //! [`MAX_JOBS_PER_MESSAGE`] jobs. Both expire one retention time after the last write, or after the
 //! next attempt of the job was due.
 
+mod early;
 mod encoding;
 mod read;
 mod write;

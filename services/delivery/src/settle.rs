@@ -65,6 +65,7 @@ impl CompletionSignal {
 /// A completion record: the final event of a job, in case the job is delivered again.
 struct Completion {
     job: JobId,
+    /// Empty if an earlier run is known to have recorded it.
     event: Vec<u8>,
     ttl: Duration,
 }
@@ -334,6 +335,9 @@ impl Settler {
 
     /// Records the failure for a bounce mail, if one is needed, and then the job's final event.
     async fn record_outcome(&self, job: &Job, completion: &Completion) -> Result<(), QueueError> {
+        if completion.event.is_empty() {
+            return Ok(());
+        }
         let recording = async {
             if job.wants_bounce_mail {
                 // Boxed, because this future is large and rarely needed.

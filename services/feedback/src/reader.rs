@@ -186,10 +186,11 @@ impl Reader {
         tenant: &Tenant,
         job: JobId,
     ) -> Result<Option<v1::Event>, HistoryError> {
+        // The worker writes the completion record at once. Its event moves to the timeline later, so that is read last.
+        let completion = self.history.done(job).await?;
         let timeline = self.history.job(tenant, job).await?;
         let timeline = timeline.into_iter().flat_map(|timeline| timeline.events);
-        // The worker writes the completion record at once. The timeline follows later, and is kept longer.
-        let events = timeline.chain(self.history.done(job).await?);
+        let events = timeline.chain(completion.filter(|event| !event.is_empty()));
         let events = events.filter_map(|event| v1::Event::decode(event).ok());
         Ok(events.min_by_key(|event| !is_delivery(event)))
     }

@@ -1,4 +1,6 @@
-//! Encodes an event as a field and a value of its job's hash.
+//! Encodes an event as a field and a value of its job's timeline.
+
+use std::collections::BTreeMap;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use model::{JobId, MessageId};
@@ -8,6 +10,9 @@ use crate::HistoryError;
 
 /// The field that names the message. Events' fields begin with `:` or `=`.
 pub(super) const MESSAGE: &str = "m";
+
+/// The values of a timeline, by field.
+pub(super) type Fields = BTreeMap<Bytes, Bytes>;
 
 /// An event's field: its id without the job's, which the key has already.
 pub(super) fn field(entry: &TimelineEntry, job: &str) -> String {
@@ -25,16 +30,16 @@ pub(super) fn value(entry: &TimelineEntry) -> Bytes {
     value.freeze()
 }
 
-/// An event from a job's hash, with its sort key and its field.
+/// An event of a timeline, with its sort key and its field.
 pub(super) struct StoredEvent {
     order: i64,
     pub(super) field: Bytes,
     event: Bytes,
 }
 
-/// Decodes a job's hash into its message and its sorted events. `None` if the hash does not exist.
+/// Decodes a job's fields into its message and its sorted events. `None` if there are no fields.
 pub(super) fn decode(
-    fields: Vec<(Bytes, Bytes)>,
+    fields: Fields,
 ) -> Result<Option<(MessageId, Vec<StoredEvent>)>, HistoryError> {
     if fields.is_empty() {
         return Ok(None);
@@ -52,8 +57,8 @@ pub(super) fn decode(
     Ok(Some((message, events)))
 }
 
-/// Decodes a job's hash into a [`Timeline`].
-pub(super) fn timeline(fields: Vec<(Bytes, Bytes)>) -> Result<Option<Timeline>, HistoryError> {
+/// Decodes a job's fields into a [`Timeline`].
+pub(super) fn timeline(fields: Fields) -> Result<Option<Timeline>, HistoryError> {
     let decoded = decode(fields)?;
     Ok(decoded.map(|(message, events)| Timeline {
         message,

@@ -2,20 +2,17 @@
 
 use bytes::Bytes;
 use model::{JobId, MessageId, Tenant};
+use redis::{FromRedisValue, Value};
 
-use super::encoding::{self, StoredEvent};
-use super::{MAX_JOBS_PER_MESSAGE, Timeline};
+use super::encoding::{self, Fields, StoredEvent};
+use super::{MAX_JOBS_PER_MESSAGE, Timeline, early};
 use crate::{History, HistoryError};
-
-type Fields = Vec<(Bytes, Bytes)>;
 
 impl History {
     /// The timeline of `job`. None: it is unknown, has expired, or belongs to another tenant.
     pub async fn job(&self, tenant: &Tenant, job: JobId) -> Result<Option<Timeline>, HistoryError> {
-        let mut read = redis::pipe();
-        read.cmd("HGETALL").arg(self.inner.keys.job(tenant, job));
-        let (fields,): (Fields,) = self.inner.link.run(&read).await?;
-        encoding::timeline(fields)
+        let mut found = self.timelines(tenant, &[job]).await?;
+        Ok(found.pop().map(|(_, timeline)| timeline))
     }
 
     /// The jobs of `message`: the first job, whether it is known or not, and at most 1,000 others in the order of
@@ -44,19 +41,27 @@ impl History {
         tenant: &Tenant,
         jobs: &[JobId],
     ) -> Result<Vec<(JobId, Timeline)>, HistoryError> {
-        let mut read = redis::pipe();
+        let (keys, mut read) = (&self.inner.keys, redis::pipe());
         for job in jobs {
-            read.cmd("HGETALL").arg(self.inner.keys.job(tenant, *job));
+            read.get(keys.early_events(tenant, *job));
+            read.hgetall(keys.job(tenant, *job));
         }
-        let all: Vec<Fields> = self.inner.link.run(&read).await?;
-        let decoded = jobs.iter().zip(all).map(|(job, fields)| {
-            let timeline = encoding::timeline(fields)?;
-            Ok(timeline.map(|timeline| (*job, timeline)))
-        });
+        let all: Vec<Value> = self.inner.link.run(&read).await?;
+        let decoded = jobs
+            .iter()
+            .zip(all.as_chunks().0)
+            .map(|(job, [packed, hash])| {
+                let mut fields: Fields = parse(hash)?;
+                if let Some(packed) = parse::<Option<Bytes>>(packed)? {
+                    fields.extend(early::unpack(tenant, *job, &packed)?);
+                }
+                let timeline = encoding::timeline(fields)?;
+                Ok(timeline.map(|timeline| (*job, timeline)))
+            });
         decoded.filter_map(Result::transpose).collect()
     }
 
-    /// Reads the events at `key` with their field names, for trimming.
+    /// Reads the events in the hash at `key` with their field names, for trimming.
     pub(super) async fn stored(
         &self,
         key: &str,
@@ -66,4 +71,8 @@ impl History {
         let (fields,): (Fields,) = self.inner.link.run(&read).await?;
         encoding::decode(fields)
     }
+}
+
+fn parse<T: FromRedisValue>(reply: &Value) -> Result<T, HistoryError> {
+    T::from_redis_value_ref(reply).map_err(|error| HistoryError::Failed(error.into()))
 }

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use redis::{Cmd, Pipeline};
 
-use super::encoding::{self, MESSAGE};
-use super::{KEPT_AT_EACH_END, TimelineEntry};
+use super::encoding::{self, Fields, MESSAGE};
+use super::{KEPT_AT_EACH_END, TimelineEntry, early};
 use crate::completion::milliseconds;
 use crate::{History, HistoryError};
 
 /// Entries in one pipeline: few enough to be answered well within the deadline.
 const ENTRIES_PER_PIPELINE: usize = 250;
 /// A timeline may exceed its limit by this many events, so that trimming is rare.
-const SLACK: usize = 16;
+const SLACK: usize = 12;
+const REPLACE_ALL: &str = include_str!("../scripts/replace_all.lua");
 
 impl History {
     /// Writes `entries`. Writing one again changes nothing but when it expires.
@@ -20,7 +22,7 @@ impl History {
     /// After an error some entries may be written; write all again.
     pub async fn append(&self, entries: &[TimelineEntry]) -> Result<(), HistoryError> {
         let mut sorted: Vec<&TimelineEntry> = entries.iter().collect();
-        sorted.sort_by_key(|entry| (entry.message, entry.job));
+        sorted.sort_by_key(|entry| (entry.message, entry.job, entry.attempt));
         for part in sorted.chunks(ENTRIES_PER_PIPELINE) {
             self.append_part(part).await?;
         }
@@ -29,14 +31,21 @@ impl History {
 
     async fn append_part(&self, sorted: &[&TimelineEntry]) -> Result<(), HistoryError> {
         let mut commands = redis::pipe();
-        let mut long = Vec::new();
+        let (mut long, mut early_by_job) = (Vec::new(), Vec::new());
         let of_one_message =
             sorted.chunk_by(|a, b| (a.message, &a.tenant) == (b.message, &b.tenant));
         for message in of_one_message {
             self.index(&mut commands, message);
             for job in message.chunk_by(|a, b| a.job == b.job) {
-                long.extend(self.record(&mut commands, job));
+                let (early, late) =
+                    job.split_at(job.partition_point(|entry| entry.attempt <= early::LAST_ATTEMPT));
+                long.extend(self.record_late(&mut commands, late));
+                self.renew(&mut commands, job);
+                early_by_job.extend(Some(early).filter(|early| !early.is_empty()));
             }
+        }
+        while !early_by_job.is_empty() {
+            early_by_job = self.record_early(early_by_job).await?;
         }
         let lengths: Vec<usize> = self.inner.link.run(&commands).await?;
         for (key, length) in long.iter().zip(lengths) {
@@ -76,10 +85,38 @@ impl History {
         }
     }
 
-    /// Writes `entries`, which belong to one job. If the job had many attempts, also requests the
-    /// length of its hash and returns its key.
-    fn record(&self, commands: &mut Pipeline, entries: &[&TimelineEntry]) -> Option<String> {
-        let first = entries[0];
+    /// Adds the entries of each job to its early events. Returns the jobs that another process has written to in the
+    /// meantime, whose entries are not added.
+    async fn record_early<'a>(
+        &self,
+        jobs: Vec<&'a [&'a TimelineEntry]>,
+    ) -> Result<Vec<&'a [&'a TimelineEntry]>, HistoryError> {
+        let key =
+            |job: &&[&TimelineEntry]| self.inner.keys.early_events(&job[0].tenant, job[0].job);
+        let keys: Vec<String> = jobs.iter().map(key).collect();
+        let mut read = redis::pipe();
+        read.cmd("MGET").arg(&keys);
+        let (stored,): (Vec<Option<Bytes>>,) = self.inner.link.run(&read).await?;
+        let mut write = redis::pipe();
+        write
+            .cmd("EVAL")
+            .arg(REPLACE_ALL)
+            .arg(keys.len())
+            .arg(&keys);
+        for (entries, stored) in jobs.iter().zip(&stored) {
+            let stored = stored.as_deref().unwrap_or_default();
+            write.arg(stored).arg(with_entries(stored, entries));
+            write.arg(self.ttl_millis(entries.iter().copied()));
+        }
+        let (is_set,): (Vec<bool>,) = self.inner.link.run(&write).await?;
+        let conflicts = jobs.into_iter().zip(is_set).filter(|(_, is_set)| !is_set);
+        Ok(conflicts.map(|(job, _)| job).collect())
+    }
+
+    /// Writes `entries`, which belong to one job, to its hash. If the job had many attempts, also
+    /// requests the length of the hash and returns its key.
+    fn record_late(&self, commands: &mut Pipeline, entries: &[&TimelineEntry]) -> Option<String> {
+        let first = entries.first()?;
         let job = first.job.to_string();
         let key = self.inner.keys.job(&first.tenant, first.job);
         let events: usize = entries.iter().map(|entry| entry.event.len()).sum();
@@ -91,11 +128,6 @@ impl History {
             write.arg(field).arg(&*encoding::value(entry));
         }
         commands.add_command(write).ignore();
-        let mut expire = command("PEXPIRE", 3, 32 + key.len());
-        expire
-            .arg(&key)
-            .arg(self.ttl_millis(entries.iter().copied()));
-        commands.add_command(expire).ignore();
         // An attempt leaves two events at most.
         let is_long = entries
             .iter()
@@ -104,6 +136,21 @@ impl History {
             commands.cmd("HLEN").arg(&key);
             key
         })
+    }
+
+    /// Gives both parts of a job's timeline the TTL for its new `entries`, which are sorted by attempt.
+    fn renew(&self, commands: &mut Pipeline, entries: &[&TimelineEntry]) {
+        let (keys, last) = (&self.inner.keys, entries[entries.len() - 1]);
+        // Writing early events sets their TTL.
+        let early =
+            (last.attempt > early::LAST_ATTEMPT).then(|| keys.early_events(&last.tenant, last.job));
+        for key in early.into_iter().chain([keys.job(&last.tenant, last.job)]) {
+            let mut expire = command("PEXPIRE", 3, 32 + key.len());
+            expire
+                .arg(key)
+                .arg(self.ttl_millis(entries.iter().copied()));
+            commands.add_command(expire).ignore();
+        }
     }
 
     /// The TTL for `entries`: the retention time, plus the longest wait until a job is due.
@@ -133,6 +180,24 @@ impl History {
         delete.ignore();
         self.inner.link.run(&delete).await
     }
+}
+
+/// Adds `entries`, which belong to one job, to its `stored` early events. An unreadable value is replaced, so that it
+/// does not stop the events of other jobs.
+fn with_entries(stored: &[u8], entries: &[&TimelineEntry]) -> Vec<u8> {
+    let TimelineEntry {
+        tenant,
+        message,
+        job,
+        ..
+    } = entries[0];
+    let mut fields: Fields = early::unpack(tenant, *job, stored).unwrap_or_default();
+    fields.insert(MESSAGE.into(), Bytes::copy_from_slice(message.as_bytes()));
+    let id = job.to_string();
+    for entry in entries {
+        fields.insert(encoding::field(entry, &id).into(), encoding::value(entry));
+    }
+    early::pack(tenant, *job, &fields)
 }
 
 /// Creates a command with capacity for `arguments` and `bytes`.

@@ -70,3 +70,19 @@ async fn own_completions_are_known_without_redis() {
     let earlier = history.mark_done(before, b"expired", ttl).await.unwrap();
     assert_eq!(earlier.as_deref(), Some(&b"delivered"[..]));
 }
+
+#[tokio::test]
+async fn an_emptied_record_still_says_that_its_job_has_ended() {
+    let server = RedisServer::start();
+    let (worker, elsewhere) = (history(&server), history(&server));
+    let (job, other, ttl) = (JobId::fresh(), JobId::fresh(), Duration::from_secs(600));
+    worker.mark_done(job, b"delivered", ttl).await.unwrap();
+    elsewhere.empty_completions(&[job, other]).await.unwrap();
+    assert_eq!(elsewhere.done(job).await.unwrap(), Some(Bytes::new()));
+    assert_eq!(elsewhere.done(other).await.unwrap(), None);
+    assert!(!elsewhere.acquire_send_lock(job, ttl).await.unwrap());
+    let earlier = elsewhere.mark_done(job, b"expired", ttl).await.unwrap();
+    assert_eq!(earlier, Some(Bytes::new()));
+    let left: i64 = server.run(&format!("TTL {{test}}:done:{job}")).await;
+    assert!((1..=600).contains(&left), "{left} s");
+}

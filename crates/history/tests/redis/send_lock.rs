@@ -51,3 +51,15 @@ async fn only_its_owner_releases_a_send_lock() {
     former.release_send_lock(job).await.unwrap();
     assert!(!former.acquire_send_lock(job, TTL).await.unwrap());
 }
+
+#[tokio::test]
+async fn a_send_lock_takes_no_script_and_ends_with_its_job() {
+    let server = RedisServer::start();
+    let (history, job) = (history(&server), JobId::fresh());
+    assert!(history.acquire_send_lock(job, TTL).await.unwrap());
+    history.mark_done(job, b"delivered", TTL).await.unwrap();
+    let keys: Vec<String> = server.run("KEYS *").await;
+    assert_eq!(keys, [format!("{{test}}:done:{job}")]);
+    let commands: String = server.run("INFO commandstats").await;
+    assert!(!commands.contains("eval"), "{commands}");
+}

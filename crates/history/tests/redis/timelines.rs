@@ -53,6 +53,73 @@ async fn an_event_id_of_any_form_is_kept_apart_from_the_others() {
 }
 
 #[tokio::test]
+async fn a_timeline_of_an_earlier_version_is_read_and_continued() {
+    let server = RedisServer::start();
+    let history = history(&server);
+    let (message, job) = (MessageId::from_bytes([b'm'; 16]), JobId::fresh());
+    let (hash, id, time) = (
+        format!("{{test}}:job:acme:{job}"),
+        "m".repeat(16),
+        "\0".repeat(8),
+    );
+    let _: i64 = server
+        .run(&format!(
+            "HSET {hash} m {id} :0:deferred {time}0 :1:deferred {time}1"
+        ))
+        .await;
+    let read = async || history.job(&tenant("acme"), job).await.unwrap().unwrap();
+    assert_eq!(
+        (read().await.message, numbers(&read().await.events)),
+        (message, vec![0, 1])
+    );
+    history
+        .append(&[1, 2].map(|second| entry(message, job, second)))
+        .await
+        .unwrap();
+    assert_eq!(numbers(&read().await.events), [0, 1, 2]);
+    assert!(server.run::<i64>(&format!("TTL {hash}")).await > 0);
+}
+
+#[tokio::test]
+async fn processes_that_write_to_one_timeline_at_once_lose_no_event() {
+    let server = RedisServer::start();
+    let processes = [0, 1, 2, 3].map(|second| (second, history(&server)));
+    let message = MessageId::fresh();
+    for job in (0..20).map(|_| JobId::fresh()) {
+        let writes = processes.iter().map(async |(second, history)| {
+            history
+                .append(&[entry(message, job, *second)])
+                .await
+                .unwrap();
+        });
+        futures_util::future::join_all(writes).await;
+        let timeline = processes[0]
+            .1
+            .job(&tenant("acme"), job)
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(numbers(&timeline.events), [0, 1, 2, 3]);
+    }
+}
+
+#[tokio::test]
+async fn a_late_event_renews_the_early_ones() {
+    let server = RedisServer::start();
+    let history = history(&server);
+    let (message, job) = (MessageId::fresh(), JobId::fresh());
+    history.append(&[entry(message, job, 1)]).await.unwrap();
+    let _: i64 = server
+        .run(&format!("EXPIRE {{test}}:log:acme:{job} 600"))
+        .await;
+    history.append(&[entry(message, job, 9)]).await.unwrap();
+    for part in ["log", "job"] {
+        let left: i64 = server.run(&format!("TTL {{test}}:{part}:acme:{job}")).await;
+        assert!(left > 86_400, "{part}: {left}");
+    }
+}
+
+#[tokio::test]
 async fn a_message_lists_its_jobs_in_order() {
     let server = RedisServer::start();
     let history = history(&server);
@@ -97,7 +164,7 @@ async fn a_message_finds_its_first_job_without_a_list() {
     history.append(&[entry(message, first, 2)]).await.unwrap();
     assert_eq!(jobs().await, [first]);
     let keys: Vec<String> = server.run("KEYS *").await;
-    assert_eq!(keys, [format!("{{test}}:job:acme:{first}")]);
+    assert_eq!(keys, [format!("{{test}}:log:acme:{first}")]);
     history.append(&[entry(message, second, 1)]).await.unwrap();
     assert_eq!(jobs().await, [first, second]);
 }
@@ -194,9 +261,9 @@ async fn retention_begins_when_a_job_is_due() {
     let retention = Settings::default().retention.as_secs() as i64;
     let left = async |key: String| server.run::<i64>(&format!("TTL {key}")).await;
     let (week, day) = (retention + WEEK, 86_400);
-    assert!((week - day..=week).contains(&left(format!("{{test}}:job:acme:{planned}")).await));
+    assert!((week - day..=week).contains(&left(format!("{{test}}:log:acme:{planned}")).await));
     assert!((week - day..=week).contains(&left(format!("{{test}}:msg:acme:{message}")).await));
-    let ended = left(format!("{{test}}:job:acme:{ended}")).await;
+    let ended = left(format!("{{test}}:log:acme:{ended}")).await;
     assert!((retention - day..=retention).contains(&ended));
 }
 

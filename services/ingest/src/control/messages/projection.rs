@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use history::{History, TimelineEntry};
-use model::DirectoryRecord;
+use model::{DirectoryRecord, JobId};
 use prost::Message as _;
 use queue::{Directory, EventReader};
 use runtime::Shutdown;
@@ -55,11 +55,18 @@ pub(crate) async fn follow<F, Applied>(
 
 /// Writes the events to their timelines. Returns whether to acknowledge the batches.
 async fn apply(history: &History, batches: Vec<Bytes>) -> bool {
-    let events = batches.into_iter().flat_map(events);
-    let entries: Vec<TimelineEntry> = events.filter_map(entry).collect();
+    let events: Vec<_> = batches.into_iter().flat_map(events).collect();
+    let endings = events.iter().filter(|event| api::ends_job(event));
+    let ended: Vec<JobId> = endings.flat_map(|event| event.job_id.parse()).collect();
+    let entries: Vec<TimelineEntry> = events.into_iter().filter_map(entry).collect();
     for _ in 0..TRIES {
         match history.append(&entries).await {
-            Ok(()) => return true,
+            Ok(()) => {
+                if let Err(error) = history.empty_completions(&ended).await {
+                    tracing::debug!(%error, "completion records not emptied, they expire by themselves");
+                }
+                return true;
+            }
             Err(error) if error.is_transient() => {
                 tracing::debug!(%error, "timelines not written yet")
             }
