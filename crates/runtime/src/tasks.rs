@@ -13,6 +13,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::Shutdown;
 
+/// One runs, and the next is ready, so that the processor does not idle.
+const LOW_PRIORITY_PER_PROCESSOR: usize = 2;
+
 /// The tasks that still ran at the deadline, counted by name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("still busy at the deadline: {}", .0.iter().map(|(n, c)| format!("{n} ({c})")).collect::<Vec<_>>().join(", "))]
@@ -26,6 +29,8 @@ pub struct Tasks {
     shutdown: Shutdown,
     failure: Arc<Mutex<Option<anyhow::Error>>>,
     processors: Arc<Semaphore>,
+    /// Limits the low-priority work that runs or waits for a processor.
+    low_priority: Arc<Semaphore>,
 }
 
 impl Tasks {
@@ -37,6 +42,7 @@ impl Tasks {
             shutdown,
             failure: Arc::default(),
             processors: Arc::new(Semaphore::new(processors())),
+            low_priority: Arc::new(Semaphore::new(LOW_PRIORITY_PER_PROCESSOR * processors())),
         }
     }
 
@@ -67,10 +73,26 @@ impl Tasks {
         name: &'static str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<Option<T>> {
-        let processors = Arc::clone(&self.processors);
+        self.spawn(name, on_processor(Arc::clone(&self.processors), work))
+    }
+
+    /// Like [`Self::compute`], with low priority until `promoted` resolves. However much such work waits, other work
+    /// waits only for a few pieces of it.
+    #[track_caller]
+    pub fn compute_low_priority<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        promoted: impl Future<Output = ()> + Send + 'static,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> JoinHandle<Option<T>> {
+        let (turns, processors) = (Arc::clone(&self.low_priority), Arc::clone(&self.processors));
         self.spawn(name, async move {
-            let _permit = processors.acquire().await.ok()?;
-            tokio::task::spawn_blocking(work).await.ok()
+            let _turn = tokio::select! {
+                biased;
+                turn = turns.acquire() => turn.ok(),
+                () = promoted => None,
+            };
+            on_processor(processors, work).await
         })
     }
 
@@ -114,6 +136,15 @@ impl Tasks {
     pub fn failure(&self) -> Option<anyhow::Error> {
         lock(&self.failure).take()
     }
+}
+
+/// Waits for one of `processors`, and runs `work` on a blocking thread.
+async fn on_processor<T: Send + 'static>(
+    processors: Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let _permit = processors.acquire().await.ok()?;
+    tokio::task::spawn_blocking(work).await.ok()
 }
 
 fn processors() -> usize {
@@ -160,6 +191,29 @@ mod tests {
         tasks.spawn("stuck", std::future::pending::<()>());
         let busy = tasks.finish(Duration::from_secs(1)).await.unwrap_err();
         assert_eq!(busy.to_string(), "still busy at the deadline: stuck (1)");
+    }
+
+    #[tokio::test]
+    async fn other_work_and_promoted_work_overtake_low_priority_work() {
+        let tasks = Tasks {
+            processors: Arc::new(Semaphore::new(0)),
+            low_priority: Arc::new(Semaphore::new(2)),
+            ..Tasks::new(Shutdown::default())
+        };
+        let order = Arc::new(Mutex::new(String::new()));
+        let work = |name| {
+            let order = Arc::clone(&order);
+            move || order.lock().push(name)
+        };
+        for _ in 0..5 {
+            tasks.compute_low_priority("low", std::future::pending(), work('l'));
+        }
+        tasks.compute_low_priority("promoted", std::future::ready(()), work('P'));
+        tasks.compute("normal", work('N'));
+        tokio::task::yield_now().await;
+        tasks.processors.add_permits(1);
+        tasks.finish(Duration::from_secs(120)).await.unwrap();
+        assert_eq!(*order.lock(), "llPNlll");
     }
 
     #[tokio::test]

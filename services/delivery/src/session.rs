@@ -6,6 +6,7 @@ pub(crate) mod outgoing;
 pub(crate) mod refusal_warnings;
 mod reroute;
 pub(crate) mod sender;
+mod worker_steps;
 
 use std::time::Duration;
 
@@ -44,12 +45,15 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
         sending: sender.clock.now(),
         sent: 0,
         following: None,
+        completion: None,
     };
     while let Some(outgoing) = session_loop.next_message().await {
         let is_last = session_loop.is_used_up();
         if !is_last {
             session_loop.look_ahead().await;
         }
+        session_loop.wait_for_completion_record().await;
+        session_loop.wait_for_signature(&outgoing).await;
         let disposition = session_loop.send(&outgoing).await;
         session_loop.update_site(&disposition);
         session_loop.conclude(outgoing, disposition).await;
@@ -57,6 +61,7 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
             break;
         }
     }
+    session_loop.wait_for_completion_record().await;
     session_loop.connection.session.quit().await;
 }
 
@@ -73,6 +78,8 @@ struct SessionLoop<'a> {
     sent: u32,
     /// The next message, prepared for pipelining.
     following: Option<Outgoing>,
+    /// Resolves when the previous message has its completion record.
+    completion: Option<oneshot::Receiver<()>>,
 }
 
 impl SessionLoop<'_> {
@@ -176,11 +183,10 @@ impl SessionLoop<'_> {
             let next = self.following.take();
             release_next(self.sender, self.site, next, Disposition::PutBack).await;
         }
-        if let Some(written) = dispose(self.sender, self.site, active, disposition).await {
-            // The signal is the drop of the sender, so the error is expected.
-            let _ = written.await;
-        }
+        self.completion = dispose(self.sender, self.site, active, disposition).await;
         if self.following.is_none() {
+            // Take no token meanwhile. Sessions that waited for Redis with tokens would send in a burst.
+            self.wait_for_completion_record().await;
             self.withdraw_envelope().await;
         }
     }

@@ -9,6 +9,7 @@ mod fair_queue;
 pub(crate) mod misnamed;
 pub(crate) mod postponing;
 pub(crate) mod session_count;
+mod worker_waits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 use self::fair_queue::FairQueue;
 use self::postponing::{MinDelays, Postponing};
 use self::session_count::{ConnectLimit, SessionState, Sessions};
+use self::worker_waits::Bottleneck;
 use crate::config::{Limits, Transport};
 use crate::job::ActiveJob;
 use crate::job::window::Stay;
@@ -35,6 +37,7 @@ pub(crate) struct Site {
     pub(crate) transport: Transport,
     state: Mutex<State>,
     arrived: Notify,
+    transactional_arrived: Notify,
 }
 
 #[derive(Default)]
@@ -63,6 +66,7 @@ impl Site {
                 ..State::default()
             }),
             arrived: Notify::new(),
+            transactional_arrived: Notify::new(),
         }
     }
 
@@ -72,8 +76,17 @@ impl Site {
 
     /// Queues a job.
     pub(crate) fn push_back(&self, active: ActiveJob) {
+        let class = active.job.class;
         self.lock().waiting.push(active, Instant::now());
         self.arrived.notify_one();
+        if class == Class::Transactional {
+            self.transactional_arrived.notify_one();
+        }
+    }
+
+    /// Waits until a transactional job is queued. Each job wakes one caller.
+    pub(crate) async fn transactional_job(&self) {
+        self.transactional_arrived.notified().await;
     }
 
     /// Puts a job back to the front: it was taken and nothing was sent.
@@ -143,6 +156,9 @@ impl Site {
         let mut state = self.lock();
         let (taken, oldest, now) = (state.taken, state.waiting.oldest(), Instant::now());
         state.postponing.measure(taken, now);
+        if state.sessions.measure_bottleneck(now) == Bottleneck::Worker {
+            state.postponing.start_over(now);
+        }
         let waiting = state.waiting.len();
         let needed = state.postponing.update_delay(oldest, waiting, now);
         let has_none_to_postpone = waiting > 0 && state.waiting.postponable() == 0;

@@ -7,11 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use model::{DirectoryRecord, Sabotage, SendingDomain, Tenant, covering_domain, domain_prefix};
+use model::{
+    Class, DirectoryRecord, Sabotage, SendingDomain, Tenant, covering_domain, domain_prefix,
+};
 use moka::sync::Cache;
 use queue::{Directory, Record};
 use runtime::Tasks;
 use signing::{AuthorReader, KeyError, Plan, Sealer, Signer};
+use tokio::sync::Notify;
 
 /// How many domains have their decrypted keys cached. Each takes about 5 KB.
 const MAX_CACHED_SIGNERS: u64 = 10_000;
@@ -82,10 +85,11 @@ impl Signatures {
         Ok(found.map(|(key, record)| CoveringDomain { key, alias, record }))
     }
 
-    /// Starts signing the message, which is `head` followed by `content`. The error says why it has
-    /// to wait.
+    /// Starts signing the message, which is `head` followed by `content`. Bulk mail is signed with low
+    /// priority (ADR 56). The error says why the message has to wait.
     pub(crate) async fn begin(
         &self,
+        class: Class,
         domain: Option<CoveringDomain>,
         head: &Bytes,
         content: &Bytes,
@@ -100,14 +104,23 @@ impl Signatures {
         let plan = Plan::of(head, content);
         let max_size = signer.longest(&plan);
         let (head, content) = (head.clone(), content.clone());
-        let signing = self.tasks.compute("sign", move || {
+        let sign = move || {
             let signed = signer.sign(&plan, &head, &content);
             signed.map(Bytes::from).map_err(|error| error.to_string())
-        });
+        };
+        let promotion = Arc::new(Notify::new());
+        let signing = match class {
+            Class::Transactional => self.tasks.compute("sign", sign),
+            Class::Bulk => {
+                let promoted = Arc::clone(&promotion).notified_owned();
+                self.tasks.compute_low_priority("sign", promoted, sign)
+            }
+        };
         let failed = || Err("the message could not be signed".to_owned());
         let signed = signing.map(move |signed| signed.ok().flatten().unwrap_or_else(failed));
         Ok(Signature {
             max_size,
+            promotion: Some(promotion),
             signed: signed.boxed().shared(),
         })
     }
@@ -176,6 +189,7 @@ fn remedy(error: &KeyError) -> String {
 pub(crate) struct Signature {
     /// Their maximum size in bytes.
     pub(crate) max_size: usize,
+    promotion: Option<Arc<Notify>>,
     signed: Shared<BoxFuture<'static, Result<Bytes, String>>>,
 }
 
@@ -185,7 +199,15 @@ impl Signature {
         let signed = std::future::ready(Ok(Bytes::new()));
         Self {
             max_size: 0,
+            promotion: None,
             signed: signed.boxed().shared(),
+        }
+    }
+
+    /// Lets a bulk message be signed as soon as a transactional one, because one waits behind it.
+    pub(crate) fn promote(&self) {
+        if let Some(promotion) = &self.promotion {
+            promotion.notify_one();
         }
     }
 

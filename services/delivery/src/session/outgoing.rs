@@ -20,6 +20,7 @@ use crate::message::bodies::{self, BodyError};
 use crate::message::return_path::ReportFields;
 use crate::message::signatures::{CoveringDomain, Signature};
 use crate::site::Site;
+use crate::site::session_count::SessionState;
 
 /// The delay before a job is retried if its body could not be read.
 const BODY_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -86,7 +87,7 @@ impl Outgoing {
                 disposition,
             });
         }
-        let send_lock = match acquire_send_lock(sender, &active).await {
+        let send_lock = match acquire_send_lock(sender, site, &active).await {
             Ok(send_lock) => send_lock,
             Err(disposition) => {
                 return Err(Unsendable {
@@ -227,7 +228,9 @@ async fn build(
     let damaged = |error: NotCanonical| quarantined(sender, active, &error.to_string());
     let (content, facts) = encode(encoding, content).map_err(damaged)?;
     // The content must not change from here on, or the signature would break.
-    let signing = sender.signatures.begin(domain, &content[0], &content[1]);
+    let signing = sender
+        .signatures
+        .begin(job.class, domain, &content[0], &content[1]);
     let signature = signing.await.map_err(defer)?;
     let facts = ContentFacts {
         size: facts.size + signature.max_size as u64,
@@ -274,7 +277,12 @@ pub(crate) fn unsigned(
 }
 
 /// Acquires the send lock. Gives up at shutdown.
-async fn acquire_send_lock(sender: &Sender, active: &ActiveJob) -> Result<SendLock, Disposition> {
+async fn acquire_send_lock(
+    sender: &Sender,
+    site: &Site,
+    active: &ActiveJob,
+) -> Result<SendLock, Disposition> {
+    let _waiting = site.count_session(SessionState::WaitingForWorker);
     tokio::select! {
         send_lock = sender.send_locks.acquire(active) => send_lock,
         () = sender.shutdown().requested() => Err(Disposition::GiveBack),

@@ -14,6 +14,9 @@
 //! plus a quarter (ADR 11). The speed is measured from the first seconds on, and corrected later. A site may also be
 //! slow for a few seconds only, for example after a worker died that had its connections. So at first many jobs
 //! return in a second, and the number halves each time that the waiting time doubles.
+//!
+//! A site is not slow if its jobs wait because the worker is short of CPU. Postponing them would leave the worker idle
+//! later (ADR 56).
 
 mod send_rate;
 
@@ -84,6 +87,8 @@ pub(crate) struct Postponing {
     doublings: u32,
     last_doubled: Option<Instant>,
     slow_until: Option<Instant>,
+    /// Waiting before this time does not count against the site.
+    started_over_at: Option<Instant>,
 }
 
 impl Postponing {
@@ -95,6 +100,7 @@ impl Postponing {
         waiting: usize,
         now: Instant,
     ) -> Option<Duration> {
+        let oldest = oldest.and(oldest.max(self.started_over_at));
         let waited = oldest.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
         let known_delay = self.known_delay(now);
         // Postponed jobs count, too: the jobs that remain are new, so their age hides the backlog.
@@ -117,6 +123,13 @@ impl Postponing {
             self.last_doubled = Some(now);
         }
         Some(base)
+    }
+
+    /// Discards what was measured so far, because it shows the speed of the worker and not that of the site.
+    pub(crate) fn start_over(&mut self, now: Instant) {
+        self.send_rate.start_over();
+        self.started_over_at = Some(now);
+        self.slow_until = None;
     }
 
     /// The base delay for new jobs, or `None` if the site is not known to be slow.

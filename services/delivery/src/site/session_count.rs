@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::circuit_breaker::CircuitBreaker;
+use super::worker_waits::{Bottleneck, WorkerWaits};
 
 /// Connections tried at once to a site that has not answered yet.
 const FIRST_CONNECTIONS: u32 = 5;
@@ -32,6 +33,7 @@ pub(crate) struct Sessions {
     delivered_at: Option<Instant>,
     reachability: Reachability,
     circuit_breaker: CircuitBreaker,
+    worker_waits: WorkerWaits,
 }
 
 /// The result of the latest connects. It limits the number of sessions.
@@ -55,6 +57,8 @@ pub(crate) enum SessionState {
     Stalled,
     /// It has been connecting for a long time. Another session may be faster.
     SlowToConnect,
+    /// It waits for a step of the worker: a send lock, a signature or a completion record.
+    WaitingForWorker,
 }
 
 /// Why no further connection is tried.
@@ -109,6 +113,7 @@ impl Sessions {
                 self.stalled_at = Some(now);
             }
             SessionState::SlowToConnect => self.slow_to_connect += 1,
+            SessionState::WaitingForWorker => self.worker_waits.begin(now),
         }
     }
 
@@ -118,7 +123,13 @@ impl Sessions {
             SessionState::Connected => self.connected -= 1,
             SessionState::Stalled => self.stalled -= 1,
             SessionState::SlowToConnect => self.slow_to_connect -= 1,
+            SessionState::WaitingForWorker => self.worker_waits.end(Instant::now()),
         }
+    }
+
+    /// What the connections have mostly waited for since the last call.
+    pub(super) fn measure_bottleneck(&mut self, now: Instant) -> Bottleneck {
+        self.worker_waits.measure(self.connected, now)
     }
 
     /// Records a failed connect. If other sessions are connected, the site is still reachable, and

@@ -10,6 +10,8 @@ use crate::job::window::SLOW_AFTER;
 const MIN_RATE: f64 = 0.2;
 /// The weight of past measurements is multiplied by this each second.
 const DECAY_PER_SECOND: f64 = 0.8;
+/// A weight that is above zero, and does not count beside a sample.
+const NEGLIGIBLE: f64 = 0.001;
 
 /// A site is slow already if its backlog will take longer than this multiple of [`SLOW_AFTER`].
 pub(super) const FORECAST_FACTOR: u32 = 2;
@@ -46,6 +48,12 @@ impl SendRate {
         if self.jobs_per_second() < MIN_RATE {
             (self.sum, self.weight) = (0.0, 0.0);
         }
+    }
+
+    /// Keeps the rate, but only until the next sample replaces it. A forecast needs new samples.
+    pub(super) fn start_over(&mut self) {
+        self.sum *= NEGLIGIBLE;
+        self.weight *= NEGLIGIBLE;
     }
 
     /// 0 for a silent site.

@@ -294,3 +294,23 @@ async fn transactional_jobs_return_before_bulk_jobs() {
         .map(|_| postponing.next_delay(Class::Transactional, INITIAL_DELAY, min_delay, now));
     assert!(urgent.max().unwrap() < Duration::from_secs(12));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_site_is_judged_by_its_own_speed_after_the_worker_was_slow() {
+    let (mut postponing, since) = (sending(10, 1), Instant::now());
+    let second = |postponing: &mut Postponing, sent, is_worker_slow| {
+        measure(postponing, sent, 1);
+        let now = measured_at(postponing);
+        if is_worker_slow {
+            postponing.start_over(now);
+        }
+        postponing.update_delay(Some(since), 3000, now)
+    };
+    for _ in 0..60 {
+        assert_eq!(second(&mut postponing, 10, true), None);
+    }
+    assert_eq!(postponing.jobs_per_second().round(), 10.0);
+    assert_eq!(second(&mut postponing, 200, false), None);
+    assert_eq!(second(&mut postponing, 200, false), Some(INITIAL_DELAY));
+    assert_eq!(postponing.jobs_per_second().round(), 200.0);
+}
