@@ -28,9 +28,9 @@ pub(crate) const BATCH_LIMITS: BatchLimits = BatchLimits {
     linger: Duration::ZERO,
 };
 
-/// Fewer messages are published separately and concurrently. nats-server creates a store for each
-/// atomic batch, which costs as much as several messages.
-pub(crate) const MIN_BATCH: usize = 8;
+/// Fewer messages are published separately and concurrently. A single nats-server creates and syncs a store for each
+/// atomic batch, which costs as much CPU as about ten messages.
+pub(crate) const MIN_BATCH: usize = 12;
 
 /// A NATS message to publish.
 #[derive(Debug, Clone)]
