@@ -125,6 +125,18 @@ impl Queue {
         crate::stores::streams::missing(&self.jetstream, &self.lanes).await
     }
 
+    /// Whether the queue was set up with only one hashed lane. `None` if it is not set up yet.
+    pub async fn has_one_lane(&self) -> Result<Option<bool>, SetupError> {
+        crate::stores::streams::has_one_lane(&self.jetstream, &self.settings).await
+    }
+
+    /// Replaces the number of hashed lanes in the settings. Call it before [`set_up`](Self::set_up).
+    pub fn set_hashed_lanes(&mut self, count: u32) {
+        self.settings.hashed_lanes = count;
+        self.lanes = LaneMap::new(&self.settings.egress_group, count, &self.settings.own_lanes);
+        self.publisher = Publisher::new(self.jetstream.clone(), self.lanes.clone());
+    }
+
     /// Whether a server is connected at this moment.
     pub fn is_connected(&self) -> bool {
         self.client.connection_state() == async_nats::connection::State::Connected

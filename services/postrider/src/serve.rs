@@ -140,6 +140,7 @@ pub(crate) async fn all(
     additions: Additions,
     shutdown: Shutdown,
 ) -> anyhow::Result<()> {
+    config.nats.suit_one_machine();
     if !args.embedded {
         return services(config, observed, args.mailsim, None, additions, shutdown).await;
     }

@@ -292,6 +292,19 @@ pub(crate) async fn missing(
     Ok(missing)
 }
 
+/// Whether the queue has only one hashed lane. `None` if it is not set up yet.
+pub(crate) async fn has_one_lane(
+    jetstream: &jetstream::Context,
+    settings: &Settings,
+) -> Result<Option<bool>, SetupError> {
+    // EVENTS is created after all lanes.
+    if config_of(jetstream, EVENTS).await?.is_none() {
+        return Ok(None);
+    }
+    let second = Lane::hashed(&settings.egress_group, 1).stream(Class::Bulk, Stage::Ready);
+    Ok(Some(config_of(jetstream, &second).await?.is_none()))
+}
+
 fn lane_streams(lane: &Lane) -> Vec<String> {
     let names = |class| {
         lane.stages()

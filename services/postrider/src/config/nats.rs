@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::{ByteSize, EgressGroup, parse_duration, parse_nonzero_duration};
-use queue::{Settings, SyncPolicy};
+use queue::{Queue, Settings, SetupError, SyncPolicy};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::own_lanes::{self, RawOwnLanes};
+
+/// The number of lanes if none is configured, except on one machine.
+const CLUSTER_LANES: u32 = 4;
 
 /// The section as it is written.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -33,10 +36,11 @@ pub struct RawNats {
     pub ordered_disks: bool,
     /// The number of replicas of every stream: 1 on a single server, 3 or 5 in a cluster.
     pub replicas: usize,
-    /// The number of lanes, which are the partitions of the queue. Use 4 with a single server or a
-    /// small cluster, and 8 with three servers that have many cores. The maximum is 64. Use the
-    /// same value in every process. Drain the queue before you reduce it: Postrider refuses to
-    /// start if a removed lane still holds mail.
+    /// The number of lanes, which are the partitions of the queue. 0 is automatic: 1 if `postrider all`
+    /// creates the queue, and otherwise 4. Use 1 on one machine, 4 with several workers, and 8 with
+    /// three servers that have many cores. The maximum is 64. Use the same value in every process.
+    /// Drain the queue before you reduce it: Postrider refuses to start if a removed lane still
+    /// holds mail.
     pub lanes: u32,
     /// Providers with their own lanes. Use this only for the few providers that receive much of your mail: every lane
     /// has four streams, and every stream takes a part of `delivery.window`. Use the same value in every process.
@@ -61,7 +65,7 @@ impl Default for RawNats {
             sync: "require-always".into(),
             ordered_disks: false,
             replicas: 1,
-            lanes: 4,
+            lanes: 0,
             own_lanes: Vec::new(),
             ready_bytes: "8GiB".into(),
             event_bytes: "2GiB".into(),
@@ -73,9 +77,36 @@ impl Default for RawNats {
 
 /// The queue's settings, except those that come from other sections.
 #[derive(Debug, Clone)]
-pub struct Nats(Settings);
+pub struct Nats(Settings, Lanes);
+
+/// Who decides the number of hashed lanes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lanes {
+    Configured,
+    /// A queue with one lane keeps it. Any other gets [`CLUSTER_LANES`].
+    Automatic,
+    /// Like `Automatic`, but a new queue gets one lane.
+    OneMachine,
+}
 
 impl Nats {
+    /// Lets a new queue have one lane, unless the number is configured. That needs the least memory (ADR 56).
+    pub fn suit_one_machine(&mut self) {
+        if self.1 == Lanes::Automatic {
+            self.1 = Lanes::OneMachine;
+        }
+    }
+
+    /// The number of hashed lanes to use with `queue`.
+    pub(crate) async fn lanes_of(&self, queue: &Queue) -> Result<u32, SetupError> {
+        let has_one = match self.1 {
+            Lanes::Configured => false,
+            Lanes::Automatic => queue.has_one_lane().await?.unwrap_or(false),
+            Lanes::OneMachine => queue.has_one_lane().await?.unwrap_or(true),
+        };
+        Ok(if has_one { 1 } else { self.0.hashed_lanes })
+    }
+
     /// Whether servers may acknowledge what is not on disk.
     pub fn is_lazy(&self) -> bool {
         self.0.sync == SyncPolicy::AllowLazy
@@ -92,7 +123,8 @@ impl Nats {
         self.0.monitors = vec![monitor.to_owned()];
     }
 
-    /// The settings that must be equal in all processes, by key.
+    /// The settings that must be equal in all processes, by key. The number of lanes must be, too: see
+    /// `lanes_of`.
     pub fn shared(&self) -> BTreeMap<String, String> {
         let settings = &self.0;
         let own_lanes = settings.own_lanes.iter().map(|own| {
@@ -102,7 +134,6 @@ impl Nats {
         let own_lanes: Vec<String> = own_lanes.collect();
         let shared = [
             ("nats.replicas", settings.replicas.to_string()),
-            ("nats.lanes", settings.hashed_lanes.to_string()),
             ("nats.own_lanes", own_lanes.join("; ")),
             ("nats.ready_bytes", settings.ready_bytes.to_string()),
             ("nats.event_bytes", settings.event_bytes.to_string()),
@@ -135,6 +166,17 @@ fn check_addresses(faults: &mut Faults, raw: &RawNats) {
     for (index, monitor) in raw.monitors.iter().enumerate() {
         let checked = queue::check_monitor(monitor);
         faults.check(&format!("monitors[{index}]"), checked);
+    }
+}
+
+/// Validates `nats.lanes`. Returns the number of hashed lanes, and who decides it.
+fn check_lanes(faults: &mut Faults, lanes: u32) -> (u32, Lanes) {
+    if lanes > 64 {
+        faults.add("lanes", "must be from 1 to 64, or 0 for automatic");
+    }
+    match lanes {
+        0 => (CLUSTER_LANES, Lanes::Automatic),
+        configured => (configured, Lanes::Configured),
     }
 }
 
@@ -176,9 +218,7 @@ impl TryFrom<RawNats> for Nats {
         if !matches!(raw.replicas, 1 | 3 | 5) {
             faults.add("replicas", "must be 1, 3 or 5");
         }
-        if !(1..=64).contains(&raw.lanes) {
-            faults.add("lanes", "must be from 1 to 64");
-        }
+        let (hashed_lanes, lanes) = check_lanes(&mut faults, raw.lanes);
         let own_lanes = own_lanes::check(&mut faults, &raw.own_lanes);
         let sync = match raw.sync.as_str() {
             "require-always" if raw.monitors.is_empty() => {
@@ -208,7 +248,7 @@ impl TryFrom<RawNats> for Nats {
                 sync: sync?,
                 ordered_disks: raw.ordered_disks,
                 replicas: raw.replicas,
-                hashed_lanes: raw.lanes,
+                hashed_lanes,
                 own_lanes,
                 egress_group: EgressGroup::default(),
                 ready_bytes: ready_bytes?,
@@ -218,6 +258,6 @@ impl TryFrom<RawNats> for Nats {
                 ack_wait: ack_wait?,
             })
         };
-        faults.finish(settings().map(Self))
+        faults.finish(settings().map(|settings| Self(settings, lanes)))
     }
 }

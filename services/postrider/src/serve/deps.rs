@@ -33,7 +33,7 @@ pub(crate) async fn queue(
     shutdown: &Shutdown,
 ) -> anyhow::Result<Queue> {
     let settings = config.nats.settings(config.ingest.longest_stay());
-    let queue = with_retries(shutdown, || Queue::connect(settings.clone())).await?;
+    let mut queue = with_retries(shutdown, || Queue::connect(settings.clone())).await?;
     let condition = with_retries(shutdown, || queue.check()).await?;
     queue
         .check_budget(&condition)
@@ -44,9 +44,13 @@ pub(crate) async fn queue(
     if config.nats.is_lazy() {
         tracing::warn!("nats.sync is allow-lazy: a power cut can lose accepted mail");
     }
+    let lanes = with_retries(shutdown, || config.nats.lanes_of(&queue)).await?;
+    queue.set_hashed_lanes(lanes);
     with_retries(shutdown, || queue.set_up()).await?;
+    let mut shared = config.shared();
+    shared.insert("nats.lanes".to_owned(), lanes.to_string());
     let process = format!("{} (pid {})", host_name(), std::process::id());
-    let comparing = queue.peers().compare(process, config.shared());
+    let comparing = queue.peers().compare(process, shared);
     let until = tasks.shutdown().token();
     tasks.spawn(
         "compare settings",
