@@ -60,7 +60,8 @@ fn said(message: &StreamMessage) -> Vec<(String, String)> {
         let all = String::from_utf8_lossy(&message.payload).into_owned();
         return vec![(all, message.subject.to_string())];
     }
-    let events = api::decode_batch(message.payload.clone()).unwrap_or_default();
+    let events =
+        api::decode_batch(queue::decompress_events(message.payload.clone())).unwrap_or_default();
     let shown = events.into_iter().map(|event| {
         let (kind, job, attempt) = (event.kind(), &event.job_id, event.attempt);
         let shown = format!("{} of job {job}, attempt {attempt}", kind.as_str_name());

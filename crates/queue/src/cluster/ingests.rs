@@ -11,8 +11,8 @@ use futures_util::StreamExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// The subject of the heartbeats.
-const SUBJECT: &str = "ingests";
+use crate::nats::ingest_heartbeat::{READS_COMPRESSED, SUBJECT};
+
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a process counts as running after its last heartbeat.
 const HEARTBEAT_TTL: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output
 }
 
 async fn exchange_heartbeats(client: Client, count: watch::Sender<u32>) {
-    let own_id = Bytes::from(uuid::Uuid::now_v7().simple().to_string());
+    let own_id = Bytes::from(uuid::Uuid::now_v7().simple().to_string() + READS_COMPRESSED);
     let mut others = match client.subscribe(SUBJECT).await {
         Ok(others) => others,
         Err(error) => {

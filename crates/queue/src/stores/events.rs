@@ -1,5 +1,7 @@
 //! The EVENTS stream: written in batches, and read from any position.
 
+pub(crate) mod compression;
+
 use std::time::Duration;
 
 use async_nats::jetstream::consumer::pull::OrderedConfig;
@@ -11,6 +13,7 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _, future, stream};
 use model::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 
+use self::compression::{Compression, decompress_events};
 use super::cursor::Cursor;
 use super::streams::{EVENT_SUBJECT, EVENTS};
 use crate::QueueError;
@@ -115,8 +118,15 @@ async fn publish_batches(
         };
         Some((batch, (incoming, next)))
     });
-    let publishing = batches.map(|batch| publish_batch(&jetstream, encode, batch));
-    publishing.buffer_unordered(IN_FLIGHT).collect::<()>().await;
+    let compression = Compression::default();
+    let publishing = batches.map(|batch| {
+        let payload = compression.compress(encode(&batch.events));
+        publish_batch(&jetstream, payload, batch)
+    });
+    tokio::select! {
+        () = publishing.buffer_unordered(IN_FLIGHT).collect::<()>() => {}
+        () = compression.follow_readers(jetstream.client()) => {}
+    }
 }
 
 /// Collects events until the batch is full, or for `time` after the first. Returns `None` when the
@@ -134,8 +144,7 @@ async fn gather(incoming: &mut mpsc::Receiver<Entry>, time: Duration) -> Option<
     Some(batch)
 }
 
-async fn publish_batch(jetstream: &jetstream::Context, encode: Encode, batch: Batch) {
-    let payload = Bytes::from(encode(&batch.events));
+async fn publish_batch(jetstream: &jetstream::Context, payload: Bytes, batch: Batch) {
     while let Err(error) = publish_once(jetstream, payload.clone()).await {
         tracing::warn!(%error, events = batch.events.len(), "events not stored yet, publishing again");
         tokio::time::sleep(RETRY_DELAY).await;
@@ -295,7 +304,7 @@ impl EventReader {
                     sequence,
                 },
                 stored_at,
-                payload: message.message.payload,
+                payload: decompress_events(message.message.payload),
             })
         });
         // If the connection breaks before the first message, the client library restarts at the
@@ -384,19 +393,23 @@ async fn give_back_unread(mut messages: pull::Stream) -> Result<(), QueueError> 
     Ok(())
 }
 
-/// Returns `first` and the batches that arrive within `time`, up to [`MAX_READ_BYTES`]. An error
-/// ends the wait and is dropped. If it persists, the next read reports it.
+/// Returns `first` and the batches that arrive within `time`, decompressed, up to [`MAX_READ_BYTES`].
+/// An error ends the wait and is dropped. If it persists, the next read reports it.
 async fn read_more(
     first: jetstream::Message,
     messages: &mut (impl Stream<Item = Result<jetstream::Message, pull::MessagesError>> + Unpin),
     time: Duration,
 ) -> Vec<jetstream::Message> {
-    let mut batches = vec![first];
+    let decompressed = |mut batch: jetstream::Message| {
+        batch.message.payload = decompress_events(batch.message.payload);
+        batch
+    };
+    let mut batches = vec![decompressed(first)];
     let until = tokio::time::Instant::now() + time;
     while total_bytes(&batches) < MAX_READ_BYTES
         && let Ok(Some(Ok(next))) = tokio::time::timeout_at(until, messages.next()).await
     {
-        batches.push(next);
+        batches.push(decompressed(next));
     }
     batches
 }
