@@ -103,6 +103,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
   feedback/a_long_suppression_list_loads_quickly \
+  limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \
   limits/a_provider_that_hangs_delays_no_other \
   limits/a_rate_limited_lane_is_not_pulled \
@@ -155,13 +156,16 @@ fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 	@tests/scripts/fuzz.sh
 
 ##@ Measure speed
-.PHONY: bench bench-quick bench-tools bench-smtp bench-feedback tokio-console
+.PHONY: bench bench-quick bench-compare bench-tools bench-smtp bench-feedback tokio-console
 
 bench: bench-tools ## Compare the throughput with Postfix: target/bench/throughput.json
 	target/production/bench
 
 bench-quick: bench-tools ## Like `bench`, in 7 minutes instead of 30
 	target/production/bench --quick
+
+bench-compare: bench-tools ## Compare real mail with the binary BEFORE=path, in 5 minutes
+	target/production/bench --only real --only campaign --alone --runs 2 --before "$(BEFORE)"
 
 bench-tools: tools
 	@deploy/tools.sh bench

@@ -6,7 +6,7 @@
 #   (no name)      nats-server and redis-server, for the demo and the tests
 #   actionlint, buf, cargo-deny, cargo-nextest, docker-compose, helm, syft
 #                  that program, as .tools/bin/NAME. It is taken from PATH or downloaded, and never compiled
-#   bench          Postfix, for smtp-source
+#   bench          Postfix and OpenDKIM
 #   clients        the mail programs of `make clients`
 #   cluster        Kubernetes, for `make chart-cluster`
 #   collector      the OpenTelemetry Collector, built with Go
@@ -145,7 +145,10 @@ cargo-nextest) prebuilt cargo-nextest from_conda cargo-nextest=0.9.132 ;;
 docker-compose) prebuilt docker-compose from_conda docker-compose=5.5.1 ;;
 helm) prebuilt helm from_conda kubernetes-helm=4.2.0 ;;
 syft) prebuilt syft from_conda syft=1.44.0 ;;
-bench) [ -x /usr/sbin/smtp-source ] || from_debian postfix ;;
+bench)
+    [ -x /usr/sbin/smtp-source ] || from_debian postfix
+    [ -x /usr/sbin/opendkim ] || from_debian opendkim
+    ;;
 clients | cluster | collector | fuzz) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;

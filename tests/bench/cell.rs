@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::program;
 use crate::run::{self, Load};
 use crate::scenarios::ONE_PROVIDER;
+use crate::settings;
 use crate::sink::Sink;
 
 const STOP: Duration = Duration::from_secs(20);
@@ -42,6 +43,7 @@ pub(crate) struct Layout<Configure: FnOnce(&mut RawConfig)> {
 /// A running cell.
 pub(crate) struct Cell {
     dir: PathBuf,
+    program: PathBuf,
     /// Where this machine's programs submit by SMTP, without a password.
     pub(crate) smtp: u16,
     config: RawConfig,
@@ -54,6 +56,16 @@ pub(crate) struct Cell {
 impl Cell {
     /// Starts the servers, DNS and one ingest service; workers are started by the caller.
     pub(crate) async fn start(
+        dir: &Path,
+        layout: Layout<impl FnOnce(&mut RawConfig)>,
+    ) -> anyhow::Result<Self> {
+        Self::start_as(&program()?, "ingest", dir, layout).await
+    }
+
+    /// Like [`Self::start`], with any build of Postrider. `verb` is "ingest", or "all" for all services in one process.
+    pub(crate) async fn start_as(
+        program: &Path,
+        verb: &str,
         dir: &Path,
         layout: Layout<impl FnOnce(&mut RawConfig)>,
     ) -> anyhow::Result<Self> {
@@ -91,14 +103,15 @@ impl Cell {
         std::fs::write(&secret, "ab".repeat(32)).context("write the secret of DKIM keys")?;
         config.domains.secret_file = secret.to_string_lossy().into_owned();
         (layout.configure)(&mut config);
-        let text = toml::to_string(&config).context("write the configuration")?;
+        let text = settings::text(&config, program).await?;
         std::fs::write(dir.join("postrider.toml"), text).context("write the configuration")?;
-        let world = spawn(dir, "mailsim", "mailsim", &[])?;
+        let world = spawn(program, dir, "mailsim", "mailsim", &[])?;
         crate::wait_for_port(dns.port())
             .await
             .context("start DNS")?;
         let mut cell = Self {
             dir: dir.to_owned(),
+            program: program.to_owned(),
             smtp: smtp.port(),
             config,
             nats,
@@ -106,11 +119,18 @@ impl Cell {
             world,
             services: Vec::new(),
         };
-        cell.services.push(spawn(dir, "ingest", "ingest", &[])?);
+        cell.start_service(verb)?;
         let port = cell.config.ingest.listen.rsplit_once(':');
         let port = port.context("read the port of ingest")?.1.parse()?;
         crate::wait_for_port(port).await.context("start ingest")?;
         Ok(cell)
+    }
+
+    /// Starts a service such as "feedback".
+    pub(crate) fn start_service(&mut self, verb: &str) -> anyhow::Result<()> {
+        let service = spawn(&self.program, &self.dir, verb, verb, &[])?;
+        self.services.push(service);
+        Ok(())
     }
 
     /// Starts a worker; `overrides` are variables such as `("POSTRIDER__DELIVERY__SOURCE", "b")`.
@@ -119,7 +139,7 @@ impl Cell {
         name: &str,
         overrides: &[(&str, &str)],
     ) -> anyhow::Result<()> {
-        let worker = spawn(&self.dir, name, "delivery", overrides)?;
+        let worker = spawn(&self.program, &self.dir, name, "delivery", overrides)?;
         self.services.push(worker);
         Ok(())
     }
@@ -134,14 +154,39 @@ impl Cell {
 
     /// Adds a sending domain. Its mail is signed from then on.
     pub(crate) async fn add_domain(&self, name: &str) -> anyhow::Result<()> {
-        let mut command = Command::new(program()?);
-        command.args(["domain", "add", name, "--server", &self.url()]);
+        self.client(&["domain", "add", name]).await.map(drop)
+    }
+
+    /// Runs a client command, and returns what it printed.
+    pub(crate) async fn client(&self, args: &[&str]) -> anyhow::Result<Vec<u8>> {
+        let mut command = Command::new(&self.program);
+        command.args(args).args(["--server", &self.url()]);
         command.arg("--client-config=/dev/null");
-        let added = command.args(["--api-key", KEY]).output().await;
-        let added = added.context("run postrider domain add")?;
-        let error = String::from_utf8_lossy(&added.stderr);
-        anyhow::ensure!(added.status.success(), "add the domain {name}: {error}");
-        Ok(())
+        let ran = command.args(["--api-key", KEY]).output().await;
+        let ran = ran.with_context(|| format!("run postrider {args:?}"))?;
+        let error = String::from_utf8_lossy(&ran.stderr);
+        anyhow::ensure!(ran.status.success(), "postrider {args:?}: {error}");
+        Ok(ran.stdout)
+    }
+
+    /// The bytes of memory that Redis has allocated.
+    pub(crate) async fn redis_bytes(&self) -> anyhow::Result<f64> {
+        let used = "return tonumber(redis.call('INFO', 'memory'):match('used_memory:(%d+)'))";
+        Ok(tests::evaluate(&self.redis.url, used).await? as f64)
+    }
+
+    /// The bytes in the stream EVENTS.
+    pub(crate) async fn event_bytes(&self) -> anyhow::Result<f64> {
+        let url = format!("{}/jsz?streams=true", self.config.nats.monitors[0]);
+        let answer = reqwest::get(url).await.context("ask nats-server")?;
+        let answer: serde_json::Value = serde_json::from_slice(&answer.bytes().await?)?;
+        let streams = answer["account_details"][0]["stream_detail"].as_array();
+        let events = streams
+            .into_iter()
+            .flatten()
+            .find(|stream| stream["name"] == "EVENTS");
+        let bytes = events.and_then(|events| events["state"]["bytes"].as_f64());
+        bytes.context("read the size of EVENTS")
     }
 
     /// Sends messages that are not measured.
@@ -212,8 +257,14 @@ impl Cell {
     }
 }
 
-fn spawn(dir: &Path, name: &str, verb: &str, overrides: &[(&str, &str)]) -> anyhow::Result<Child> {
-    let mut command = Command::new(program()?);
+fn spawn(
+    program: &Path,
+    dir: &Path,
+    name: &str,
+    verb: &str,
+    overrides: &[(&str, &str)],
+) -> anyhow::Result<Child> {
+    let mut command = Command::new(program);
     command
         .arg("--config")
         .arg(dir.join("postrider.toml"))

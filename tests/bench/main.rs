@@ -9,9 +9,11 @@ mod distance;
 mod hosts;
 mod postfix;
 mod probe;
+mod real_mail;
 mod report;
 mod run;
 mod scenarios;
+mod settings;
 mod sink;
 
 use std::path::{Path, PathBuf};
@@ -49,6 +51,14 @@ struct Args {
     #[arg(long)]
     any_disk: bool,
 
+    /// Also run `real` and `campaign` with this other build of Postrider, in turns, and compare the two.
+    #[arg(long, value_name = "BINARY")]
+    before: Option<PathBuf>,
+
+    /// Only submit real mail to this port by SMTP. The benchmark starts itself so, as its loader.
+    #[arg(long, hide = true, num_args = 2, value_names = ["PORT", "MESSAGES"])]
+    submit: Vec<u16>,
+
     /// Runs of each scenario.
     #[arg(long, default_value_t = 3)]
     runs: usize,
@@ -70,6 +80,9 @@ async fn main() -> ExitCode {
 }
 
 async fn bench(args: Args) -> anyhow::Result<()> {
+    if let [port, messages] = args.submit[..] {
+        return real_mail::submit(port, messages.into()).await;
+    }
     let scenarios = Scenario::all(&args.only);
     if scenarios.contains(&Scenario::Cluster) && !args.any_disk && !Disk::is_possible() {
         bail!(
@@ -83,6 +96,7 @@ async fn bench(args: Args) -> anyhow::Result<()> {
         part: if args.quick { 4 } else { 1 },
         alone: args.alone,
         any_disk: args.any_disk,
+        before: args.before,
     };
     let mut table = Table::default();
     for scenario in scenarios {
@@ -91,7 +105,7 @@ async fn bench(args: Args) -> anyhow::Result<()> {
         // Store after each scenario, so that an interrupted run keeps its results.
         table.store(&args.dir.join("throughput.json"))?;
     }
-    println!("{table}");
+    println!("{table}{}", table.comparison());
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! The results: a table for people, and a list in JSON for programs.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
 
@@ -8,6 +9,9 @@ use serde_json::{Map, Value, json};
 use tests::meter::median;
 
 use crate::run::Figures;
+
+/// The system in the rows of the build that `--before` names.
+pub(crate) const BEFORE: &str = "before";
 
 /// The names under which a row shows how it compares with another.
 #[derive(Debug, Clone, Copy)]
@@ -69,13 +73,20 @@ impl Row {
             ),
             ("sink_cpu_s_per_1000", middle(|run| run.sink_cpu_s_per_1000)),
         ];
+        let names = all.iter().take(1).flat_map(|run| &run.more).enumerate();
+        let specific = names.map(|(index, (name, _))| {
+            (
+                *name,
+                median(all.iter().map(|run| run.more[index].1).collect()),
+            )
+        });
         Self {
             msgs_per_s: middle(|run| run.msgs_per_s),
             cpu_s_per_1000: middle(|run| run.cpu_s_per_1000),
             rss_mb: middle(|run| run.rss_mb),
             p99_ms: maybe(|run| run.p99_ms),
-            more: more
-                .into_iter()
+            more: specific
+                .chain(more)
                 .filter_map(|(name, value)| Some((name, value?)))
                 .collect(),
             ..Self::new(scenario, system, all.len())
@@ -90,6 +101,19 @@ impl Row {
         ];
         let ratios = ratios.map(|(name, own, other)| Some((name, own? / other?)));
         self.more.splice(0..0, ratios.into_iter().flatten());
+    }
+
+    /// All figures that the row has, by name.
+    fn figures(&self) -> impl Iterator<Item = (&'static str, f64)> {
+        let common = [
+            ("msgs_per_s", self.msgs_per_s),
+            ("cpu_s_per_1000", self.cpu_s_per_1000),
+            ("rss_mb", self.rss_mb),
+        ];
+        let common = common
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?)));
+        common.chain(self.more.iter().copied())
     }
 
     fn json(&self) -> Value {
@@ -122,6 +146,28 @@ impl Table {
     pub(crate) fn add(&mut self, row: Row) {
         eprintln!("{row}");
         self.0.push(row);
+    }
+
+    /// Each figure of the [`BEFORE`] build beside that of this build. Empty without such a build.
+    pub(crate) fn comparison(&self) -> String {
+        let mut text = String::new();
+        for before in self.0.iter().filter(|row| row.system == BEFORE) {
+            let is_own = |row: &&Row| row.scenario == before.scenario && row.system == "postrider";
+            let own = self.0.iter().filter(is_own).flat_map(Row::figures);
+            let own: HashMap<&str, f64> = own.collect();
+            text += &format!(
+                "\n{:<28} {BEFORE:>10} {:>10} {:>6}\n",
+                before.scenario, "now", "ratio"
+            );
+            for (name, before) in before.figures() {
+                let now = own.get(name).copied().unwrap_or(f64::NAN);
+                text += &format!(
+                    "  {name:<26} {before:>10.2} {now:>10.2} {:>6.2}\n",
+                    now / before
+                );
+            }
+        }
+        text
     }
 
     /// Writes the list.

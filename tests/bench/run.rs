@@ -47,6 +47,8 @@ pub(crate) struct Figures {
     pub(crate) accepted_per_s: f64,
     pub(crate) loader_cpu_s_per_1000: f64,
     pub(crate) sink_cpu_s_per_1000: f64,
+    /// Figures specific to the scenario, by name. All its runs have the same names.
+    pub(crate) more: Vec<(&'static str, f64)>,
 }
 
 /// Sends `load` with `loader` through the processes `system` into `sink`.
@@ -109,6 +111,7 @@ pub(crate) async fn through(
             .unwrap_or(load.messages as f64 / submitted),
         loader_cpu_s_per_1000: cost(meter::cpu_of_ended()?, ended_before),
         sink_cpu_s_per_1000: cost(sink.cpu()?, sink_before),
+        more: Vec::new(),
     })
 }
 

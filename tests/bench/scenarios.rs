@@ -1,9 +1,11 @@
 //! The benchmark's scenarios.
 
 mod burst;
+mod campaign;
 mod domains;
 mod idle;
 mod ingest;
+mod real;
 mod scale;
 mod signatures;
 mod submission;
@@ -19,11 +21,15 @@ use clap::ValueEnum;
 use mailsim::config::RawProvider;
 use tokio::time::Instant;
 
-use crate::report::Table;
+use crate::report::{BEFORE, Table};
 
 /// The scenarios, in the order they are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
+    /// The headline: signed mail to 200 domains over TLS, submitted by SMTP, beside Postfix with OpenDKIM.
+    Real,
+    /// The same mail as a burst by gRPC, with transactional messages in between.
+    Campaign,
     /// One nats-server beside Postfix: messages end to end, and what one costs.
     Single,
     /// Submission by SMTP: both systems get the same messages from the same generator.
@@ -57,6 +63,8 @@ impl Scenario {
     /// Runs it and adds its rows to `table`.
     pub(crate) async fn run(self, bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
         match self {
+            Self::Real => real::run(bench, table).await,
+            Self::Campaign => campaign::run(bench, table).await,
             Self::Single => throughput::run(bench, 1, table).await,
             Self::Submission => submission::run(bench, table).await,
             Self::Cluster => throughput::run(bench, 3, table).await,
@@ -90,9 +98,20 @@ pub(crate) struct Bench {
     pub(crate) alone: bool,
     /// Whether the cluster uses the existing disk rather than an ordered one.
     pub(crate) any_disk: bool,
+    /// Another build of Postrider to compare with.
+    pub(crate) before: Option<PathBuf>,
 }
 
 impl Bench {
+    /// The builds of Postrider to measure, each with the name of its rows.
+    pub(crate) fn builds(&self) -> anyhow::Result<Vec<(&'static str, PathBuf)>> {
+        let before = self.before.clone().map(|program| (BEFORE, program));
+        Ok(before
+            .into_iter()
+            .chain([("postrider", crate::program()?)])
+            .collect())
+    }
+
     /// An empty directory for one run.
     pub(crate) fn fresh(&self) -> anyhow::Result<PathBuf> {
         let dir = self.dir.join("run");

@@ -42,10 +42,14 @@ impl Sink {
 
     /// Starts a sink that handles thousands of connections.
     pub(crate) async fn of_many_hosts() -> anyhow::Result<Self> {
-        let hosts = Hosts::start().await?;
+        Ok(Self::of(Hosts::start().await?))
+    }
+
+    /// A sink of running `hosts`.
+    pub(crate) fn of(hosts: Hosts) -> Self {
         let port = hosts.port;
         let kind = Kind::Hosts(hosts);
-        Ok(Self { kind, port })
+        Self { kind, port }
     }
 
     /// Messages accepted so far.

@@ -1,5 +1,6 @@
 //! Rate limits, and fairness between classes, tenants and providers.
 
+mod a_busy_worker_keeps_sending;
 mod a_campaign_delays_no_other_tenant;
 mod a_provider_that_hangs_delays_no_other;
 mod a_rate_limited_lane_is_not_pulled;

@@ -2,12 +2,14 @@
 
 mod a_backlog_costs_little;
 mod a_big_provider_has_lanes_of_its_own;
+mod a_delivered_message_leaves_little;
 mod a_duplicated_job_is_sent_once;
 mod a_redelivered_job_is_sent_once;
 mod accepted_means_synced;
 mod an_expired_job_lease_stays_invalid;
 mod lanes_move_to_live_workers;
 mod large_bodies_leave_the_store;
+mod one_machine_has_one_lane;
 mod ready_jobs_are_batched;
 mod scheduled_jobs_are_batched;
 mod the_limits_fit_the_storage;

@@ -30,13 +30,15 @@ pub use self::cluster::tools::install;
 pub use self::cluster::world::{limited, odd_provider, own_lanes, provider, world};
 pub use self::cluster::{ADMIN_KEY, Cluster, Setup};
 pub use self::fault::disk::{Disk, Order};
-pub use self::fault::redis::{completions, evict_above, flush_all, overwrite, replace, set};
+pub use self::fault::redis::{
+    completions, evaluate, evict_above, flush_all, overwrite, replace, set,
+};
 pub use self::fault::relay::Relay;
 pub use self::fault::{backlog, messages, moments, number, patience, sized, standstill};
 pub use self::mail::odd::odd_message;
 pub use self::mail::strings::{around, canonical, line_ends_and_dots};
 pub use self::mail::{
-    bulk, deliver_all, first_attempts, letter, letter_of, letter_to, raw, submit_all,
+    bulk, deliver_all, first_attempts, letter, letter_of, letter_to, raw, rsa_key, submit_all,
 };
 pub use self::postfix::Postfix;
 pub use self::traces::{Collector, greylisted_once, is_linked, submit_traced, traced};

@@ -12,6 +12,9 @@ use api::v1::submit_result::Outcome;
 use api::v1::{
     Class, Event, EventKind, MessageParts, SubmitBatchRequest, SubmitRequest, SubmitResponse,
 };
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::rsa::{KeyPair, KeySize};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rand::RngExt as _;
 use tokio::time::{Instant, timeout_at};
@@ -66,6 +69,20 @@ pub fn letter_to(recipients: &[&str]) -> SubmitRequest {
         })),
         ..SubmitRequest::default()
     }
+}
+
+/// A new private key for DKIM, as PEM.
+pub fn rsa_key(size: KeySize) -> anyhow::Result<String> {
+    let key = KeyPair::generate(size).context("make an RSA key")?;
+    let der = key.as_der().context("encode an RSA key")?;
+    // 48 bytes are one line.
+    let lines = der.as_ref().chunks(48);
+    let lines: String = lines
+        .map(|line| BASE64_STANDARD.encode(line) + "\n")
+        .collect();
+    Ok(format!(
+        "-----BEGIN PRIVATE KEY-----\n{lines}-----END PRIVATE KEY-----\n"
+    ))
 }
 
 /// Submits all `requests` concurrently, and calls `accepted` for each response.

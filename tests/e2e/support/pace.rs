@@ -49,8 +49,8 @@ pub(crate) async fn rate(
 /// The times at which a message was submitted and arrived.
 pub(crate) struct Transit {
     called: Timestamp,
-    accepted: Timestamp,
-    arrived: Timestamp,
+    pub(crate) accepted: Timestamp,
+    pub(crate) arrived: Timestamp,
 }
 
 impl Transit {

@@ -22,8 +22,12 @@ pub async fn evict_above(url: &str, most: &str) -> anyhow::Result<()> {
 
 /// How many jobs have a completion record in the redis-server at `url`.
 pub async fn completions(url: &str) -> anyhow::Result<usize> {
-    let count = r#"EVAL "return #redis.call('KEYS', '*:done:*')" 0"#;
-    let answer = ask(url, count).await?;
+    evaluate(url, "return #redis.call('KEYS', '*:done:*')").await
+}
+
+/// The number that the Lua `script` returns in the redis-server at `url`. It must be one line without double quotes.
+pub async fn evaluate(url: &str, script: &str) -> anyhow::Result<usize> {
+    let answer = ask(url, &format!("EVAL \"{script}\" 0")).await?;
     let count = answer
         .strip_prefix(':')
         .and_then(|count| count.parse().ok());

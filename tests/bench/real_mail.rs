@@ -1,0 +1,191 @@
+//! Mail as users send it: 10 KB, signed with two keys, over TLS, to 200 domains at 50 sets of exchangers, with return
+//! paths and feedback.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::{Context as _, ensure};
+use futures_util::future::try_join_all;
+use model::ByteSize;
+use postrider::config::RawConfig;
+use postrider::local::free_port;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::Command;
+
+use crate::cell::{Cell, Layout};
+use crate::hosts::{Hosts, Received};
+use crate::run::{self, Figures, Load};
+use crate::scenarios::{Bench, providers};
+use crate::sink::Sink;
+
+pub(crate) const SIZE: usize = 10 << 10;
+/// The domain in the From field.
+pub(crate) const SENDING_DOMAIN: &str = "load.example";
+const DOMAINS: usize = 200;
+const SETS: usize = 50;
+const SESSIONS: usize = 20;
+
+/// The processes of Postrider.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Processes {
+    /// Ingest, a worker and feedback, as in a cluster.
+    Separate,
+    /// `postrider all`, as on one machine.
+    One,
+}
+
+/// The receiving side of a run.
+pub(crate) struct Receivers {
+    pub(crate) dir: PathBuf,
+    pub(crate) sink: Sink,
+    pub(crate) received: Arc<Received>,
+}
+
+impl Receivers {
+    /// Starts the exchangers, and empties the run's directory.
+    pub(crate) async fn start(bench: &Bench) -> anyhow::Result<Self> {
+        let hosts = Hosts::with_tls().await?;
+        Ok(Self {
+            dir: bench.fresh()?,
+            received: Arc::clone(&hosts.received),
+            sink: Sink::of(hosts),
+        })
+    }
+
+    /// Starts Postrider with a verified sending domain.
+    pub(crate) async fn start_cell(
+        &self,
+        program: &Path,
+        processes: Processes,
+    ) -> anyhow::Result<Cell> {
+        let (zone, feedback) = (self.dir.join("zone"), free_port()?);
+        let layout = Layout {
+            nodes: 1,
+            providers: providers(SETS),
+            sink: Some(self.sink.port),
+            configure: |config: &mut RawConfig| {
+                // The simulator serves these two names.
+                config.domains.spf_include = "spf.postrider.example".into();
+                config.domains.return_path_host = "bounces.postrider.example".into();
+                config.mailsim.zone_file = Some(zone.clone());
+                config.feedback.listen = feedback.to_string();
+            },
+        };
+        let cell = match processes {
+            Processes::One => Cell::start_as(program, "all", &self.dir, layout).await?,
+            Processes::Separate => {
+                let mut cell = Cell::start_as(program, "ingest", &self.dir, layout).await?;
+                cell.start_service("feedback")?;
+                cell.start_worker("worker", &[])?;
+                cell
+            }
+        };
+        let add = [
+            "domain",
+            "add",
+            SENDING_DOMAIN,
+            "--dkim-algorithms=rsa,ed25519",
+            "--output=zone",
+        ];
+        std::fs::write(&zone, cell.client(&add).await?).context("publish the DNS records")?;
+        cell.client(&["domain", "verify", SENDING_DOMAIN]).await?;
+        Ok(cell)
+    }
+
+    /// Submits `messages` by SMTP to the processes `system` at `port`, and waits until they have arrived.
+    pub(crate) async fn by_smtp(
+        &self,
+        messages: usize,
+        port: u16,
+        system: &[u32],
+    ) -> anyhow::Result<Figures> {
+        let mut loader = Command::new(std::env::current_exe().context("find this program")?);
+        loader.args(["--submit", &port.to_string(), &messages.to_string()]);
+        let load = Load {
+            messages,
+            size: SIZE,
+            to: "",
+            flags: &[],
+        };
+        run::through(&load, loader, system, &self.sink, &self.dir).await
+    }
+
+    /// Submits `messages` of bulk mail by gRPC with idempotency keys, and waits until they have arrived.
+    pub(crate) async fn by_grpc(&self, messages: usize, cell: &Cell) -> anyhow::Result<Figures> {
+        let domains = domains();
+        let load = Load {
+            messages,
+            size: SIZE,
+            to: &domains[0],
+            flags: &["--class=bulk"],
+        };
+        let mut loader = run::postrider_load(cell, &load)?;
+        loader.args(domains[1..].iter().map(|domain| format!("--to={domain}")));
+        run::through(&load, loader, &cell.pids(), &self.sink, &self.dir).await
+    }
+
+    /// Fails unless all mail was signed and encrypted.
+    pub(crate) async fn stop(self) -> anyhow::Result<()> {
+        let unprotected = self.received.unprotected.load(Ordering::Relaxed);
+        ensure!(
+            unprotected == 0,
+            "{unprotected} messages came unsigned or without TLS"
+        );
+        self.sink.stop().await
+    }
+}
+
+/// The recipients' domains, in a random order that is always the same. The n-th domain has a share of 1/n.
+pub(crate) fn domains() -> Vec<String> {
+    let repeated = |rank: usize| {
+        let domain = format!("d{rank}.p{}.bench.example", rank % SETS);
+        std::iter::repeat_n(domain, (4 * DOMAINS + rank / 2) / rank)
+    };
+    let mut domains: Vec<String> = (1..=DOMAINS).flat_map(repeated).collect();
+    domains.shuffle(&mut StdRng::seed_from_u64(0));
+    domains
+}
+
+/// Submits `messages` to `port` over sessions that stay open. Postfix's `smtp-source` can send to one domain only.
+pub(crate) async fn submit(port: u16, messages: usize) -> anyhow::Result<()> {
+    let domains = &domains();
+    let sessions = (0..SESSIONS).map(async |session| {
+        let text = postrider::load::text(session as u64, ByteSize(SIZE as u64));
+        let content = [&text[..], b".\r\n"].concat();
+        let mut server = BufReader::new(TcpStream::connect(("127.0.0.1", port)).await?);
+        server.get_ref().set_nodelay(true)?;
+        exchange(&mut server, b"", 1).await?;
+        exchange(&mut server, b"EHLO load.example\r\n", 1).await?;
+        for number in (session..messages).step_by(SESSIONS) {
+            let domain = &domains[number % domains.len()];
+            let envelope = format!(
+                "MAIL FROM:<load@{SENDING_DOMAIN}>\r\nRCPT TO:<load{number}@{domain}>\r\nDATA\r\n"
+            );
+            exchange(&mut server, envelope.as_bytes(), 3).await?;
+            exchange(&mut server, &content, 1).await?;
+        }
+        exchange(&mut server, b"QUIT\r\n", 1).await
+    });
+    try_join_all(sessions).await.map(drop)
+}
+
+/// Writes `commands`, and reads this many positive replies.
+async fn exchange(
+    server: &mut BufReader<TcpStream>,
+    commands: &[u8],
+    mut replies: usize,
+) -> anyhow::Result<()> {
+    server.write_all(commands).await?;
+    while replies > 0 {
+        let mut line = String::new();
+        server.read_line(&mut line).await?;
+        ensure!(line.starts_with(['2', '3']), "the server replied {line:?}");
+        replies -= usize::from(line.get(3..4) != Some("-"));
+    }
+    Ok(())
+}
