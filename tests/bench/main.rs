@@ -7,11 +7,14 @@
 mod cell;
 mod distance;
 mod hosts;
+mod limits;
 mod postfix;
 mod probe;
+mod real_mail;
 mod report;
 mod run;
 mod scenarios;
+mod settings;
 mod sink;
 
 use std::path::{Path, PathBuf};
@@ -19,7 +22,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use clap::Parser;
+use clap::{Parser, Subcommand};
 use tests::Disk;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
@@ -32,6 +35,9 @@ const START: Duration = Duration::from_secs(60);
 /// Flags of `bench`.
 #[derive(Debug, Parser)]
 struct Args {
+    #[command(subcommand)]
+    other: Option<Other>,
+
     /// Fewer and shorter runs: for a first look, and not for figures.
     #[arg(long)]
     quick: bool,
@@ -49,6 +55,14 @@ struct Args {
     #[arg(long)]
     any_disk: bool,
 
+    /// Also run `real` and `campaign` with this other build of Postrider, in turns, and compare the two.
+    #[arg(long, value_name = "BINARY")]
+    before: Option<PathBuf>,
+
+    /// Only submit real mail to this port by SMTP. The benchmark starts itself so, as its loader.
+    #[arg(long, hide = true, num_args = 2, value_names = ["PORT", "MESSAGES"])]
+    submit: Vec<u16>,
+
     /// Runs of each scenario.
     #[arg(long, default_value_t = 3)]
     runs: usize,
@@ -56,6 +70,13 @@ struct Args {
     /// Where the systems keep their data while they run, and where the results go.
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
+}
+
+/// Benchmarks that do not compare with Postfix.
+#[derive(Debug, Subcommand)]
+enum Other {
+    /// Send against hidden limits, with and without learning.
+    Limits(limits::LimitsArgs),
 }
 
 #[tokio::main]
@@ -70,6 +91,12 @@ async fn main() -> ExitCode {
 }
 
 async fn bench(args: Args) -> anyhow::Result<()> {
+    if let Some(Other::Limits(args)) = &args.other {
+        return limits::run(args).await;
+    }
+    if let [port, messages] = args.submit[..] {
+        return real_mail::submit(port, messages.into()).await;
+    }
     let scenarios = Scenario::all(&args.only);
     if scenarios.contains(&Scenario::Cluster) && !args.any_disk && !Disk::is_possible() {
         bail!(
@@ -83,6 +110,7 @@ async fn bench(args: Args) -> anyhow::Result<()> {
         part: if args.quick { 4 } else { 1 },
         alone: args.alone,
         any_disk: args.any_disk,
+        before: args.before,
     };
     let mut table = Table::default();
     for scenario in scenarios {
@@ -91,7 +119,7 @@ async fn bench(args: Args) -> anyhow::Result<()> {
         // Store after each scenario, so that an interrupted run keeps its results.
         table.store(&args.dir.join("throughput.json"))?;
     }
-    println!("{table}");
+    println!("{table}{}", table.comparison());
     Ok(())
 }
 

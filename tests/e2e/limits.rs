@@ -1,14 +1,18 @@
 //! Rate limits, and fairness between classes, tenants and providers.
 
+mod a_busy_worker_keeps_sending;
 mod a_campaign_delays_no_other_tenant;
 mod a_provider_that_hangs_delays_no_other;
 mod a_rate_limited_lane_is_not_pulled;
 mod a_short_backlog_is_not_postponed;
 mod a_slow_provider_delays_no_other;
+mod hidden_limits_are_learned;
+mod limits_change_without_a_restart;
 mod limits_hold_when_redis_fails;
 mod other_mail_overtakes_a_queued_campaign;
 mod other_mail_overtakes_an_incoming_campaign;
 mod postponed_jobs_return_in_time;
+mod retry_makes_deferred_mail_due;
 mod urgent_mail_goes_first_across_sites;
 mod urgent_mail_goes_first_within_a_site;
 mod workers_back_off_from_a_refusing_provider;

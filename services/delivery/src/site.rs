@@ -12,6 +12,7 @@ pub(crate) mod misnamed;
 pub(crate) mod postponing;
 pub(crate) mod session_count;
 mod source_choice;
+mod worker_waits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,7 @@ use self::fair_queue::FairQueue;
 use self::postponing::{MinDelays, Postponing};
 use self::session_count::{ConnectLimit, SessionState, Sessions};
 use self::source_choice::SourceChoice;
+use self::worker_waits::Bottleneck;
 use crate::config::Transport;
 use crate::job::ActiveJob;
 use crate::job::window::Stay;
@@ -44,6 +46,7 @@ pub(crate) struct Site {
     arrived: Notify,
     /// Held by the session that waits for any of several sources.
     pub(crate) admission: tokio::sync::Mutex<()>,
+    transactional_arrived: Notify,
 }
 
 #[derive(Default)]
@@ -71,7 +74,7 @@ impl Site {
         let choice = SourceChoice::new(
             sources
                 .iter()
-                .map(|one| (one.weight, one.limits.messages_per_connection)),
+                .map(|one| (one.weight, one.limits().messages_per_connection())),
         );
         Self {
             route,
@@ -85,6 +88,7 @@ impl Site {
             }),
             arrived: Notify::new(),
             admission: tokio::sync::Mutex::default(),
+            transactional_arrived: Notify::new(),
         }
     }
 
@@ -99,8 +103,17 @@ impl Site {
 
     /// Queues a job.
     pub(crate) fn push_back(&self, active: ActiveJob) {
+        let class = active.job.class;
         self.lock().waiting.push(active, Instant::now());
         self.arrived.notify_one();
+        if class == Class::Transactional {
+            self.transactional_arrived.notify_one();
+        }
+    }
+
+    /// Waits until a transactional job is queued. Each job wakes one caller.
+    pub(crate) async fn transactional_job(&self) {
+        self.transactional_arrived.notified().await;
     }
 
     /// Puts a job back to the front: it was taken and nothing was sent.
@@ -170,10 +183,18 @@ impl Site {
         let mut state = self.lock();
         let (taken, oldest, now) = (state.taken, state.waiting.oldest(), Instant::now());
         state.postponing.measure(taken, now);
+        if state.sessions.measure_bottleneck(now) == Bottleneck::Worker {
+            state.postponing.start_over(now);
+        }
         let waiting = state.waiting.len();
         let needed = state.postponing.update_delay(oldest, waiting, now);
         let has_none_to_postpone = waiting > 0 && state.waiting.postponable() == 0;
         needed.filter(|_| !has_none_to_postpone)
+    }
+
+    /// Notes whether the site's rate is still growing fast.
+    pub(crate) fn set_growing(&self, is_growing: bool) {
+        self.lock().postponing.is_growing = is_growing;
     }
 
     /// The base delay for new jobs, if the site is known to be slow.
@@ -296,6 +317,12 @@ impl Site {
         sessions.connect_limit(self.max_connections(), Instant::now())
     }
 
+    /// Whether it has no jobs and no sessions.
+    pub(crate) fn is_idle(&self) -> bool {
+        let state = self.lock();
+        state.waiting.len() == 0 && state.sessions.is_unused(Instant::now())
+    }
+
     /// Whether the site can be removed: it has no jobs, no sessions, and no state that later jobs
     /// need.
     pub(crate) fn is_unused(&self) -> bool {
@@ -308,6 +335,10 @@ impl Site {
 impl Waiter for Site {
     fn next_class(&self) -> Option<Class> {
         self.lock().waiting.next_class()
+    }
+
+    fn skip_bulk(&self) {
+        self.lock().waiting.skip_bulk();
     }
 }
 

@@ -1,5 +1,6 @@
 //! The panels of each dashboard.
 
+mod limits;
 mod overview;
 mod sources;
 
@@ -86,7 +87,7 @@ fn providers() -> Dashboard {
         title: "Providers",
         about: "Does each mailbox provider accept our mail?",
         variables: vec![("provider", shown(&OUTCOMES))],
-        panels: vec![
+        panels: [
             Panel::lines(
                 "Delivered",
                 PER_SECOND,
@@ -131,7 +132,7 @@ fn providers() -> Dashboard {
                 COUNT,
                 of(&CONNECTIONS).sum(by),
                 name,
-                "SMTP connections of all workers. `delivery.providers` limits them.",
+                "SMTP connections of all workers. `postrider limit list` shows their limits.",
             ),
             Panel::lines(
                 "SMTP transaction time, p95",
@@ -140,7 +141,10 @@ fn providers() -> Dashboard {
                 name,
                 "A provider that answers slowly keeps connections busy.",
             ),
-        ],
+        ]
+        .into_iter()
+        .chain(limits::panels())
+        .collect(),
     }
 }
 

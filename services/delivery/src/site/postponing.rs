@@ -14,6 +14,9 @@
 //! plus a quarter (ADR 11). The speed is measured from the first seconds on, and corrected later. A site may also be
 //! slow for a few seconds only, for example after a worker died that had its connections. So at first many jobs
 //! return in a second, and the number halves each time that the waiting time doubles.
+//!
+//! A site is not slow if its jobs wait because the worker is short of CPU. Postponing them would leave the worker idle
+//! later (ADR 56).
 
 mod send_rate;
 
@@ -37,6 +40,12 @@ const MAX_DOUBLINGS: u32 = 7;
 const RETURN_RATE_FACTOR: f64 = 1.25;
 /// Jobs per second that return to a silent site. Also the initial minimum for a site that sends.
 const PROBE_RATE: f64 = 125.0;
+/// While a site's rate is still growing, its jobs return faster by this factor each second, for at most
+/// [`MAX_GROWTH_SECONDS`]. Otherwise a campaign would go on at the starting rate.
+const GROWTH_PER_SECOND: f64 = 1.2;
+const MAX_GROWTH_SECONDS: f64 = 30.0;
+/// A growing site needs about this many times as many jobs until the first ones return.
+const GROWING_CAPACITY_FACTOR: f64 = 4.0;
 /// The longest delay of a postponed job.
 const MAX_DELAY: Duration = Duration::from_secs(135 * 60);
 /// Jobs that would exceed [`MAX_DELAY`] return in groups of this size. A group shares a schedule
@@ -64,6 +73,8 @@ impl MinDelays {
 /// Tracks whether a site is slow, and when its postponed jobs return.
 #[derive(Debug, Default)]
 pub(crate) struct Postponing {
+    /// Whether the site is slow only because its rate is still growing.
+    pub(super) is_growing: bool,
     send_rate: SendRate,
     /// The return time for the next postponed bulk job.
     next_bulk: Option<Instant>,
@@ -84,6 +95,8 @@ pub(crate) struct Postponing {
     doublings: u32,
     last_doubled: Option<Instant>,
     slow_until: Option<Instant>,
+    /// Waiting before this time does not count against the site.
+    started_over_at: Option<Instant>,
 }
 
 impl Postponing {
@@ -95,6 +108,7 @@ impl Postponing {
         waiting: usize,
         now: Instant,
     ) -> Option<Duration> {
+        let oldest = oldest.and(oldest.max(self.started_over_at));
         let waited = oldest.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
         let known_delay = self.known_delay(now);
         // Postponed jobs count, too: the jobs that remain are new, so their age hides the backlog.
@@ -117,6 +131,13 @@ impl Postponing {
             self.last_doubled = Some(now);
         }
         Some(base)
+    }
+
+    /// Discards what was measured so far, because it shows the speed of the worker and not that of the site.
+    pub(crate) fn start_over(&mut self, now: Instant) {
+        self.send_rate.start_over();
+        self.started_over_at = Some(now);
+        self.slow_until = None;
     }
 
     /// The base delay for new jobs, or `None` if the site is not known to be slow.
@@ -161,7 +182,10 @@ impl Postponing {
             }
             _ => min_delay,
         };
-        let until = until.max(SLOW_AFTER * FORECAST_FACTOR);
+        let mut until = until.max(SLOW_AFTER * FORECAST_FACTOR);
+        if self.is_growing {
+            until = until.mul_f64(GROWING_CAPACITY_FACTOR);
+        }
         (self.send_rate.jobs_per_second() * RETURN_RATE_FACTOR * until.as_secs_f64()) as usize
     }
 
@@ -191,7 +215,11 @@ impl Postponing {
             .flatten()
             .fold(earliest, Instant::max);
         let delay = if turn - now < MAX_DELAY {
-            *next = Some(turn + interval);
+            let growing_for = match self.is_growing {
+                true => (turn - earliest).as_secs_f64().min(MAX_GROWTH_SECONDS),
+                false => 0.0,
+            };
+            *next = Some(turn + interval.div_f64(GROWTH_PER_SECOND.powf(growing_for)));
             backoff.max(turn - now)
         } else {
             *next = Some(now + MAX_DELAY);
