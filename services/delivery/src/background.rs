@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join4;
+use futures_util::future::join5;
 use model::{DirectoryRecord, Order};
 use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue, Untaken};
+use reputation::WarmUp;
 use runtime::{Shutdown, Tasks};
 
 use crate::settle::QUEUE_FLUSH_TIMEOUT;
@@ -28,6 +29,7 @@ pub(crate) struct QueueState {
     pub(crate) orders: Directory<Order>,
     /// The copies of what all workers have learned and counted.
     pub(crate) paths: Directory<throttle::State>,
+    pub(crate) warm_ups: Directory<WarmUp>,
     /// Counts the jobs in this worker's shared lanes that are not yet pulled.
     pub(crate) untaken: Untaken,
     /// Records the events of jobs. Its task ends when the last clone is dropped.
@@ -44,6 +46,7 @@ impl Background {
         let (directory, follow_directory) = queue.directory(api::read_record);
         let (orders, follow_orders) = queue.orders(api::read_order);
         let (paths, follow_paths) = queue.paths(|_, bytes| throttle::State::read(bytes));
+        let (warm_ups, follow_warm_ups) = queue.warm_ups(|_, bytes| WarmUp::decode(bytes));
         let members = Arc::new(queue.members());
         tasks.spawn_vital("record events", until(Shutdown::default(), record_events));
         tasks.spawn_vital("keep time", until(end.clone(), queue.keep_time()));
@@ -55,6 +58,7 @@ impl Background {
         tasks.spawn_vital("follow directory", until(end.clone(), follow_directory));
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
         tasks.spawn_vital("follow paths", until(end.clone(), follow_paths));
+        tasks.spawn_vital("follow warm-ups", until(end.clone(), follow_warm_ups));
         let (membership, leave) = (Arc::clone(&members), shutdown.clone());
         tasks.spawn_vital("keep membership", async move {
             until(leave, membership.keep()).await
@@ -64,6 +68,7 @@ impl Background {
             directory,
             orders,
             paths,
+            warm_ups,
             untaken: leases.untaken(),
             events,
         };
@@ -88,13 +93,14 @@ impl Background {
 }
 
 impl QueueState {
-    /// Waits until cancellations, the directory, orders and paths are loaded, or until `shutdown`.
+    /// Waits until cancellations, the directory, orders, paths and warm-ups are loaded, or until `shutdown`.
     pub(crate) async fn loaded(&self, shutdown: &Shutdown) {
-        let loading = join4(
+        let loading = join5(
             self.cancellations.loaded(),
             self.directory.loaded(),
             self.orders.loaded(),
             self.paths.loaded(),
+            self.warm_ups.loaded(),
         );
         tokio::select! {
             _ = loading => {}

@@ -217,7 +217,9 @@ fn outage(site: &Site) -> Option<String> {
 
 /// The limit that holds back a site, and its configured value.
 pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
-    let Some(source) = site.sources.iter().find(|source| source.outlet.works()) else {
+    // A warm source takes the mail above the caps of the others, so its limit counts.
+    let working = site.sources.iter().filter(|source| source.outlet.works());
+    let Some(source) = working.min_by_key(|source| source.is_warming_up()) else {
         return (Limit::Source, outage(site).unwrap_or_default());
     };
     let connections = || (Limit::Connections, site.max_connections().to_string());

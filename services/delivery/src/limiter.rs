@@ -5,6 +5,7 @@
 
 pub(crate) mod domains;
 mod listing;
+mod warm_ups;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -17,10 +18,12 @@ use model::{
 };
 use parking_lot::Mutex;
 use queue::{Derived, Directory};
+use reputation::WarmUp;
 use throttle::{Defaults, Limits, Origin, ProviderLimits, Scope, State, Throttle, Value};
 use tokio::sync::Notify;
 
 use self::domains::LimitedDomains;
+use self::warm_ups::WarmUps;
 use crate::config::{Config, LimitTable};
 
 /// How often copies are stored.
@@ -40,6 +43,7 @@ pub(crate) struct Limiter {
     table: Derived<DirectoryRecord, Table>,
     /// The providers that are built in or configured.
     known: BTreeSet<Provider>,
+    warm_ups: WarmUps,
     saved: Directory<State>,
     /// The states whose copy is still to be stored, by key.
     unsaved: Mutex<HashMap<String, State>>,
@@ -99,11 +103,12 @@ impl Table {
 }
 
 impl Limiter {
-    /// Follows `directory` and the `saved` copies. Both must be loaded.
+    /// Follows `directory`, the `saved` copies and the `warm_ups`. All must be loaded.
     pub(crate) fn new(
         config: &Config,
         directory: Directory<DirectoryRecord>,
         saved: Directory<State>,
+        warm_ups: Directory<WarmUp>,
         throttle: Throttle,
         clock: Arc<dyn Clock>,
     ) -> anyhow::Result<Self> {
@@ -121,6 +126,10 @@ impl Limiter {
                 Table::new(&defaults, &configured, directory)
             }),
             known: known.collect(),
+            warm_ups: WarmUps {
+                records: warm_ups,
+                configured: config.source.clone(),
+            },
             saved,
             unsaved: Mutex::default(),
             domains: LimitedDomains::new(throttle.clone()),
@@ -134,7 +143,8 @@ impl Limiter {
 
     /// The ceilings and starting values of `path`.
     pub(crate) fn of(&self, path: &Path) -> Limits {
-        self.table.get().of(&path.provider).into()
+        let limits = self.table.get().of(&path.provider).into();
+        self.warm_ups.apply(path, limits)
     }
 
     /// Whether refusals change the limits of `provider`.

@@ -273,6 +273,11 @@ fn sources(
     metrics::observe_sources(&deps.metrics, &sources);
     let (watching, until) = (Arc::clone(&sources).watch(), tasks.shutdown().token());
     tasks.spawn("watch sources", until.run_until_cancelled_owned(watching));
+    let (trials, until) = (
+        Arc::clone(&sources).answer_trials(deps.queue.clone()),
+        tasks.shutdown().token(),
+    );
+    tasks.spawn("try sources", until.run_until_cancelled_owned(trials));
     sources
 }
 
@@ -285,7 +290,10 @@ fn limiter(
 ) -> anyhow::Result<Arc<Limiter>> {
     let (directory, saved) = (queue_state.directory.clone(), queue_state.paths.clone());
     let (throttle, clock) = (deps.throttle.clone(), Arc::clone(&deps.clock));
-    let limiter = Arc::new(Limiter::new(config, directory, saved, throttle, clock)?);
+    let warm_ups = queue_state.warm_ups.clone();
+    let limiter = Arc::new(Limiter::new(
+        config, directory, saved, warm_ups, throttle, clock,
+    )?);
     limits::observe(&deps.metrics, &limiter);
     let (keeping, until) = (Arc::clone(&limiter).keep(), tasks.shutdown().token());
     tasks.spawn(

@@ -7,7 +7,6 @@ pub(crate) mod outages;
 pub(crate) mod outlet;
 pub(crate) mod pools;
 mod trial;
-pub(crate) mod warm_ups;
 
 use std::sync::Arc;
 

@@ -28,7 +28,11 @@ pub(super) fn describe(bottleneck: Bottleneck) -> (Limit, String) {
                 Window::Day => "d",
             };
             (
-                Limit::Cap,
+                if cap.is_warm_up {
+                    Limit::WarmUp
+                } else {
+                    Limit::Cap
+                },
                 format!("{}/{window}, until {until:.0}", cap.count),
             )
         }

@@ -55,6 +55,7 @@ fn name(limit: Limit) -> &'static str {
         }
         Limit::Connections | Limit::LearnedConnections => "connections",
         Limit::Source => "source",
+        Limit::WarmUp => "warm_up",
         Limit::CircuitBreaker => "circuit_breaker",
         // A worker cannot detect these limits.
         Limit::Unspecified | Limit::Provider | Limit::NoWorker | Limit::Suspended | Limit::Time => {

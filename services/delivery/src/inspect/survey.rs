@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use api::internal::{HeldJob, LimitedDomain, ProviderTraffic, Traffic, WorkerAnswer};
 use api::v1::Limit;
 use bytes::Bytes;
-use model::{Domain, Provider, Tenant, Timestamp};
+use model::{Class, Domain, Provider, Tenant, Timestamp};
 use prost::Message as _;
 use throttle::Scope;
 
@@ -38,6 +38,8 @@ struct ProviderRow {
     connections: u32,
     max_site_waiting: u64,
     limit: (Limit, String),
+    /// What warm-ups let that site send in a day: transactional mail, and bulk mail.
+    warm_up_per_day: [u64; 2],
     last: LastAttempts,
     limited_domains: Vec<LimitedDomain>,
 }
@@ -59,6 +61,8 @@ impl Survey {
         row.connections += connections;
         if waiting > row.max_site_waiting {
             (row.max_site_waiting, row.limit) = (waiting, limit);
+            let per_day = |class| site.warm_up_per_day(class).unwrap_or_default();
+            row.warm_up_per_day = [Class::Transactional, Class::Bulk].map(per_day);
         }
     }
 
@@ -179,6 +183,8 @@ fn provider_row((provider, row): (&Provider, &ProviderRow)) -> ProviderTraffic {
         delivered_at: row.last.delivered_at.map(api::timestamp_to_wire),
         failed_at: failure.map(|failure| api::timestamp_to_wire(failure.at)),
         failure: failure.map_or_else(String::new, |failure| failure.text.clone()),
+        warm_up_per_day: row.warm_up_per_day[0],
+        warm_up_bulk_per_day: row.warm_up_per_day[1],
         limited_domains: row.limited_domains.clone(),
         is_unreachable: failure.is_some_and(|failure| failure.is_unreachable),
     }

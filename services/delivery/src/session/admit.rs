@@ -40,12 +40,14 @@ pub(super) async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, S
     }
 }
 
-/// Asks for each source in turn, without waiting.
+/// Asks for each source in turn, without waiting. Those in warm-up go first, or they might never use their caps.
 async fn first_free(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
     let waiter: Arc<dyn Waiter> = site.clone();
     let mut asked = Vec::new();
     while site.has_waiting() {
-        let claim = site.claim(|number| !asked.contains(&number))?;
+        let is_new = |number| !asked.contains(&number);
+        let warming = site.claim(|number| is_new(number) && site.sources[number].is_warming_up());
+        let claim = warming.or_else(|| site.claim(is_new))?;
         asked.push(claim.number);
         let (path, limits) = (&claim.source().path, claim.source().limits());
         // Do not overtake sessions that wait for a token.

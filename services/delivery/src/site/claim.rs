@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::Path;
+use model::{Class, Path};
 use parking_lot::Mutex;
 use throttle::Limits;
 use tokio::time::Instant;
@@ -23,6 +23,11 @@ pub(crate) struct SiteSource {
 impl SiteSource {
     pub(crate) fn limits(&self) -> Limits {
         *self.limits.lock()
+    }
+
+    /// Whether it has a warm-up's cap at the site's provider.
+    pub(crate) fn is_warming_up(&self) -> bool {
+        self.limits().warm_up(Class::Bulk).is_some()
     }
 
     /// Returns whether they have changed.
@@ -70,6 +75,14 @@ impl Site {
             )
         });
         u32::try_from(weighted / heaviest).unwrap_or(u32::MAX)
+    }
+
+    /// The messages of `class` that the working sources may send in a day. `None` if one of them is warm.
+    pub(crate) fn warm_up_per_day(&self, class: Class) -> Option<u64> {
+        let working = self.sources.iter().filter(|one| one.outlet.works());
+        working
+            .map(|one| one.limits().warm_up(class).map(u64::from))
+            .sum()
     }
 
     /// Each source with its open connections.

@@ -133,9 +133,14 @@ impl Messages for MessagesService {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
         let wants_warm_ups =
             request.get_ref().kinds == [i32::from(api::v1::EventKind::WarmUpChanged)];
-        let tenant = match wants_warm_ups {
-            true => Caller::of(&request).check_admin().map(|()| None)?,
-            false => Some(tenant_of(&request)?),
+        let tenant = match Caller::of(&request) {
+            caller if wants_warm_ups => caller.check_admin().map(|()| None)?,
+            Caller::Admin => {
+                let problem =
+                    "the admin key can watch only the kind warm_up_changed; use a tenant's API key";
+                return Err(status(Code::PermissionDenied, "TENANT_KEY_NEEDED", problem));
+            }
+            Caller::Tenant(_) | Caller::Nobody => Some(tenant_of(&request)?),
         };
         let request = request.into_inner();
         let until_now = request.until_now;

@@ -34,12 +34,15 @@ use crate::config::Config;
 
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
-/// The services that also accept the admin key.
-const ADMIN: [&str; 4] = [
+/// The services and methods that also accept the admin key.
+const ADMIN: [&str; 7] = [
     "/postrider.v1.Admin/",
+    "/postrider.v1.Limits/",
+    "/postrider.v1.Messages/Watch",
     "/postrider.v1.Operations/",
     "/postrider.v1.Sources/",
     "/postrider.v1.Suppressions/",
+    "/postrider.v1.WarmUps/",
 ];
 const REFLECTION: &str = "/grpc.reflection.";
 /// The maximum bytes of a request other than a tenant's submission or import, with and without an

@@ -233,6 +233,10 @@ impl Case<'_> {
                 format!("The end of a pause, because {name} has refused mail for our pace; {detail}."),
                 "Sending resumes when a probe is accepted. `postrider limit list` shows the reply.".to_owned(),
             ),
+            Limit::WarmUp => (
+                format!("Room under the cap of a new address: its warm-up at {name} allows {detail}."),
+                "The cap rises after each good day. To send more now, add a warm source or a relay to the pool.".to_owned(),
+            ),
             Limit::Cap => (
                 format!("Room under a cap: mail to {name} has reached {detail}."),
                 raise("rate"),

@@ -227,6 +227,8 @@ fn merge(providers: &mut HashMap<String, ProviderTraffic>, report: ProviderTraff
     };
     if report.waiting > known.waiting {
         (known.limit, known.detail) = (report.limit, report.detail);
+        known.warm_up_per_day = report.warm_up_per_day;
+        known.warm_up_bulk_per_day = report.warm_up_bulk_per_day;
     }
     known.limited_domains.extend(report.limited_domains);
     known.waiting += report.waiting;

@@ -321,7 +321,7 @@ fn limit(
     match provider.limit() {
         Limit::CircuitBreaker => (refusal(provider), provider.failure.clone()),
         Limit::Source => (Limit::Source, provider.detail.clone()),
-        limit @ (Limit::Paused | Limit::Cap) => (limit, provider.detail.clone()),
+        limit @ (Limit::Paused | Limit::Cap | Limit::WarmUp) => (limit, provider.detail.clone()),
         _ if is_refused => (refusal(provider), provider.failure.clone()),
         Limit::Unspecified => nothing,
         limit => (limit, provider.detail.clone()),

@@ -64,7 +64,7 @@ fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
         let oldest = row.oldest.as_ref().and_then(api::timestamp_from_wire);
         let tone = match row.limit() {
             Limit::Unspecified | Limit::Time => Tone::Plain,
-            Limit::Rate | Limit::Connections | Limit::Suspended => Tone::Warning,
+            Limit::Rate | Limit::Connections | Limit::Suspended | Limit::WarmUp => Tone::Warning,
             Limit::LearnedRate | Limit::LearnedConnections | Limit::Cap | Limit::SendingDomain => {
                 Tone::Warning
             }
@@ -109,6 +109,7 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
         Limit::LearnedRate => with("the learned rate"),
         Limit::LearnedConnections => with("the learned connection limit"),
         Limit::Paused => with("paused after refusals"),
+        Limit::WarmUp => with("warm-up"),
         Limit::Cap => with("our cap"),
         Limit::SendingDomain => with("the limit for a sending domain"),
         Limit::CircuitBreaker => {

@@ -6,11 +6,11 @@ use reputation::{OTHER_PROVIDERS, Schedule, WarmUp, provider_group};
 use throttle::Limits;
 
 /// All warm-ups, in this worker's memory.
-pub(crate) struct WarmUps {
+pub(super) struct WarmUps {
     /// By the name of the source.
-    pub(crate) records: Directory<WarmUp>,
+    pub(super) records: Directory<WarmUp>,
     /// `delivery.source`: the name that the source `default` has in paths.
-    pub(crate) configured: Source,
+    pub(super) configured: Source,
 }
 
 impl WarmUps {
@@ -28,7 +28,7 @@ impl WarmUps {
     }
 
     /// Adds the cap of `path` to its `limits`.
-    pub(crate) fn apply(&self, path: &Path, limits: Limits) -> Limits {
+    pub(super) fn apply(&self, path: &Path, limits: Limits) -> Limits {
         match (self.cap(path), provider_group(&path.provider)) {
             (None, _) => limits,
             (Some(cap), group) if group != path.provider.as_str() => {
