@@ -71,10 +71,14 @@ workflows: ## Check the GitHub Actions workflows
 	.tools/bin/actionlint .github/workflows/*.yaml
 
 ##@ Update generated files
-.PHONY: config-reference dashboards proto-baseline screenshot
+.PHONY: config-reference openapi dashboards proto-baseline screenshot
 
 config-reference: build ## Write docs/config.md from the configuration types
 	target/debug/postrider config-reference > docs/config.md
+
+openapi: ## Write docs/openapi.json from the protos and the HTTP routes
+	cargo build --quiet $(SHARED_BUILD) --bin xtask
+	target/debug/xtask
 
 dashboards: ## Write docs/metrics.md, the dashboards, the alerts and the runbooks
 	cargo build --quiet $(SHARED_BUILD) --bin xtask
@@ -89,7 +93,7 @@ proto-baseline: ## Make today's protos the baseline of `make proto`
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
 ##@ Longer tests
-.PHONY: proof sabotage powercut peers clients observe-test collector-test corpus fuzz
+.PHONY: proof sabotage powercut peers clients openapi-test observe-test collector-test corpus fuzz
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -137,6 +141,11 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 	@deploy/tools.sh clients
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
+
+# EXAMPLES changes the number of generated requests, which is 25 for each route.
+openapi-test: tools build ## Validate the OpenAPI document, and fuzz the HTTP API with it
+	@deploy/tools.sh schemathesis
+	@tests/scripts/with-trial.sh tests/scripts/openapi.sh
 
 observe-test: tools ## Run every dashboard query and alert against a real Prometheus
 	@deploy/tools.sh observe

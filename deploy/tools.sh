@@ -13,6 +13,7 @@
 #   fuzz           cargo-fuzz
 #   image          buildah
 #   observe        Prometheus
+#   schemathesis   schemathesis and openapi-spec-validator
 #   tokio-console  tokio-console
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -21,6 +22,7 @@ NATS_VERSION=2.15.1
 COLLECTOR_VERSION=v0.165.0
 DJANGO_VERSION=5.2
 NODEMAILER_VERSION=7
+SCHEMATHESIS_VERSION=4.32.5
 tools=.tools/bin
 
 fail() {
@@ -64,6 +66,15 @@ from_conda() {
 prebuilt() {
     if [ -x "$tools/$1" ]; then return; fi
     if has "$1"; then ln -sf "$(command -v "$1")" "$tools/$1"; else "$2" "$1" "$3"; fi
+}
+
+# Installs the PyPI packages $2... into the virtual environment .tools/$1.
+python_environment() {
+    if [ -e ".tools/$1/installed" ]; then return; fi
+    echo "installing ${*:2} from PyPI into .tools/$1" >&2
+    python3 -m venv ".tools/$1"
+    ".tools/$1/bin/python" -m pip install --quiet --disable-pip-version-check "${@:2}"
+    touch ".tools/$1/installed"
 }
 
 servers() {
@@ -123,7 +134,6 @@ cluster() {
         go mod download "$module"
         install -m 644 "$(go env GOMODCACHE)/$module/$definitions" .tools/kinds
     done <<END
-sigs.k8s.io/gateway-api@v1.6.3 config/crd/standard/gateway.networking.k8s.io_grpcroutes.yaml
 sigs.k8s.io/gateway-api@v1.6.3 config/crd/standard/gateway.networking.k8s.io_httproutes.yaml
 github.com/prometheus-operator/prometheus-operator@v0.93.0 example/prometheus-operator-crd/monitoring.coreos.com_podmonitors.yaml
 github.com/prometheus-operator/prometheus-operator@v0.93.0 example/prometheus-operator-crd/monitoring.coreos.com_prometheusrules.yaml
@@ -149,6 +159,7 @@ bench) [ -x /usr/sbin/smtp-source ] || from_debian postfix ;;
 clients | cluster | collector | fuzz) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
+schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;
 tokio-console) has tokio-console || [ -x "$tools/tokio-console" ] || cargo install --quiet --locked --root .tools tokio-console ;;
 *) fail "unknown tool \"$1\": the names are listed at the top of $0" ;;
 esac

@@ -146,7 +146,7 @@ networkPolicy:
   from: []               # other allowed clients: monitoring, the nodes of workers with hostNetwork
   metricsFrom: []        # if set, only these clients reach the health port, whose metrics name tenants. List Prometheus, and KEDA if you use it
 
-# The API through a Gateway that terminates TLS.
+# The API, by HTTP and gRPC, through a Gateway that terminates TLS.
 gateway:
   enabled: false
   parentRefs: []         # - { name: public, namespace: gateways }

@@ -28,6 +28,12 @@ pub(crate) const TO_UNKEYED: RatioNames = RatioNames {
     cpu: "times_unkeyed_cpu",
 };
 
+/// Calls by HTTP, compared with calls by gRPC.
+pub(crate) const TO_GRPC: RatioNames = RatioNames {
+    rate: "part_of_grpc_msgs_per_s",
+    cpu: "times_grpc_cpu",
+};
+
 /// One row of the table: the results of one system in one scenario.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {

@@ -2,6 +2,7 @@
 
 mod burst;
 mod domains;
+mod http;
 mod idle;
 mod ingest;
 mod scale;
@@ -38,6 +39,8 @@ pub(crate) enum Scenario {
     Idle,
     /// Accepting alone: by stream and by batch, in three sizes.
     Ingest,
+    /// Accepting alone: single calls by HTTP and by gRPC.
+    Http,
     /// One worker, two and four, against exchangers far away.
     Scale,
     /// The same mail with DKIM signatures and without.
@@ -64,6 +67,7 @@ impl Scenario {
             Self::Burst => burst::run(bench, table).await,
             Self::Idle => idle::run(bench, table).await,
             Self::Ingest => ingest::run(bench, table).await,
+            Self::Http => http::run(bench, table).await,
             Self::Scale => scale::run(bench, table).await,
             Self::Signatures => signatures::run(bench, table).await,
             Self::Telemetry => telemetry::run(bench, table).await,

@@ -2,6 +2,7 @@
 
 mod faults;
 mod feedback;
+mod http;
 mod limits;
 mod operate;
 mod send;

@@ -2,9 +2,11 @@
 
 pub(crate) mod api;
 pub(crate) mod assault;
+mod assault_by_http;
 mod assault_by_smtp;
 pub(crate) mod dialogue;
 pub(crate) mod health_port;
+pub(crate) mod http;
 pub(crate) mod streamed;
 pub(crate) mod stubborn;
 pub(crate) mod verbs;

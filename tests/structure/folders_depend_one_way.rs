@@ -21,10 +21,11 @@ const INGEST: Arrows = &[
     ("access",      "config refusal"),
     ("accept",      "config refusal metrics content access"),
     ("grpc",        "config refusal access accept"),
+    ("http",        "refusal accept grpc"),
     ("smtp",        "config refusal content access accept"),
     ("bounce_mail", "refusal content accept"),
     ("control",     "config refusal access"),
-    ("service",     "config metrics access accept grpc smtp bounce_mail control"),
+    ("service",     "config metrics access accept grpc http smtp bounce_mail control"),
 ];
 
 #[rustfmt::skip]

@@ -1,4 +1,5 @@
-//! `make dashboards`: writes the catalogue of metrics, the dashboards, the alerts and their runbooks into the checkout.
+//! `make dashboards` and `make openapi`: writes the catalogue of metrics, the dashboards, the alerts, their runbooks and
+//! the OpenAPI document into the checkout.
 
 use std::path::Path;
 
@@ -14,5 +15,6 @@ fn main() -> anyhow::Result<()> {
     for (path, text) in xtask::observe::files() {
         std::fs::write(checkout.join(&path), text).with_context(|| format!("write {path}"))?;
     }
-    Ok(())
+    let openapi = checkout.join(xtask::OPENAPI);
+    std::fs::write(openapi, xtask::openapi()).context("write the OpenAPI document")
 }

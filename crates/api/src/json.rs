@@ -11,7 +11,8 @@
 //! | message that is not set | `null` |
 //!
 //! Output has every field, except the unused members of a `oneof`. Input may leave fields out, and may also use the
-//! standard mapping of protobuf (`messageId`, `"CLASS_BULK"`, integers as strings).
+//! standard mapping of protobuf (`messageId`, `"CLASS_BULK"`, integers as strings). It may give one
+//! string or enum value in place of a list, and the fields of `SubmitRequest.parts` at the top level of the request.
 
 use std::sync::LazyLock;
 
@@ -24,6 +25,9 @@ use serde_json::Value;
 
 /// Errors may quote the input, so their text is cut off.
 const MAX_PROBLEM_CHARS: usize = 400;
+
+/// Input has the fields of this field's message in the enclosing object.
+const INLINED: &str = "postrider.v1.SubmitRequest.parts";
 
 const OUTPUT: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
@@ -59,12 +63,15 @@ impl JsonError {
 
 /// Converts a message of [`crate::v1`] to a JSON object. Fails if a timestamp or a duration is out of range.
 pub fn to_json<M: Name>(message: &M) -> Result<Value, JsonError> {
-    let descriptor = descriptor::<M>()?;
-    let mut dynamic = DynamicMessage::new(descriptor.clone());
-    dynamic.transcode_from(message).map_err(JsonError::new)?;
+    write_message(&descriptor::<M>()?, &message.encode_to_vec())
+}
+
+/// Like [`to_json`], for a message in the wire format.
+pub fn write_message(descriptor: &MessageDescriptor, wire: &[u8]) -> Result<Value, JsonError> {
+    let dynamic = DynamicMessage::decode(descriptor.clone(), wire).map_err(JsonError::new)?;
     let json = dynamic.serialize_with_options(serde_json::value::Serializer, &OUTPUT);
     let mut json = json.map_err(JsonError::new)?;
-    restyle(&descriptor, &mut json);
+    restyle(descriptor, &mut json);
     Ok(json)
 }
 
@@ -80,21 +87,37 @@ pub fn short(name: &str, prefix: &str) -> String {
     name.to_ascii_lowercase()
 }
 
-fn descriptor<M: Name>() -> Result<MessageDescriptor, JsonError> {
+/// The descriptors of the public API.
+pub fn descriptors() -> &'static DescriptorPool {
     static POOL: LazyLock<DescriptorPool> =
         LazyLock::new(|| DescriptorPool::decode(crate::DESCRIPTORS).unwrap_or_default());
+    &POOL
+}
+
+/// The fields that input has at the top level of `message`.
+pub fn input_fields(message: &MessageDescriptor) -> Vec<FieldDescriptor> {
+    let (inlined, own): (Vec<_>, Vec<_>) =
+        message.fields().partition(|it| it.full_name() == INLINED);
+    let inner = inlined
+        .iter()
+        .filter_map(|it| it.kind().as_message().map(input_fields));
+    inner.flatten().chain(own).collect()
+}
+
+fn descriptor<M: Name>() -> Result<MessageDescriptor, JsonError> {
     let name = M::full_name();
-    POOL.get_message_by_name(&name)
+    descriptors()
+        .get_message_by_name(&name)
         .ok_or_else(|| JsonError::new(format!("{name} is not a message of the public API")))
 }
 
 /// Whether JSON has the message as an object with its fields. Maps and well-known types have their own forms.
-fn is_plain(message: &MessageDescriptor) -> bool {
+pub fn is_plain(message: &MessageDescriptor) -> bool {
     !message.is_map_entry() && message.package_name() != "google.protobuf"
 }
 
 /// "bulk" for `CLASS_BULK`. `None` for `CLASS_UNSPECIFIED`.
-fn short_name(value: &EnumValueDescriptor) -> Option<String> {
+pub fn short_name(value: &EnumValueDescriptor) -> Option<String> {
     let unspecified = value.parent_enum().default_value();
     let prefix = unspecified.name().trim_end_matches("UNSPECIFIED");
     (*value != unspecified).then(|| short(value.name(), prefix))
@@ -126,53 +149,118 @@ fn restyle(message: &MessageDescriptor, json: &mut Value) {
     }
 }
 
-/// Reads field by field, so that an error can name its field.
-fn read_message(descriptor: &MessageDescriptor, json: Value) -> Result<DynamicMessage, JsonError> {
+/// Like [`from_json`], for a message that is known only by its descriptor. Reads field by field, so that an error can
+/// name its field.
+pub fn read_message(
+    descriptor: &MessageDescriptor,
+    json: Value,
+) -> Result<DynamicMessage, JsonError> {
     let Value::Object(object) = json else {
         return Err(JsonError::new("must be an object"));
     };
     let mut message = DynamicMessage::new(descriptor.clone());
     for (name, json) in object {
-        let field = find_field(descriptor, &name)?;
+        let (parent, field) = find_field(descriptor, &name)?;
         let Some(value) = read_field(&field, json).map_err(|error| error.within(&name))? else {
             continue;
         };
-        if let Some(oneof) = field.containing_oneof()
+        let member = parent.as_ref().unwrap_or(&field);
+        if let Some(oneof) = member.containing_oneof()
             && let Some(other) = oneof.fields().find(|other| message.has_field(other))
+            && Some(&other) != parent.as_ref()
         {
-            let problem = format!("cannot be combined with {}; give only one", other.name());
+            let other = match other.full_name() {
+                INLINED => "the parts of a message, such as from and to",
+                _ => other.name(),
+            };
+            let problem = format!("cannot be combined with {other}; give only one");
             return Err(JsonError::new(problem).within(&name));
         }
-        message.set_field(&field, value);
+        match parent.and_then(|parent| message.get_field_mut(&parent).as_message_mut()) {
+            Some(inlined) => inlined.set_field(&field, value),
+            None => message.set_field(&field, value),
+        }
     }
     Ok(message)
 }
 
-fn find_field(message: &MessageDescriptor, name: &str) -> Result<FieldDescriptor, JsonError> {
-    let field = message.get_field_by_name(name);
-    let field = field.or_else(|| message.get_field_by_json_name(name));
-    field.ok_or_else(|| {
-        let known: Vec<String> = message.fields().map(|it| it.name().to_owned()).collect();
-        let known = known.join(", ");
-        JsonError::new(format!("unknown field \"{name:.64}\"; use one of: {known}"))
+/// The field with this name, after the field that contains it if that is [`INLINED`].
+fn find_field(
+    message: &MessageDescriptor,
+    name: &str,
+) -> Result<(Option<FieldDescriptor>, FieldDescriptor), JsonError> {
+    let find = |message: &MessageDescriptor| {
+        let field = message.get_field_by_name(name);
+        field.or_else(|| message.get_field_by_json_name(name))
+    };
+    let inlined = || {
+        let parent = message.fields().find(|it| it.full_name() == INLINED)?;
+        let field = find(parent.kind().as_message()?)?;
+        Some((Some(parent), field))
+    };
+    let found = find(message).map(|field| (None, field)).or_else(inlined);
+    found.ok_or_else(|| {
+        let known = input_fields(message);
+        let known: Vec<&str> = known.iter().map(FieldDescriptor::name).collect();
+        let remedy = match known.is_empty() {
+            true => "remove it".to_owned(),
+            false => format!("use one of: {}", known.join(", ")),
+        };
+        JsonError::new(format!("unknown field \"{name:.64}\"; {remedy}"))
     })
 }
 
 /// The value of a field, or `None` if the field stays unset.
 fn read_field(field: &FieldDescriptor, json: Value) -> Result<Option<Field>, JsonError> {
+    let wrong = || JsonError::new(format!("must be {}", expected(&field.kind())));
     match field.kind() {
         _ if json.is_null() => Ok(None),
         Kind::Enum(values) => read_items(field, json, |item| read_enum(&values, &item)).map(Some),
+        Kind::String => {
+            let read = |item| match item {
+                Value::String(text) => Ok(Field::String(text)),
+                _ => Err(wrong()),
+            };
+            read_items(field, json, read).map(Some)
+        }
         Kind::Message(inner) if is_plain(&inner) => {
             let read = |item| read_message(&inner, item).map(Field::Message);
             read_items(field, json, read).map(Some)
         }
+        _ if field.is_list() && !json.is_array() => Err(JsonError::new("must be an array")),
         _ => {
             let alone = Value::from_iter([(field.name(), json)]);
             let message = DynamicMessage::deserialize(field.parent_message().clone(), alone);
-            Ok(message.map_err(JsonError::new)?.take_field(field))
+            Ok(message.map_err(|_| wrong())?.take_field(field))
         }
     }
+}
+
+/// What a value of this kind looks like.
+fn expected(kind: &Kind) -> String {
+    let text = match kind {
+        Kind::String | Kind::Enum(_) => "a string",
+        Kind::Bytes => "a string in base64",
+        Kind::Bool => "true or false",
+        Kind::Float | Kind::Double => "a number",
+        Kind::Uint32 | Kind::Fixed32 => "an integer from 0 to 4294967295",
+        Kind::Uint64 | Kind::Fixed64 => "an integer, 0 or more",
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => "an integer of 32 bits",
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => "an integer",
+        Kind::Message(map) if map.is_map_entry() => {
+            let value = expected(&map.map_entry_value_field().kind());
+            return format!("an object in which each value is {value}");
+        }
+        Kind::Message(message) => match message.name() {
+            "Timestamp" => "a time such as \"2026-01-31T12:00:00Z\" (RFC 3339)",
+            "Duration" => "a number of seconds such as \"3600s\"",
+            _ => {
+                let names = message.fields().map(|it| it.name().to_owned());
+                return format!("an object with {}", names.collect::<Vec<_>>().join(", "));
+            }
+        },
+    };
+    text.to_owned()
 }
 
 /// Reads the one value of a field, or all values of a repeated field.
@@ -187,7 +275,15 @@ fn read_items(
             .map(|(index, item)| read(item).map_err(|error| error.within(&format!("[{index}]"))))
             .collect::<Result<_, _>>()
             .map(Field::List),
-        _ => Err(JsonError::new("must be an array")),
+        item @ Value::String(_) if field.kind().as_message().is_none() => {
+            Ok(Field::List(vec![read(item)?]))
+        }
+        _ => {
+            let item = expected(&field.kind());
+            Err(JsonError::new(format!(
+                "must be an array in which each item is {item}"
+            )))
+        }
     }
 }
 

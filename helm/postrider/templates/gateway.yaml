@@ -1,7 +1,8 @@
 {{- if .Values.gateway.enabled }}
 {{- $name := printf "%s-ingest" (include "postrider.fullname" .) }}
+# One route for HTTP and gRPC: a Gateway need not accept an HTTPRoute and a GRPCRoute for the same host.
 apiVersion: gateway.networking.k8s.io/v1
-kind: GRPCRoute
+kind: HTTPRoute
 metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace }}
@@ -18,4 +19,6 @@ spec:
     - backendRefs:
         - name: {{ $name }}
           port: 50051
+      # Streams of events have no end.
+      timeouts: { request: 0s }
 {{- end }}

@@ -6,14 +6,14 @@ mod bounds;
 pub(crate) mod copy_memory;
 pub(crate) mod draft;
 mod failures;
-mod idempotency;
+pub(crate) mod idempotency;
 pub(crate) mod lane_chooser;
 pub(crate) mod large_bodies;
 pub(crate) mod origin;
 mod published;
 pub(crate) mod quotas;
 pub(crate) mod readiness;
-mod recipients;
+pub(crate) mod recipients;
 mod screening;
 mod suppressed;
 

@@ -21,7 +21,7 @@ pub use self::tls::{RawTls, Tls};
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawConfig {
-    /// Address and port of the gRPC API. Port 0 selects a free port.
+    /// Address and port of the API, for HTTP and gRPC. Port 0 selects a free port.
     pub listen: String,
     /// API keys of tenants, in addition to those from `postrider key create`. Each has all scopes for its tenant.
     pub api_keys: Vec<RawApiKey>,
@@ -134,7 +134,7 @@ pub type ApiKeys = HashMap<[u8; 32], Tenant>;
 /// The validated configuration of ingest.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The address of the gRPC API.
+    /// The address of the API.
     pub listen: SocketAddr,
     /// The API keys in the configuration.
     pub api_keys: ApiKeys,

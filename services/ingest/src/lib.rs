@@ -1,10 +1,10 @@
-//! Ingest: accepts messages over gRPC and SMTP, stores them durably, and reports what happened to them.
+//! Ingest: accepts messages over gRPC, HTTP and SMTP, stores them durably, and reports what happened to them.
 //!
 //! Owns the public API. Never decides when or where a job is sent.
 //!
 //! The path of a message:
 //!
-//! 1. `grpc` or `smtp` receives it.
+//! 1. `grpc` or `smtp` receives it. `http` turns a request in JSON into a gRPC call.
 //! 2. `access` authenticates the client, and reserves memory.
 //! 3. `content` composes or repairs the MIME message.
 //! 4. `accept` checks domains, quotas and suppressions, and stores a job for each recipient.
@@ -25,6 +25,7 @@ pub mod config;
 mod content;
 mod control;
 mod grpc;
+mod http;
 pub mod metrics;
 mod refusal;
 mod service;
@@ -33,4 +34,5 @@ mod smtp;
 pub use access::certificate::check_certificate;
 pub use control::admin::{DomainDeps, Publishing};
 pub use control::suppressions::SuppressionDeps;
+pub use http::openapi;
 pub use service::{Deps, Ingest};

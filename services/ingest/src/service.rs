@@ -95,7 +95,7 @@ impl Ingest {
         })
     }
 
-    /// The address of the gRPC API.
+    /// The address of the API.
     pub fn local_addr(&self) -> anyhow::Result<SocketAddr> {
         self.listener
             .local_addr()
@@ -137,7 +137,9 @@ impl Ingest {
                 () = end.requested() => {}
             }
         });
-        let tls = certificate.as_ref().map(|one| one.server(&["h2"]));
+        let tls = certificate
+            .as_ref()
+            .map(|one| one.server(&["h2", "http/1.1"]));
         if let Some(certificate) = certificate {
             let following = tasks.shutdown().token();
             let following = following.run_until_cancelled_owned(certificate.follow());
@@ -162,7 +164,7 @@ impl Ingest {
 
 /// The running services that the listeners pass calls to.
 struct Services {
-    /// All gRPC services, behind admission.
+    /// All gRPC services, behind admission, and their HTTP routes.
     routes: Router,
     /// Accepts messages for both protocols.
     agent: SubmissionAgent,
@@ -226,7 +228,7 @@ async fn start_services(
         .add_service(SuppressionsServer::new(suppressions));
     let admit = axum::middleware::from_fn_with_state(state, admission::admit);
     Ok(Services {
-        routes: services.prepare().into_axum_router().layer(admit),
+        routes: crate::http::beside(services.prepare().into_axum_router().layer(admit)),
         agent,
         keys,
     })

@@ -1,4 +1,4 @@
-//! Hostile clients attack ingest by gRPC and SMTP, with and without an API key. Ingest stays within
+//! Hostile clients attack ingest by gRPC, HTTP and SMTP, with and without an API key. Ingest stays within
 //! its memory limit, and answers other tenants in time.
 
 use std::time::Duration;
@@ -64,6 +64,24 @@ async fn long_lists_and_smtp_do_not_exhaust_memory() -> anyhow::Result<()> {
     );
     let assault = Assault::begin_with_lists(&url, key, CONNECTIONS, smtp)?;
     let waited = latency(&cluster.api(1)?, time).await?;
+    drop(assault);
+    let peak = peak(&cluster)?;
+    println!("p95 {waited:.3} s under attack; ingest took {peak:.0} MiB");
+    ensure!(peak < MEMORY, "ingest took {peak:.0} MiB");
+    cluster.finish().await
+}
+
+/// Latency is not measured here either.
+#[tokio::test]
+async fn http_clients_do_not_exhaust_memory() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).tenant("globex").saying_anything();
+    let cluster = setup.start_with(0).await?;
+    let time = Duration::from_secs(number("POSTRIDER_TEST_ASSAULT").unwrap_or(SHORT));
+    let other = cluster.api(1)?;
+    // Until its first call, a connection is one of the many without a key, and can be evicted.
+    other.submit(letter("ann@gmail.example")).await?;
+    let assault = Assault::begin_by_http(&cluster.url()?, cluster.key(0)?)?;
+    let waited = latency(&other, time).await?;
     drop(assault);
     let peak = peak(&cluster)?;
     println!("p95 {waited:.3} s under attack; ingest took {peak:.0} MiB");

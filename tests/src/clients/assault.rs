@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 use tonic::transport::{Channel, Endpoint};
 
-use super::assault_by_smtp;
+use super::{assault_by_http, assault_by_smtp};
 
 /// Calls that one connection makes at once.
 const CALLS: usize = 64;
@@ -190,6 +190,14 @@ impl Assault {
             }
         });
         strike_with(&runtime, attacks()?, url, key, connections)?;
+        Ok(Self(Some(runtime)))
+    }
+
+    /// Attacks it over HTTP/1.1.
+    pub fn begin_by_http(url: &str, key: &str) -> anyhow::Result<Self> {
+        let runtime = background()?;
+        let address = url.trim_start_matches("http://").to_owned();
+        runtime.spawn(assault_by_http::strike(address, key.to_owned(), KEPT_OPEN));
         Ok(Self(Some(runtime)))
     }
 

@@ -9,6 +9,7 @@ use telemetry::Traces;
 
 use super::Acceptor;
 use super::origin::Origin;
+use super::recipients::default_recipients;
 use crate::access::memory::Permit;
 use crate::metrics::Tally;
 use crate::refusal::{Reason, Refusal};
@@ -32,7 +33,7 @@ impl SubmissionAgent {
     pub(crate) async fn accept(
         &self,
         tenant: &Tenant,
-        request: SubmitRequest,
+        mut request: SubmitRequest,
         origin: Origin,
         memory: Option<Permit>,
     ) -> Result<SubmitResponse, Refusal> {
@@ -41,6 +42,7 @@ impl SubmissionAgent {
         let span = self.traces.begin("submit", self.traceparent.as_deref());
         let accepting = async move {
             let _permit = memory;
+            default_recipients(&mut request);
             let mut submission = tally.begin(&request);
             let answer = acceptor
                 .accept(&tenant, request, origin, &mut submission)

@@ -18,7 +18,7 @@ use super::recipients::{RequestedRecipients, recipients};
 use crate::config::Config;
 use crate::content::CheckedContent;
 use crate::content::bulk::BulkMarks;
-use crate::content::compose::{compose, to_field};
+use crate::content::compose::compose;
 use crate::content::raw::{Dated, canonicalise};
 use crate::refusal::Refusal;
 use crate::refusal::violations::{Violations, quoted, read_time};
@@ -89,7 +89,11 @@ impl Draft {
             .as_ref()
             .map_or_else(MessageId::fresh, |key| key.message_id(tenant));
         let mut class = class(request.class, &mut violations);
-        let (recipients, requested) = recipients(&request.recipients, &mut violations);
+        let parts = match &request.content {
+            Some(Content::Parts(parts)) => Some(parts),
+            Some(Content::Raw(_)) | None => None,
+        };
+        let (recipients, requested) = recipients(&request.recipients, parts, &mut violations);
         let mut labels = labels(
             request.tags,
             request.campaign,
@@ -192,7 +196,9 @@ impl Draft {
 
     /// Builds the job for one recipient. `content` is the stored content of this draft.
     pub(crate) fn job(&self, recipient: &Address, content: &StoredContent) -> Job {
-        let to = self.individual_to.then(|| to_field(recipient));
+        let to = self
+            .individual_to
+            .then(|| self.requested.to_field(recipient));
         let recipient_header = Bytes::from(to.unwrap_or_default());
         Job {
             id: self.job_id(recipient),
@@ -338,7 +344,10 @@ fn content(
 ) -> Option<CheckedContent> {
     let (field, checked) = match content {
         None => {
-            violations.add("content", "is missing; give either raw or parts");
+            violations.add(
+                "content",
+                "is missing; give either raw or parts (from, to, subject, text)",
+            );
             return None;
         }
         Some(Content::Raw(raw)) => {

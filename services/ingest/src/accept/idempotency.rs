@@ -14,7 +14,7 @@ use crate::content::raw::{fields, is, value, with_repaired_lines};
 use crate::refusal::violations::Violations;
 
 /// The maximum length of a key.
-const KEY_LIMIT: usize = 256;
+pub(crate) const KEY_LIMIT: usize = 256;
 /// The header fields of a raw message that count for its fingerprint. Others, such as Date and
 /// Message-ID, may be generated again when a client retries.
 const STABLE_FIELDS: [&str; 8] = [

@@ -4,9 +4,11 @@
 
 use std::collections::HashMap;
 
-use api::v1::SubmittedRecipient;
+use api::v1::submit_request::Content;
+use api::v1::{MessageParts, SubmitRequest, SubmittedRecipient};
 use model::{Address, AddressError};
 
+use crate::content::compose::{named_recipient, to_field};
 use crate::refusal::violations::{Violations, quoted};
 use crate::refusal::{Reason, Refusal};
 
@@ -18,7 +20,11 @@ const MAX_ECHOED_CHARS: usize = 254;
 
 /// The result of the check for each recipient, in the order of the request.
 #[derive(Debug)]
-pub(crate) struct RequestedRecipients(Vec<RequestedRecipient>);
+pub(crate) struct RequestedRecipients {
+    all: Vec<RequestedRecipient>,
+    /// The To field of each recipient with a display name.
+    to_fields: HashMap<Address, String>,
+}
 
 #[derive(Debug)]
 enum RequestedRecipient {
@@ -35,26 +41,65 @@ impl RequestedRecipients {
             RequestedRecipient::Address(at) => *at == index,
             RequestedRecipient::Refused(_) => false,
         };
-        if (0..).zip(&self.0).all(|(index, one)| is_at(index, one)) {
+        if (0..).zip(&self.all).all(|(index, one)| is_at(index, one)) {
             return of_addresses;
         }
         let answer = |requested: &RequestedRecipient| match requested {
             RequestedRecipient::Address(index) => of_addresses[*index].clone(),
             RequestedRecipient::Refused(refused) => refused.clone(),
         };
-        self.0.iter().map(answer).collect()
+        self.all.iter().map(answer).collect()
+    }
+
+    /// The To field of a recipient's own copy.
+    pub(crate) fn to_field(&self, recipient: &Address) -> String {
+        let named = self.to_fields.get(recipient).cloned();
+        named.unwrap_or_else(|| to_field(recipient))
     }
 }
 
-/// Parses `texts` and removes duplicates. Adds violations only if no address is valid.
+/// Sets the recipients of a message in parts to its To, Cc and Bcc, unless the request names them.
+pub(crate) fn default_recipients(request: &mut SubmitRequest) {
+    if let Some(Content::Parts(parts)) = &mut request.content
+        && request.recipients.is_empty()
+    {
+        request.recipients = [&parts.to[..], &parts.cc[..]].concat();
+        request.recipients.append(&mut parts.bcc);
+    }
+}
+
+/// Parses `texts` and removes duplicates. Adds violations only if no address is valid. Only a message with `parts`
+/// can have display names.
 pub(crate) fn recipients(
     texts: &[String],
+    parts: Option<&MessageParts>,
     violations: &mut Violations,
 ) -> (Vec<Address>, RequestedRecipients) {
     if texts.is_empty() {
-        violations.add("recipients", "is empty; give at least one address");
+        let place = parts.map_or("", |_| ", here or in to, cc or bcc");
+        violations.add(
+            "recipients",
+            format!("is empty; give at least one address{place}"),
+        );
     }
-    let read: Vec<_> = texts.iter().map(|text| Address::accept(text)).collect();
+    if parts.is_some_and(|parts| !parts.bcc.is_empty()) {
+        let problem = "cannot be combined with recipients; add its addresses to recipients";
+        violations.add("parts.bcc", problem);
+    }
+    let mut to_fields = HashMap::new();
+    let is_shown =
+        |index, text| parts.is_some_and(|it| it.to.iter().chain(&it.cc).nth(index) == Some(text));
+    let parse = |(index, text)| {
+        let text: &String = text;
+        Address::accept(text).or_else(|problem| {
+            let may_have_name = is_shown(index, text) || (parts.is_some() && text.contains('<'));
+            let named = may_have_name.then(|| named_recipient(text));
+            let (address, field) = named.flatten().ok_or(problem)?;
+            to_fields.entry(address.clone()).or_insert(field);
+            Ok(address)
+        })
+    };
+    let read: Vec<Result<Address, AddressError>> = texts.iter().enumerate().map(parse).collect();
     let has_addresses = read.iter().any(Result::is_ok);
     let mut addresses = Vec::with_capacity(texts.len());
     let mut known = HashMap::with_capacity(texts.len());
@@ -71,6 +116,8 @@ pub(crate) fn recipients(
             Err(problem) if has_addresses => {
                 RequestedRecipient::Refused(refused(text, &problem, &mut detail_bytes))
             }
+            // The check of its header field reports it.
+            Err(_) if is_shown(index, text) => continue,
             Err(problem) => {
                 let problem = format!("{} {problem}", quoted(text));
                 violations.add(format!("recipients[{index}]"), problem);
@@ -78,7 +125,8 @@ pub(crate) fn recipients(
             }
         });
     }
-    (addresses, RequestedRecipients(requested))
+    let all = requested;
+    (addresses, RequestedRecipients { all, to_fields })
 }
 
 fn refused(text: &str, problem: &AddressError, detail_bytes: &mut usize) -> SubmittedRecipient {
@@ -104,7 +152,7 @@ mod tests {
     fn read(texts: &[&str]) -> Result<(Vec<Address>, RequestedRecipients), String> {
         let mut violations = Violations::default();
         let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-        let found = recipients(&texts, &mut violations);
+        let found = recipients(&texts, None, &mut violations);
         let found = violations.finish(Some(found));
         found.map_err(|refused| refused.message().to_owned())
     }

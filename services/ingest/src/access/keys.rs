@@ -233,11 +233,11 @@ fn secret_digest(secret: &str) -> Option<[u8; 32]> {
 fn secret(headers: &HeaderMap) -> Result<&str, Status> {
     let refuse = |reason, problem: &str| status(Code::Unauthenticated, reason, problem);
     let header = headers.get(header::AUTHORIZATION).ok_or_else(|| {
-        let problem = "metadata authorization: no API key; send `authorization: Bearer <API key>`";
+        let problem = "authorization: no API key; send `authorization: Bearer <API key>`";
         refuse("API_KEY_MISSING", problem)
     })?;
     bearer(header).ok_or_else(|| {
-        let problem = "metadata authorization: write it as `Bearer <API key>`";
+        let problem = "authorization: write it as `Bearer <API key>`";
         refuse("API_KEY_INVALID", problem)
     })
 }

@@ -14,7 +14,7 @@ use super::Config;
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawSmtp {
-    /// The ports for SMTP clients. Without any, only gRPC clients can submit messages.
+    /// The ports for SMTP clients. Without any, only API clients can submit messages.
     pub listeners: Vec<RawListener>,
     /// The server's name in its greeting and in Received fields. Empty: the machine's host name.
     pub hostname: String,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default, deny_unknown_fields)]
 pub struct RawTls {
     /// A PEM file with the server's certificate and its chain. Postrider reads it again when it changes. With a
-    /// certificate, the gRPC API also accepts TLS, on the same port.
+    /// certificate, the API also accepts TLS, on the same port.
     pub certificate: String,
     /// A PEM file with the certificate's private key.
     pub key: String,

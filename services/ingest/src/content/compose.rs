@@ -77,6 +77,16 @@ pub(crate) fn to_field(recipient: &Address) -> String {
     format!("To: {recipient}\r\n")
 }
 
+/// Parses a recipient with a display name. Returns the address, and the To field of its own copy.
+pub(crate) fn named_recipient(text: &str) -> Option<(Address, String)> {
+    let mut named = named("", text, &mut Violations::default())?;
+    // The field is stored in the recipient's job, which must stay small.
+    if named.name.len() > WORD_LIMIT {
+        named.name.clear();
+    }
+    Some((named.address.clone(), address_field("To", &[named])))
+}
+
 /// Decodes `text`, which may have encoded words, and checks that it is valid in a header field.
 fn readable(field: &str, text: &str, violations: &mut Violations) -> Option<String> {
     if !check_length(field, text, violations) {

@@ -23,6 +23,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use self::body::{BodyReader, CallKind};
+pub(crate) use self::body::{FRAME_HEADER, Framing, JsonBody};
 use self::compression::Compression;
 use self::entries::Shape;
 use super::connections::{Call, Peer};
@@ -257,6 +258,7 @@ impl Admission {
             memory: Arc::clone(&self.memory),
             tenant,
             compression,
+            json: parts.extensions.remove(),
             max_bytes,
             shape,
             permits: permits.clone(),

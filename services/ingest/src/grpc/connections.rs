@@ -1,4 +1,4 @@
-//! Accepts client connections, serves them over HTTP/2, and closes them if they are idle or too many.
+//! Accepts client connections, serves them over HTTP/2 or HTTP/1.1, and closes them if they are idle or too many.
 //!
 //! A connection costs memory and a file before its client is known. So their number is limited. A new connection
 //! replaces a less important one: one without an API key, one that is idle, or one of a tenant with many connections.
@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use axum::Router;
 use hyper::body::Incoming;
-use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
 use model::Tenant;
 use parking_lot::{Mutex, MutexGuard};
 use runtime::{Shutdown, Tasks};
@@ -35,6 +35,9 @@ const MAX_CALLS: u32 = 200;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 /// The maximum bytes of a response that are buffered for the client.
 const MAX_SEND_BUFFER: usize = 64 << 10;
+/// How long an HTTP/1.1 connection may take to send the headers of its next request. This is longer than the minute
+/// for which load balancers usually keep an idle connection.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 /// The interval and timeout of HTTP/2 pings.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -275,7 +278,8 @@ async fn serve_one(
         request.extensions_mut().insert(client);
         routes.clone().call(request)
     });
-    let mut connection = std::pin::pin!(http2().serve_connection(TokioIo::new(stream), service));
+    let server = server();
+    let mut connection = std::pin::pin!(server.serve_connection(TokioIo::new(stream), service));
     let mut idle = std::pin::pin!(peer.idle());
     loop {
         tokio::select! {
@@ -299,15 +303,22 @@ async fn serve_one(
     }
 }
 
-fn log(ended: hyper::Result<()>) {
+fn log(ended: Result<(), axum::BoxError>) {
     if let Err(error) = ended {
         tracing::debug!(%error, "connection lost");
     }
 }
 
-fn http2() -> http2::Builder<TokioExecutor> {
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+fn server() -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        // There is one buffer in each direction. The first also limits the headers.
+        .max_buf_size(WINDOW_BYTES as usize / 2);
+    builder
+        .http2()
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)

@@ -1,4 +1,4 @@
-//! Accepts TLS and unencrypted HTTP/2 on the port of the gRPC API, because Kubernetes probes do not support TLS.
+//! Accepts TLS and unencrypted connections on the port of the API, because Kubernetes probes do not support TLS.
 
 use std::io;
 use std::sync::Arc;

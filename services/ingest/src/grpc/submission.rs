@@ -20,6 +20,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use self::key_order::{KeyOrder, Turn};
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
+use crate::accept::recipients::default_recipients;
 use crate::access::keys::tenant_of;
 use crate::access::memory::{MessagePermits, Permit};
 use crate::refusal::Refusal;
@@ -75,7 +76,8 @@ impl Submission for SubmissionService {
     ) -> Result<Response<SubmitBatchResponse>, Status> {
         let tenant = tenant_of(&request)?;
         let agent = self.agent_for(request.metadata());
-        let messages = request.into_inner().messages;
+        let mut messages = request.into_inner().messages;
+        messages.iter_mut().for_each(default_recipients);
         check_batch(&messages)?;
         let mut order = KeyOrder::default();
         let results = stream::iter(messages)

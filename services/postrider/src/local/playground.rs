@@ -101,6 +101,9 @@ impl Playground {
              Send your first message from a second terminal, in this directory:\n\n\
              {path}{server}  export POSTRIDER_API_KEY={key}\n  \
              postrider send --from you@{SAMPLE_DOMAIN} --to ann@gmail.example --subject Hello --text Hello\n\n\
+             Or by HTTP:\n\n  \
+             curl http://{api}/v1/messages -H \"Authorization: Bearer $POSTRIDER_API_KEY\" \\\n    \
+             -d '{{\"from\": \"you@{SAMPLE_DOMAIN}\", \"to\": \"ann@gmail.example\", \"subject\": \"Hello\", \"text\": \"Hello\"}}'\n\n\
              Press Ctrl-C to stop.",
             access = self.access,
             health = health.unwrap_or_default(),

@@ -53,7 +53,7 @@ impl ApiKeyError {
 
 impl From<ApiKeyError> for Status {
     fn from(refused: ApiKeyError) -> Self {
-        let problem = format!("metadata authorization: {refused}");
+        let problem = format!("authorization: {refused}");
         status(refused.code(), refused.reason(), &problem)
     }
 }

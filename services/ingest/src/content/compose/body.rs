@@ -73,7 +73,7 @@ pub(super) fn content(parts: &MessageParts, violations: &mut Violations) -> Opti
     if parts.text.is_empty() && parts.html.is_empty() {
         violations.add(
             "parts.text",
-            "is empty, and so is parts.html; give at least one of them",
+            "is empty, and so is html; give at least one of them",
         );
         return None;
     }

@@ -1,5 +1,7 @@
 //! Reads the messages of a call one by one. Each is decompressed, counted and charged before it is passed on.
 
+mod json;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use hyper::body::Frame;
 use model::Tenant;
 use tonic::{Code, Status};
 
+pub(crate) use self::json::{Framing, JsonBody};
 use super::KeyInvalidated;
 use super::compression::Compression;
 use super::entries::{self, Shape};
@@ -19,7 +22,7 @@ use crate::refusal::Refusal;
 use crate::refusal::violations::status;
 
 /// The size of the gRPC prefix of each message: a compression flag and the length.
-pub(super) const FRAME_HEADER: usize = 5;
+pub(crate) const FRAME_HEADER: usize = 5;
 /// A message that unpacks to more bytes than this is unpacked on a blocking thread.
 const INLINE_UNPACK_LIMIT: usize = 64 << 10;
 /// Messages are passed on in chunks. Copying a large one at once would delay other calls.
@@ -34,6 +37,8 @@ pub(super) struct BodyReader {
     /// The tenant that is charged for memory. Calls without a tenant have only small messages.
     pub(super) tenant: Option<Tenant>,
     pub(super) compression: Option<Compression>,
+    /// Set if the body is JSON instead of gRPC frames.
+    pub(super) json: Option<JsonBody>,
     /// The maximum size of a message.
     pub(super) max_bytes: usize,
     pub(super) shape: Shape,
@@ -54,8 +59,10 @@ impl BodyReader {
     fn one(self, body: Body, closed: Option<KeyInvalidated>) -> Body {
         let message = async move {
             let mut messages = Messages::new(self, body);
-            let arriving = tokio::time::timeout(READ_TIMEOUT, messages.header());
-            arriving.await.map_err(|_| too_slow())??;
+            if messages.reader.json.is_none() {
+                let arriving = tokio::time::timeout(READ_TIMEOUT, messages.header());
+                arriving.await.map_err(|_| too_slow())??;
+            }
             let message = messages.next().await?;
             // A client can hold its message back until after its key is revoked.
             match closed.and_then(|closed| closed.now_or_never()) {
@@ -105,6 +112,8 @@ struct Messages {
     reader: BodyReader,
     body: Body,
     arrived: BytesMut,
+    /// The number of JSON messages that were read.
+    converted: usize,
 }
 
 impl Messages {
@@ -113,11 +122,15 @@ impl Messages {
             reader,
             body,
             arrived: BytesMut::new(),
+            converted: 0,
         }
     }
 
     /// The next message with its frame's header, uncompressed; `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        if let Some(json) = self.reader.json.clone() {
+            return self.next_from_json(json).await;
+        }
         let Some((is_compressed, length)) = self.header().await? else {
             return Ok(None);
         };
@@ -129,8 +142,7 @@ impl Messages {
             }
             None => None,
         };
-        let timeout = READ_TIMEOUT + Duration::from_secs((length / MIN_BYTES_PER_SECOND) as u64);
-        let frame = tokio::time::timeout(timeout, self.frame(FRAME_HEADER + length));
+        let frame = tokio::time::timeout(read_timeout(length), self.frame(FRAME_HEADER + length));
         let frame = frame.await.map_err(|_| too_slow())??;
         match (is_compressed, self.reader.compression) {
             (false, _) => self.reader.admit(frame, None).await.map(Some),
@@ -254,6 +266,11 @@ impl BodyReader {
         let message = message.ok_or_else(|| too_large_unpacked(max_bytes))?;
         self.admit(framed(message), Some(permit)).await
     }
+}
+
+/// How long `length` bytes may take to arrive.
+fn read_timeout(length: usize) -> Duration {
+    READ_TIMEOUT + Duration::from_secs((length / MIN_BYTES_PER_SECOND) as u64)
 }
 
 /// Fills in the frame header, for which the first bytes of `message` are reserved.

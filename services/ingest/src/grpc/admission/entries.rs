@@ -10,7 +10,7 @@ use crate::refusal::violations::Violations;
 
 /// The maximum entries in all fields together. This is several times those of the largest batch
 /// whose answer a client can read.
-const MAX_ENTRIES: usize = 250_000;
+pub(super) const MAX_ENTRIES: usize = 250_000;
 
 /// The fields to count in one type of message.
 pub(super) type Shape = &'static [Field];
@@ -47,6 +47,7 @@ const PARTS: Shape = &[
     field(3, "parts.cc", 10_000, &[]),
     field(8, "parts.attachments", 1000, &[]),
     field(9, "parts.headers", 10_000, &[]),
+    field(10, "parts.bcc", 10_000, &[]),
 ];
 /// `SubmitBatchRequest`.
 pub(super) const BATCH: Shape = &[field(1, "messages", 500, MESSAGE)];

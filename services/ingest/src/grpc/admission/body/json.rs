@@ -1,0 +1,211 @@
+//! Reads the messages of a call whose body is JSON. Each is charged before it is read, and again before it is parsed.
+
+use std::sync::Arc;
+
+use axum::body::HttpBody as _;
+use bytes::{Buf as _, Bytes, BytesMut};
+use prost::Message as _;
+use prost_reflect::DynamicMessage;
+use tonic::{Code, Status};
+
+use super::super::entries::MAX_ENTRIES;
+use super::{BodyReader, FRAME_HEADER, Messages, framed, read_timeout, too_slow};
+use crate::access::memory::{Permit, or_busy};
+use crate::refusal::violations::status;
+
+/// A longer text is parsed on a blocking thread. A text of unknown length is first charged this much.
+const SMALL_BYTES: usize = 64 << 10;
+/// The factor by which the charge for a text of unknown length grows.
+const GROWTH: usize = 8;
+/// A parsed object takes as much memory as this many other entries.
+const ENTRIES_PER_OBJECT: usize = 3;
+
+/// Converts one JSON text to the request. Its second argument counts the texts of the call, from 0.
+type Convert = dyn Fn(Bytes, usize) -> Result<DynamicMessage, Status> + Send + Sync;
+
+/// A request extension that says how to read a body in JSON.
+#[derive(Clone)]
+pub(crate) struct JsonBody {
+    pub(crate) framing: Framing,
+    pub(crate) convert: Arc<Convert>,
+}
+
+/// How a body is divided into messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Framing {
+    /// It is one message, and may be empty.
+    Whole,
+    /// Each line is a message (NDJSON).
+    Lines,
+}
+
+impl Messages {
+    /// The next message as a gRPC frame; `None` at the end.
+    pub(super) async fn next_from_json(&mut self, json: JsonBody) -> Result<Option<Bytes>, Status> {
+        let has_more = match json.framing {
+            Framing::Whole => self.converted == 0,
+            Framing::Lines => self.skip_empty_lines().await?,
+        };
+        if !has_more {
+            return Ok(None);
+        }
+        let (text, _arriving) = self.text(json.framing).await?;
+        let index = self.converted;
+        self.converted += 1;
+        self.reader.convert(text, json, index).await.map(Some)
+    }
+
+    /// Waits until a line begins. Returns `false` at the end of the body.
+    async fn skip_empty_lines(&mut self) -> Result<bool, Status> {
+        loop {
+            let blank = self.arrived.len() - self.arrived.trim_ascii_start().len();
+            self.arrived.advance(blank);
+            if !self.arrived.is_empty() {
+                return Ok(true);
+            }
+            if !self.read_more().await? {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// Reads the text of one message. If its length is not declared, memory is reserved in growing steps.
+    async fn text(&mut self, framing: Framing) -> Result<(Bytes, Option<Permit>), Status> {
+        let declared = self.body.size_hint().exact();
+        let declared = declared.filter(|_| framing == Framing::Whole);
+        let declared = declared.map(|length| usize::try_from(length).unwrap_or(usize::MAX));
+        self.check_length(declared.unwrap_or_default())?;
+        let max_bytes = self.reader.max_bytes;
+        let (mut limit, mut arriving) = (declared.unwrap_or(SMALL_BYTES.min(max_bytes)), None);
+        loop {
+            if let Some(tenant) = &self.reader.tenant {
+                // This has a timeout even in a stream: calls that wait while they hold memory could deadlock.
+                arriving = Some(or_busy(self.reader.memory.arriving(tenant, limit)).await?);
+            }
+            self.arrived.reserve(declared.unwrap_or_default());
+            let end = tokio::time::timeout(read_timeout(limit), self.find_end(framing, limit));
+            match end.await.map_err(|_| too_slow())?? {
+                Some(end) => return Ok((self.take(end), arriving)),
+                None if limit == max_bytes => return Err(too_large(max_bytes)),
+                None => limit = limit.saturating_mul(GROWTH).clamp(1, max_bytes),
+            }
+        }
+    }
+
+    /// Reads until the message has arrived, and returns its length. `None`: it is longer than `limit`.
+    async fn find_end(&mut self, framing: Framing, limit: usize) -> Result<Option<usize>, Status> {
+        let mut searched = 0;
+        loop {
+            if framing == Framing::Lines
+                && let Some(at) = memchr::memchr(b'\n', &self.arrived[searched..])
+            {
+                return Ok(Some(searched + at).filter(|end| *end <= limit));
+            }
+            searched = self.arrived.len();
+            if searched > limit {
+                return Ok(None);
+            }
+            if !self.read_more().await? {
+                return Ok(Some(searched));
+            }
+        }
+    }
+
+    /// Removes `length` bytes from the buffer. The rest must not keep a large allocation alive.
+    fn take(&mut self, length: usize) -> Bytes {
+        let text = self.arrived.split_to(length).freeze();
+        if length > SMALL_BYTES || self.arrived.is_empty() {
+            self.arrived = BytesMut::from(&self.arrived[..]);
+        }
+        text
+    }
+}
+
+impl BodyReader {
+    /// Counts the entries of `text`, acquires memory for them, and only then parses it.
+    async fn convert(&self, text: Bytes, json: JsonBody, index: usize) -> Result<Bytes, Status> {
+        let (length, counted) = (text.len(), text.clone());
+        let entries = self.compute(length, move || entries(&counted)).await?;
+        if entries > MAX_ENTRIES {
+            let problem = format!("the call has more than {MAX_ENTRIES} values; split it");
+            return Err(status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem));
+        }
+        let permit = match &self.tenant {
+            Some(tenant) => Some(
+                self.wait(self.memory.in_progress(tenant, length, entries))
+                    .await?,
+            ),
+            None => None,
+        };
+        // The permit moves with the work, which goes on if the client leaves.
+        let convert = move || {
+            let message = (json.convert)(text, index)?;
+            let mut frame = vec![0; FRAME_HEADER];
+            let encoded = message.encode(&mut frame);
+            encoded.map_err(|error| Status::internal(error.to_string()))?;
+            Ok::<_, Status>((framed(frame), permit))
+        };
+        let (frame, permit) = self.compute(length, convert).await??;
+        self.admit(frame, permit).await
+    }
+
+    /// Runs `work` on a text of `length` bytes: at once if it is small, and otherwise on a blocking thread.
+    async fn compute<T: Send + 'static>(
+        &self,
+        length: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        match &self.tenant {
+            Some(tenant) if length > SMALL_BYTES => Ok(self.memory.compute(tenant, work).await?),
+            Some(_) | None => Ok(work()),
+        }
+    }
+}
+
+/// Counts the values in a JSON text, without parsing it. An object counts as [`ENTRIES_PER_OBJECT`].
+fn entries(mut text: &[u8]) -> usize {
+    let mut entries = 0;
+    while let [first, rest @ ..] = text
+        && entries <= MAX_ENTRIES
+    {
+        text = rest;
+        match first {
+            b',' | b'[' => entries += 1,
+            b'{' => entries += ENTRIES_PER_OBJECT,
+            b'"' => text = after_string(text),
+            _ => {}
+        }
+    }
+    entries
+}
+
+/// What follows the closing quote of a string.
+fn after_string(mut text: &[u8]) -> &[u8] {
+    while let Some(at) = memchr::memchr2(b'"', b'\\', text) {
+        if text[at] == b'"' {
+            return &text[at + 1..];
+        }
+        text = text.get(at + 2..).unwrap_or_default();
+    }
+    &[]
+}
+
+fn too_large(max_bytes: usize) -> Status {
+    let problem = format!(
+        "the call has more than this server's limit of {max_bytes} bytes; split the batch, send links instead of \
+         attachments, or raise ingest.memory (a call may use a sixteenth of it)"
+    );
+    status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_counted_and_the_content_of_strings_is_not() {
+        assert_eq!(entries(br#"[0,0,[],{}]"#), 5 + ENTRIES_PER_OBJECT);
+        assert_eq!(entries(br#"["{,[\",{","\\",0]"#), 3);
+        assert_eq!(entries(br#"["cut off \"#), 1);
+    }
+}

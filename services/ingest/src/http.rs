@@ -1,0 +1,67 @@
+//! The API as HTTP and JSON, on the port of gRPC (ADR 53).
+//!
+//! Turns a request into the gRPC call that [`routes`] names, passes it to the gRPC router, and turns the answer into
+//! JSON. Never checks a key, reads a body or validates a field: the router does, as for every other call.
+
+mod answer;
+mod openapi;
+mod problem;
+mod request;
+mod routes;
+
+use std::convert::Infallible;
+use std::sync::{Arc, LazyLock};
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, Method, header};
+use axum::response::{IntoResponse as _, Response};
+use tonic::codegen::Service as _;
+
+pub use self::openapi::openapi;
+use self::problem::Problem;
+use crate::grpc::connections::Peer;
+
+/// Where the OpenAPI document is served. It needs no API key.
+const OPENAPI_PATH: &str = "/v1/openapi.json";
+const JSON: &str = "application/json";
+
+/// A router that passes gRPC calls on to `grpc`, and serves all other requests as the HTTP API.
+pub(crate) fn beside(grpc: Router) -> Router {
+    Router::new().fallback(serve).with_state(grpc)
+}
+
+async fn serve(State(grpc): State<Router>, request: Request) -> Response {
+    if is_grpc(request.headers()) {
+        return call(grpc, request).await;
+    }
+    let peer = request.extensions().get::<Arc<Peer>>().cloned();
+    let not_admitted = match request.uri().path() {
+        OPENAPI_PATH if request.method() == Method::GET => document(),
+        _ => match request::to_grpc(request) {
+            Ok((endpoint, request)) => {
+                let answer = answer::to_json(endpoint, call(grpc, request).await).await;
+                return answer.unwrap_or_else(|status| Problem::from(status).into_response());
+            }
+            Err(problem) => problem.into_response(),
+        },
+    };
+    // Admission has not seen this request, so it has not charged the connection for it.
+    peer.inspect(|peer| peer.was_refused());
+    not_admitted
+}
+
+fn is_grpc(headers: &HeaderMap) -> bool {
+    let content_type = headers.get(header::CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+}
+
+async fn call(mut grpc: Router, request: Request) -> Response {
+    let answer: Result<Response, Infallible> = grpc.call(request).await;
+    answer.into_response()
+}
+
+fn document() -> Response {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(openapi);
+    ([(header::CONTENT_TYPE, JSON)], DOCUMENT.as_str()).into_response()
+}

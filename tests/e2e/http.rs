@@ -1,0 +1,5 @@
+//! The API as HTTP and JSON.
+
+mod a_bad_request_says_what_to_correct;
+mod every_protocol_gives_the_same_mail;
+mod http_has_every_kind_of_call;
