@@ -71,10 +71,10 @@ impl Schemas {
     fn property(&mut self, field: &FieldDescriptor, message: &MessageDescriptor) -> Value {
         let value = self.value(field);
         let is_single = !field.is_list() && !field.is_map();
+        let nullable = |value| json!({ "anyOf": [value, { "type": "null" }] });
         let schema = match field.kind() {
-            Kind::Message(_) | Kind::Enum(_) if is_single => {
-                json!({ "anyOf": [value, { "type": "null" }] })
-            }
+            Kind::Message(_) | Kind::Enum(_) if is_single => nullable(value),
+            _ if field.field_descriptor_proto().proto3_optional() => nullable(value),
             _ if message.name() == "SubmitRequest" && ADDRESS_LISTS.contains(&field.name()) => {
                 json!({ "anyOf": [{ "type": "string" }, value] })
             }
