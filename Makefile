@@ -71,10 +71,14 @@ workflows: ## Check the GitHub Actions workflows
 	.tools/bin/actionlint .github/workflows/*.yaml
 
 ##@ Update generated files
-.PHONY: config-reference dashboards proto-baseline screenshot
+.PHONY: config-reference openapi dashboards proto-baseline screenshot
 
 config-reference: build ## Write docs/config.md from the configuration types
 	target/debug/postrider config-reference > docs/config.md
+
+openapi: ## Write docs/openapi.json from the protos and the HTTP routes
+	cargo build --quiet $(SHARED_BUILD) --bin xtask
+	target/debug/xtask
 
 dashboards: ## Write docs/metrics.md, the dashboards, the alerts and the runbooks
 	cargo build --quiet $(SHARED_BUILD) --bin xtask
@@ -89,7 +93,7 @@ proto-baseline: ## Make today's protos the baseline of `make proto`
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
 ##@ Longer tests
-.PHONY: proof sabotage powercut peers clients observe-test collector-test corpus fuzz
+.PHONY: proof sabotage powercut peers clients openapi-test observe-test collector-test corpus fuzz
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -103,6 +107,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
   feedback/a_long_suppression_list_loads_quickly \
+  limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \
   limits/a_provider_that_hangs_delays_no_other \
   limits/a_rate_limited_lane_is_not_pulled \
@@ -139,6 +144,11 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
 
+# EXAMPLES changes the number of generated requests, which is 25 for each route.
+openapi-test: tools build ## Validate the OpenAPI document, and fuzz the HTTP API with it
+	@deploy/tools.sh schemathesis
+	@tests/scripts/with-trial.sh tests/scripts/openapi.sh
+
 observe-test: tools ## Run every dashboard query and alert against a real Prometheus
 	@deploy/tools.sh observe
 	cargo test --locked --package tests --features observe --test observe -- --nocapture
@@ -156,13 +166,16 @@ fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 	@tests/scripts/fuzz.sh
 
 ##@ Measure speed
-.PHONY: bench bench-quick bench-tools bench-smtp bench-feedback tokio-console
+.PHONY: bench bench-quick bench-compare bench-tools bench-smtp bench-feedback tokio-console
 
 bench: bench-tools ## Compare the throughput with Postfix: target/bench/throughput.json
 	target/production/bench
 
 bench-quick: bench-tools ## Like `bench`, in 7 minutes instead of 30
 	target/production/bench --quick
+
+bench-compare: bench-tools ## Compare real mail with the binary BEFORE=path, in 5 minutes
+	target/production/bench --only real --only campaign --alone --runs 2 --before "$(BEFORE)"
 
 bench-tools: tools
 	@deploy/tools.sh bench

@@ -12,6 +12,7 @@ pub(crate) mod misnamed;
 pub(crate) mod postponing;
 pub(crate) mod session_count;
 mod source_choice;
+mod worker_waits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,7 @@ use self::fair_queue::FairQueue;
 use self::postponing::{MinDelays, Postponing};
 use self::session_count::{ConnectLimit, SessionState, Sessions};
 use self::source_choice::SourceChoice;
+use self::worker_waits::Bottleneck;
 use crate::config::Transport;
 use crate::job::ActiveJob;
 use crate::job::window::Stay;
@@ -44,6 +46,7 @@ pub(crate) struct Site {
     arrived: Notify,
     /// Held by the session that waits for any of several sources.
     pub(crate) admission: tokio::sync::Mutex<()>,
+    transactional_arrived: Notify,
 }
 
 #[derive(Default)]
@@ -85,6 +88,7 @@ impl Site {
             }),
             arrived: Notify::new(),
             admission: tokio::sync::Mutex::default(),
+            transactional_arrived: Notify::new(),
         }
     }
 
@@ -99,8 +103,17 @@ impl Site {
 
     /// Queues a job.
     pub(crate) fn push_back(&self, active: ActiveJob) {
+        let class = active.job.class;
         self.lock().waiting.push(active, Instant::now());
         self.arrived.notify_one();
+        if class == Class::Transactional {
+            self.transactional_arrived.notify_one();
+        }
+    }
+
+    /// Waits until a transactional job is queued. Each job wakes one caller.
+    pub(crate) async fn transactional_job(&self) {
+        self.transactional_arrived.notified().await;
     }
 
     /// Puts a job back to the front: it was taken and nothing was sent.
@@ -170,6 +183,9 @@ impl Site {
         let mut state = self.lock();
         let (taken, oldest, now) = (state.taken, state.waiting.oldest(), Instant::now());
         state.postponing.measure(taken, now);
+        if state.sessions.measure_bottleneck(now) == Bottleneck::Worker {
+            state.postponing.start_over(now);
+        }
         let waiting = state.waiting.len();
         let needed = state.postponing.update_delay(oldest, waiting, now);
         let has_none_to_postpone = waiting > 0 && state.waiting.postponable() == 0;
