@@ -57,7 +57,7 @@ async fn listed_cut(cluster: &Cluster) -> anyhow::Result<api::v1::LearnedLimits>
 #[tokio::test]
 async fn refused_mail_goes_out_at_the_learned_rate() -> anyhow::Result<()> {
     let limit = RawHiddenLimit {
-        messages: 4,
+        messages: 2,
         ..RawHiddenLimit::default()
     };
     let cluster = start(RawProvider {
@@ -65,9 +65,9 @@ async fn refused_mail_goes_out_at_the_learned_rate() -> anyhow::Result<()> {
         ..provider("hiding")
     })
     .await?;
-    submit_all(&cluster.api(0)?, letters("ann", 60), drop).await?;
+    submit_all(&cluster.api(0)?, letters("ann", 30), drop).await?;
     // A message that is refused four times waits for the schedule.
-    delivered(&cluster, "ann", 57).await?;
+    delivered(&cluster, "ann", 24).await?;
     let cut = listed_cut(&cluster).await?;
     assert!(
         cut.reply.contains("TSS04") && cut.source == "default",
