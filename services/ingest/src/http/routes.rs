@@ -18,6 +18,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/messages/batch",              "Submission/SubmitBatch",     "send_batch"),
     ("POST /v1/messages/stream",             "Submission/SubmitStream",    "send_stream"),
     ("POST /v1/messages/cancel",             "Operations/CancelSelected",  "cancel_messages"),
+    ("POST /v1/messages/retry",              "Operations/Retry",           "retry_messages"),
     ("GET /v1/messages/{id}",                "Messages/Get",               "get_message"),
     ("POST /v1/messages/{id}/cancel",        "Messages/Cancel",            "cancel_message"),
     ("GET /v1/messages/{id}/explain",        "Operations/Explain",         "explain_message"),
@@ -27,6 +28,10 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET /v1/suspensions",                  "Operations/ListSuspensions", "list_suspensions"),
     ("POST /v1/suspensions",                 "Operations/Suspend",         "suspend"),
     ("POST /v1/suspensions/resume",          "Operations/Resume",          "resume"),
+
+    ("GET /v1/limits",                       "Limits/ListLimits",          "list_limits"),
+    ("POST /v1/limits",                      "Limits/SetLimits",           "set_limits"),
+    ("DELETE /v1/limits/{provider}",         "Limits/RemoveLimits",        "remove_limits"),
 
     ("GET /v1/sources",                       "Sources/ListSources",        "list_sources"),
     ("POST /v1/sources",                      "Sources/SetSource",          "set_source"),
