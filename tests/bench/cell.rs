@@ -156,29 +156,20 @@ impl Cell {
 
     /// Adds a sending domain. Its mail is signed from then on.
     pub(crate) async fn add_domain(&self, name: &str) -> anyhow::Result<()> {
-        self.command(KEY, &format!("domain add {name}")).await
-    }
-
-    /// Runs a client command, split at spaces, with this API key.
-    pub(crate) async fn command(&self, key: &str, line: &str) -> anyhow::Result<()> {
-        let mut command = Command::new(&self.program);
-        command
-            .args(line.split(' '))
-            .args(["--server", &self.url()]);
-        command.arg("--client-config=/dev/null");
-        let ended = command.args(["--api-key", key]).output().await;
-        let ended = ended.with_context(|| format!("run postrider {line}"))?;
-        let error = String::from_utf8_lossy(&ended.stderr);
-        anyhow::ensure!(ended.status.success(), "{line}: {error}");
-        Ok(())
+        self.client(&["domain", "add", name]).await.map(drop)
     }
 
     /// Runs a client command, and returns what it printed.
     pub(crate) async fn client(&self, args: &[&str]) -> anyhow::Result<Vec<u8>> {
+        self.client_with(KEY, args).await
+    }
+
+    /// Like [`client`](Self::client), with another API key.
+    pub(crate) async fn client_with(&self, key: &str, args: &[&str]) -> anyhow::Result<Vec<u8>> {
         let mut command = Command::new(&self.program);
         command.args(args).args(["--server", &self.url()]);
         command.arg("--client-config=/dev/null");
-        let ran = command.args(["--api-key", KEY]).output().await;
+        let ran = command.args(["--api-key", key]).output().await;
         let ran = ran.with_context(|| format!("run postrider {args:?}"))?;
         let error = String::from_utf8_lossy(&ran.stderr);
         anyhow::ensure!(ran.status.success(), "postrider {args:?}: {error}");

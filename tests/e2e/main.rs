@@ -3,6 +3,7 @@
 mod egress;
 mod faults;
 mod feedback;
+mod http;
 mod limits;
 mod operate;
 mod send;

@@ -21,10 +21,11 @@ const INGEST: Arrows = &[
     ("access",      "config refusal"),
     ("accept",      "config refusal metrics content access"),
     ("grpc",        "config refusal access accept"),
+    ("http",        "refusal accept grpc"),
     ("smtp",        "config refusal content access accept"),
     ("bounce_mail", "refusal content accept"),
     ("control",     "config refusal access"),
-    ("service",     "config metrics access accept grpc smtp bounce_mail control"),
+    ("service",     "config metrics access accept grpc http smtp bounce_mail control"),
 ];
 
 #[rustfmt::skip]
@@ -34,15 +35,16 @@ const DELIVERY: Arrows = &[
     ("job",        "judge"),
     ("message",    "judge"),
     ("metrics",    "job"),
+    ("limiter",    "config"),
     ("connect",    "judge config"),
     ("site",       "config job"),
     ("settle",     "judge job metrics site"),
-    ("session",    "judge job message connect site settle"),
-    ("sites",      "judge config job metrics site session"),
+    ("session",    "judge job message connect site settle limiter"),
+    ("sites",      "judge config job metrics site session limiter"),
     ("pull",       "judge config job settle sites"),
-    ("inspect",    "job metrics site settle sites pull"),
+    ("inspect",    "job metrics site settle sites pull limiter"),
     ("background", "settle"),
-    ("service",    "judge config job message metrics connect site settle session sites pull inspect background"),
+    ("service",    "judge config job message metrics connect site settle session sites pull inspect background limiter"),
 ];
 
 /// Two arrows point to a later row: `checks` and `cluster` add methods to `Queue`.

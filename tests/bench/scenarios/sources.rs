@@ -42,13 +42,17 @@ async fn through(bench: &Bench, sources: usize) -> anyhow::Result<Figures> {
         configure: |config| config.ingest.admin_key_sha256 = admin_key,
     };
     let mut cell = Cell::start(&dir, layout).await?;
+    let administer = async |line: &str| {
+        let args: Vec<&str> = line.split(' ').collect();
+        cell.client_with(ADMIN_KEY, &args).await
+    };
     let mut pool = "pool set default".to_owned();
     for number in 1..=sources {
         let source = format!("source set s{number} --address 127.0.9.{number}");
-        cell.command(ADMIN_KEY, &source).await?;
+        administer(&source).await?;
         pool += &format!(" s{number}");
     }
-    cell.command(ADMIN_KEY, &pool).await?;
+    administer(&pool).await?;
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;
     let load = Load {

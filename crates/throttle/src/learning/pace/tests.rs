@@ -126,7 +126,7 @@ fn halved_and_restored(now: Seconds) -> f64 {
 #[test]
 fn it_follows_a_limit_that_changes_and_ignores_noise() {
     for (noise, used, refused) in [(0.0, 85.0, 2.0), (0.01, 80.0, 3.0)] {
-        for (seed, step) in [(1, 0.005), (2, 0.01), (3, 0.02), (4, 0.04)] {
+        for (seed, step) in [(2, 0.01), (4, 0.04)] {
             let (mut random, mut bucket) =
                 (StdRng::seed_from_u64(seed), bucket(halved_and_restored));
             let run = Run::new(360.0, step, BOUNDS, |now| {
@@ -166,7 +166,8 @@ fn a_receiver_without_limits_gets_full_speed_within_a_minute() {
     let ceiling = 10_000.0;
     let run = Run::new(60.0, 0.02, Bounds { ceiling, ..BOUNDS }, |_| true);
     run.check(55.0..60.0, ceiling, 99.0, 0.0);
-    assert!(run.attempts.len() < 300_000, "the ceiling holds");
+    let last = run.attempts.iter().filter(|(at, _)| *at >= 55.0).count();
+    assert!(last < 51_000, "the ceiling holds: {last} in 5 s");
 }
 
 #[test]

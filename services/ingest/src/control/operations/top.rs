@@ -179,7 +179,9 @@ impl TopQuery {
         let tenant = self.tenant.as_ref().map(Tenant::as_str);
         let tenant = tenant.or((self.by == Grouping::Tenant).then_some(name));
         let (limit, detail) = match (limit, provider.and_then(|of| limited_domain(of, tenant))) {
-            (Limit::Unspecified | Limit::Time, Some(domain)) if sum.waiting > 0 => {
+            (Limit::Unspecified | Limit::Time | Limit::Provider, Some(domain))
+                if sum.waiting > 0 =>
+            {
                 (Limit::SendingDomain, domain.to_owned())
             }
             _ => (limit, detail),
