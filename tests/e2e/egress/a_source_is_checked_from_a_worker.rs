@@ -6,15 +6,28 @@ use tests::{ADMIN_KEY, PATIENCE, Setup, Verbs, eventually};
 use super::succeed;
 use crate::PROGRAM;
 
-/// A public address, which this machine does not have.
-const FOREIGN: &str = "193.99.144.85";
+/// Public addresses, which this machine does not have. The resolver itself answers for the names of loopback addresses.
 const ZONE: &str = "\
-2.0.0.127.in-addr.arpa. 60 IN PTR good.shop.example.
-good.shop.example. 60 IN A 127.0.0.2
-85.144.99.193.in-addr.arpa. 60 IN PTR other.shop.example.
-bad.shop.example. 60 IN A 127.0.0.2
-spf.shop.example. 60 IN TXT \"v=spf1 ip4:127.0.0.2 -all\"
+1.144.99.193.in-addr.arpa. 60 IN PTR named.shop.example.
+named.shop.example. 60 IN A 193.99.144.1
+2.144.99.193.in-addr.arpa. 60 IN PTR other.shop.example.
+wrong.shop.example. 60 IN A 193.99.144.1
+spf.shop.example. 60 IN TXT \"v=spf1 ip4:193.99.144.1 ip4:127.0.0.2 -all\"
 ";
+/// Each source with its address, and its results for port 25, reverse DNS, the EHLO name and SPF.
+const SOURCES: [(&str, &str, [&str; 4]); 3] = [
+    (
+        "local",
+        "127.0.0.2",
+        ["PASSED", "UNKNOWN", "UNKNOWN", "PASSED"],
+    ),
+    (
+        "named",
+        "193.99.144.1",
+        ["FAILED", "PASSED", "PASSED", "PASSED"],
+    ),
+    ("wrong", "193.99.144.2", ["FAILED"; 4]),
+];
 
 #[tokio::test]
 async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
@@ -23,17 +36,11 @@ async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
     std::fs::write(cluster.stack()?.zone_file(), ZONE)?;
     cluster.stack()?.start_ingest().await?;
     let admin = cluster.verbs_with(ADMIN_KEY)?;
-    succeed(
-        &admin,
-        "source set good --address 127.0.0.2 --ehlo-name good.shop.example",
-    )
-    .await?;
-    succeed(
-        &admin,
-        &format!("source set bad --address {FOREIGN} --ehlo-name bad.shop.example"),
-    )
-    .await?;
-    let unanswered = admin.run(&["source", "check", "good"]).await?;
+    for (name, address, _) in SOURCES {
+        let set = format!("source set {name} --address {address} --ehlo-name {name}.shop.example");
+        succeed(&admin, &set).await?;
+    }
+    let unanswered = admin.run(&["source", "check", "local"]).await?;
     assert!(
         unanswered.err.contains("no worker has answered"),
         "{unanswered:?}"
@@ -42,8 +49,10 @@ async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
     cluster.stack()?.start_worker("worker-1")?;
     cluster.shared_out(&["worker-1"], PATIENCE).await?;
     // DNS and the worker can miss their deadlines on a busy machine.
-    for (source, code, result) in [("good", 0, "PASSED"), ("bad", 1, "FAILED")] {
-        let expected = (Some(code), vec![format!("CHECK_RESULT_{result}"); 4]);
+    for (source, _, results) in SOURCES {
+        let code = i32::from(results.contains(&"FAILED"));
+        let results = results.map(|result| format!("CHECK_RESULT_{result}"));
+        let expected = (Some(code), results.to_vec());
         eventually(
             &format!("{source} gives {expected:?}"),
             PATIENCE,
@@ -51,7 +60,7 @@ async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
         )
         .await?;
     }
-    let refused = cluster.verbs()?.run(&["source", "check", "good"]).await?;
+    let refused = cluster.verbs()?.run(&["source", "check", "local"]).await?;
     assert!(refused.err.contains("admin key"), "{refused:?}");
     assert_eq!(cluster.ledger()?, [], "a check sends no mail");
     cluster.finish().await
