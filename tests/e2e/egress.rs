@@ -3,6 +3,7 @@
 mod a_new_address_is_warmed_up;
 mod a_source_is_checked_from_a_worker;
 mod the_proxy_carries_only_our_mail;
+mod workers_send_through_the_proxy;
 
 use anyhow::ensure;
 use tests::{Printed, Verbs};

@@ -1,5 +1,8 @@
 //! Sends the same mail from one source and from a pool of 16, in pairs of runs so that machine noise affects both.
+//! Then sends it through `postrider egress`.
 
+use postrider::config::RawConfig;
+use postrider::local::free_port;
 use tests::ADMIN_KEY;
 use tests::meter::median;
 
@@ -12,12 +15,21 @@ use crate::sink::Sink;
 const MESSAGES: usize = 24_000;
 const SOURCES: [usize; 2] = [1, 16];
 
+/// How the mail leaves.
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    /// From this many local addresses.
+    Sources(usize),
+    /// Through one proxy, whose CPU time is included.
+    Proxy,
+}
+
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     let mut runs = SOURCES.map(|_| Vec::new());
     for pair in 0..bench.runs {
         // Alternate the order, so that a machine that slows down favours neither.
         for number in [pair % 2, 1 - pair % 2] {
-            runs[number].push(through(bench, SOURCES[number]).await?);
+            runs[number].push(through(bench, Way::Sources(SOURCES[number])).await?);
         }
     }
     let [one, many] = runs;
@@ -28,28 +40,52 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     let mut row = Row::of("16 sources", "postrider", &many);
     row.more.insert(0, ("times_cpu", times_cpu));
     table.add(row);
+    let mut proxied = Vec::new();
+    for _ in 0..bench.runs {
+        proxied.push(through(bench, Way::Proxy).await?);
+    }
+    table.add(Row::of("1 source, by proxy", "postrider", &proxied));
     Ok(())
 }
 
-async fn through(bench: &Bench, sources: usize) -> anyhow::Result<Figures> {
+async fn through(bench: &Bench, way: Way) -> anyhow::Result<Figures> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
     let admin_key = Some(ingest::config::key_sha256(ADMIN_KEY));
+    let (proxy, password) = (free_port()?, dir.join("proxy.password"));
+    std::fs::write(&password, ADMIN_KEY)?;
     let layout = Layout {
         nodes: 1,
         providers: providers(1),
         sink: Some(sink.port),
-        configure: |config| config.ingest.admin_key_sha256 = admin_key,
+        configure: |config: &mut RawConfig| {
+            config.ingest.admin_key_sha256 = admin_key;
+            config.egress.listen = proxy.to_string();
+            config.egress.clients = vec!["127.0.0.0/8".into()];
+            config.egress.dialable = vec!["127.0.0.0/8".into()];
+            config.egress.password_file.clone_from(&password);
+            config.egress.ports = vec![sink.port];
+        },
     };
     let mut cell = Cell::start(&dir, layout).await?;
+    if way == Way::Proxy {
+        cell.start_service("egress")?;
+        crate::wait_for_port(proxy.port()).await?;
+    }
     let administer = async |line: &str| {
         let args: Vec<&str> = line.split(' ').collect();
         cell.client_with(ADMIN_KEY, &args).await
     };
     let mut pool = "pool set default".to_owned();
-    for number in 1..=sources {
-        let source = format!("source set s{number} --address 127.0.9.{number}");
-        administer(&source).await?;
+    let login = format!("--username s --password-file {}", password.display());
+    let ways = match way {
+        Way::Sources(count) => (1..=count)
+            .map(|number| format!("--address 127.0.9.{number}"))
+            .collect(),
+        Way::Proxy => vec![format!("--proxy {proxy} {login}")],
+    };
+    for (number, way) in ways.iter().enumerate() {
+        administer(&format!("source set s{number} {way}")).await?;
         pool += &format!(" s{number}");
     }
     administer(&pool).await?;

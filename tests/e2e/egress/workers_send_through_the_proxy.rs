@@ -1,0 +1,57 @@
+//! Workers send through `postrider egress`. While it is dead, the pool's other source sends, and no attempt is used.
+
+use api::v1::EventKind;
+use postrider::local::{Service, free_port};
+use tests::{Cluster, PATIENCE, Setup, eventually, first_attempts, letter};
+
+use crate::PROGRAM;
+
+const PROXIED: &str = "127.0.8.1";
+const LOCAL: &str = "127.0.8.2";
+
+#[tokio::test]
+async fn workers_send_through_the_proxy() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).administered().saying_anything();
+    let mut cluster = setup.start_with(0).await?;
+    let (listen, password) = (free_port()?, cluster.file("password"));
+    std::fs::write(&password, "the-password-of-the-proxy\n")?;
+    let mx_port = cluster.stack()?.mx_port();
+    cluster.reconfigure(|config| {
+        config.egress.listen = listen.to_string();
+        config.egress.clients = vec!["127.0.0.0/8".into()];
+        config.egress.dialable = vec!["127.0.0.0/8".into()];
+        config.egress.password_file.clone_from(&password);
+        config.egress.source_addresses = vec![PROXIED.into()];
+        config.egress.ports = vec![mx_port];
+    })?;
+    cluster.start_service(&Service::new("egress", "egress"))?;
+    cluster.logged("egress", "egress listening").await?;
+    let login = format!("--username eu-1 --password-file {}", password.display());
+    for command in [
+        &format!("source set proxied --proxy {listen} {login}"),
+        &format!("source set local --address {LOCAL}"),
+        "pool set default proxied=1000 local",
+    ] {
+        cluster.administer(command).await?;
+    }
+    cluster.stack()?.start_worker("worker")?;
+    eventually("mail leaves from the proxy", PATIENCE, async || {
+        Ok((send(&cluster, "ann@gmail.example").await? == PROXIED).then_some(()))
+    })
+    .await?;
+
+    cluster.kill("egress").await?;
+    assert_eq!(send(&cluster, "ann@slow.example").await?, LOCAL);
+    cluster.finish().await
+}
+
+/// Sends a message, which must need one attempt. Returns the address that it has arrived from.
+async fn send(cluster: &Cluster, to: &str) -> anyhow::Result<String> {
+    let first = first_attempts(&cluster.api(0)?, vec![letter(to)], PATIENCE).await?;
+    let is_delivered = first
+        .values()
+        .all(|event| event.kind() == EventKind::Delivered);
+    anyhow::ensure!(is_delivered, "{first:?}");
+    let client = cluster.ledger()?.pop().and_then(|entry| entry.client);
+    Ok(client.map(|client| client.to_string()).unwrap_or_default())
+}
