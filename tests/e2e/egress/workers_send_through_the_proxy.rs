@@ -2,7 +2,7 @@
 
 use api::v1::EventKind;
 use postrider::local::{Service, free_port};
-use tests::{Cluster, PATIENCE, Setup, eventually, first_attempts, letter};
+use tests::{Cluster, PATIENCE, Setup, eventually, letter};
 
 use crate::PROGRAM;
 
@@ -47,11 +47,11 @@ async fn workers_send_through_the_proxy() -> anyhow::Result<()> {
 
 /// Sends a message, which must need one attempt. Returns the address that it has arrived from.
 async fn send(cluster: &Cluster, to: &str) -> anyhow::Result<String> {
-    let first = first_attempts(&cluster.api(0)?, vec![letter(to)], PATIENCE).await?;
-    let is_delivered = first
-        .values()
-        .all(|event| event.kind() == EventKind::Delivered);
-    anyhow::ensure!(is_delivered, "{first:?}");
+    let api = cluster.api(0)?;
+    let id = api.submit(letter(to)).await?.message_id;
+    api.has_event(&id, EventKind::Delivered).await?;
+    let events = api.get(&id).await?.jobs.remove(0).events;
+    anyhow::ensure!(events.iter().all(|event| event.attempt <= 1), "{events:?}");
     let client = cluster.ledger()?.pop().and_then(|entry| entry.client);
     Ok(client.map(|client| client.to_string()).unwrap_or_default())
 }
