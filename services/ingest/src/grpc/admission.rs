@@ -36,8 +36,9 @@ use crate::config::Config;
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
 /// The services that also accept the admin key.
-const ADMIN: [&str; 4] = [
+const ADMIN: [&str; 5] = [
     "/postrider.v1.Admin/",
+    "/postrider.v1.Limits/",
     "/postrider.v1.Operations/",
     "/postrider.v1.Sources/",
     "/postrider.v1.Suppressions/",
