@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use ingest::config::ListenerTls;
-use tests::{PATIENCE, Setup, eventually};
+use tests::{Cluster, PATIENCE, Setup, eventually};
 
 use crate::PROGRAM;
 
@@ -44,6 +44,23 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
         "nothing to change\n"
     );
 
+    conflicts_are_refused(&cluster).await?;
+    messages_name_the_pool(&cluster).await?;
+
+    cluster.administer("tenant remove initech").await?;
+    let pools = cluster.administer("pool list").await?;
+    assert!(
+        pools.contains("acme") && !pools.contains("initech"),
+        "{pools}"
+    );
+    assert_eq!(
+        apply("pools = []\nsources = []", "").await?,
+        "- pool news\n- source mta-1\n- source ses\n"
+    );
+    cluster.finish().await
+}
+
+async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {
     for (command, expected) in [
         (
             "source remove mta-1",
@@ -77,7 +94,10 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
             .err
             .contains("needs the admin key")
     );
+    Ok(())
+}
 
+async fn messages_name_the_pool(cluster: &Cluster) -> anyhow::Result<()> {
     let send = [
         "send",
         "--from=a@acme.example",
@@ -113,16 +133,5 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
             .all(|entry| entry.client == "127.0.9.1".parse().ok()),
         "{ledger:?}"
     );
-
-    cluster.administer("tenant remove initech").await?;
-    let pools = cluster.administer("pool list").await?;
-    assert!(
-        pools.contains("acme") && !pools.contains("initech"),
-        "{pools}"
-    );
-    assert_eq!(
-        apply("pools = []\nsources = []", "").await?,
-        "- pool news\n- source mta-1\n- source ses\n"
-    );
-    cluster.finish().await
+    Ok(())
 }
