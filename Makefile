@@ -76,9 +76,10 @@ workflows: ## Check the GitHub Actions workflows
 config-reference: build ## Write docs/config.md from the configuration types
 	target/debug/postrider config-reference > docs/config.md
 
-openapi: ## Write docs/openapi.json from the protos and the HTTP routes
+openapi: ## Write docs/openapi.json and the SDKs' types from the protos and the routes
 	cargo build --quiet $(SHARED_BUILD) --bin xtask
 	target/debug/xtask
+	sdk/generate.py
 
 dashboards: ## Write docs/metrics.md, the dashboards, the alerts and the runbooks
 	cargo build --quiet $(SHARED_BUILD) --bin xtask
@@ -93,7 +94,7 @@ proto-baseline: ## Make today's protos the baseline of `make proto`
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
 ##@ Longer tests
-.PHONY: proof sabotage powercut peers clients openapi-test observe-test collector-test corpus fuzz
+.PHONY: proof sabotage powercut peers clients sdk openapi-test observe-test collector-test corpus fuzz
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -142,6 +143,11 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 	@deploy/tools.sh clients
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
+
+sdk: tools build ## Install the SDKs, and send through a proxy that drops answers (needs Node, Go)
+	sdk/generate.py --check
+	@deploy/tools.sh standardwebhooks
+	@tests/scripts/with-trial.sh .tools/standardwebhooks/bin/python sdk/test/run.py
 
 # EXAMPLES changes the number of generated requests, which is 25 for each route.
 openapi-test: tools build ## Validate the OpenAPI document, and fuzz the HTTP API with it

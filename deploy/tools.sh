@@ -14,6 +14,8 @@
 #   image          buildah
 #   observe        Prometheus
 #   schemathesis   schemathesis and openapi-spec-validator
+#   standardwebhooks
+#                  the Python library of Standard Webhooks, for `make sdk`
 #   tokio-console  tokio-console
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -163,6 +165,7 @@ clients | cluster | collector | fuzz) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;
+standardwebhooks) python_environment standardwebhooks standardwebhooks==1.4.2 ;;
 tokio-console) has tokio-console || [ -x "$tools/tokio-console" ] || cargo install --quiet --locked --root .tools tokio-console ;;
 *) fail "unknown tool \"$1\": the names are listed at the top of $0" ;;
 esac

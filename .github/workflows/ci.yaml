@@ -35,6 +35,9 @@ jobs:
         with:
           go-version-file: helm/test/go.mod
           cache-dependency-path: helm/test/go.sum
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 

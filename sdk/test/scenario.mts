@@ -1,0 +1,48 @@
+// The scenario of run.py in TypeScript.
+import assert from "node:assert/strict";
+
+import { ApiError, Client, RecipientsRefusedError, type SubmitRequest, verifyWebhook, WebhookError } from "postrider";
+import { Webhook } from "standardwebhooks";
+
+const client = new Client();
+const GONE = "gone@gmail.example";
+const message = (name: string | number): SubmitRequest => ({ from: "you@shop.example", to: `typescript-${name}@gmail.example`, text: "Hi" });
+
+const sent = await Promise.all(Array.from({ length: 100 }, (_, number) => client.send(message(number))));
+assert(sent.every((one) => one.replayed));
+assert.equal((await client.getMessage(sent[0].message_id)).jobs[0].recipient, "typescript-0@gmail.example");
+
+const attachments = [{ filename: "a.bin", content: Buffer.from([0, 255]) }];
+const partial = await client.send({ ...message("partial"), bcc: GONE, attachments, send_at: new Date() });
+assert.deepEqual(partial.recipients.map((one) => one.error?.reason), [undefined, "SUPPRESSED"]);
+await assert.rejects(client.send({ ...message("gone"), to: GONE }), RecipientsRefusedError);
+// @ts-expect-error: the compiler refuses it too.
+const misspelt = client.send({ ...message("misspelt"), class: "blk" });
+await assert.rejects(misspelt, (error) => error instanceof ApiError && error.status === 400 && error.errors[0].field === "class");
+const results = await client.sendBatch([message("batch0"), message("batch1"), {}]);
+assert.deepEqual(results.map(Object.keys), [["accepted"], ["accepted"], ["refused"]]);
+
+const keys = [];
+for await (const key of client.listKeys({ page_size: 1 })) keys.push(key.name);
+assert.deepEqual(keys.slice(-3), ["page-a", "page-b", "page-c"]);
+assert.deepEqual(await client.removeSuppression("a/b?c@gmail.example"), { removed: 0 });
+
+for (const until_now of [false, true]) {
+  const waiting = new Set(sent.map((one) => one.message_id));
+  for await (const { event } of client.watchEvents({ kinds: ["delivered", "bounced"], since: new Date(0), until_now })) {
+    if (event) waiting.delete(event.message_id);
+    if (waiting.size === 0 && !until_now) break;
+  }
+  assert.equal(waiting.size, 0);
+}
+
+const requests = JSON.parse(process.env.WEBHOOKS!);
+// One more, signed by the standard's library for Node.
+const [first] = requests;
+const signature = new Webhook(first.secret).sign("id", new Date(1000 * first.headers["Webhook-Timestamp"]), first.body);
+requests.push({ ...first, headers: new Headers({ ...first.headers, "Webhook-Signature": signature }) });
+for (const { body, headers, secret, events } of requests) {
+  const recipients = () => verifyWebhook(Buffer.from(body), headers, secret).map((event) => event.data.recipient);
+  if (events === 0) assert.throws(recipients, WebhookError);
+  else assert.deepEqual(recipients(), Array(events).fill("änn@x.example"));
+}

@@ -1,0 +1,87 @@
+// Requests, retries and paging.
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { ApiError, PostriderError, TransportError } from "./errors.js";
+
+const TEMPORARY_STATUSES = [408, 429, 500, 502, 503, 504];
+// If the server asks to wait more seconds than this, the caller gets the error.
+const MAX_WAIT = 60;
+
+export class Transport {
+  #server;
+  #apiKey;
+  #timeoutMs;
+  #maxRetries;
+
+  constructor({ server, apiKey, timeoutMs = 60_000, maxRetries = 8 } = {}) {
+    this.#server = (server || process.env.POSTRIDER_SERVER || "http://127.0.0.1:50051").replace(/\/$/, "");
+    this.#apiKey = (apiKey || process.env.POSTRIDER_API_KEY || "").trim();
+    this.#timeoutMs = timeoutMs;
+    this.#maxRetries = maxRetries;
+    if (!/^https?:\/\//.test(this.#server)) throw new TypeError("server: write a URL that begins with https:// or http://");
+    if (!this.#apiKey) throw new TypeError("apiKey: is missing; pass it, or set POSTRIDER_API_KEY");
+  }
+
+  async _call(method, path, fields = {}) {
+    for (let retries = 0; ; retries++) {
+      try {
+        return await this._once(method, path, fields);
+      } catch (error) {
+        // Other calls are repeated only if the server certainly did nothing.
+        const isSafe = method === "GET" || method === "PUT" || error.status === 429;
+        if (!(isSafe && (await this._waitAfter(error, retries)))) throw error;
+      }
+    }
+  }
+
+  async *_pages(path, fields, items) {
+    for (;;) {
+      const page = await this._call("GET", path, fields);
+      yield* page[items];
+      if (!page.next_page_token) return;
+      fields = { ...fields, page_token: page.next_page_token };
+    }
+  }
+
+  /** Waits for the next retry. Returns false if there is none. */
+  async _waitAfter(error, retries) {
+    const isTemporary = error instanceof TransportError || TEMPORARY_STATUSES.includes(error.status);
+    return isTemporary && this._wait(retries, error.retryAfter ?? 0);
+  }
+
+  async _wait(retries, asked) {
+    if (retries >= this.#maxRetries || asked > MAX_WAIT) return false;
+    await sleep(1000 * Math.max(asked, Math.min(0.25 * 2 ** retries, 8)) * (1 + Math.random() / 2));
+    return true;
+  }
+
+  async _once(method, path, fields) {
+    const response = await this._open(method, path, fields, AbortSignal.timeout(this.#timeoutMs));
+    return response.json().catch((cause) => this._lost(cause));
+  }
+
+  async _open(method, path, fields, signal) {
+    const url = new URL(this.#server + path);
+    let body = JSON.stringify(fields, withBase64);
+    if (method === "GET" || method === "DELETE") {
+      for (const [name, value] of Object.entries(JSON.parse(body))) {
+        for (const item of [value ?? []].flat()) url.searchParams.append(name, item);
+      }
+      body = undefined;
+    }
+    const headers = { authorization: `Bearer ${this.#apiKey}`, "content-type": "application/json" };
+    const response = await fetch(url, { method, headers, body, signal, redirect: "manual" }).catch((cause) => this._lost(cause));
+    if (response.status === 200) return response;
+    throw new ApiError(await response.text().catch(() => ""), response.status, response.headers.get("retry-after"));
+  }
+
+  _lost(cause) {
+    if (cause instanceof PostriderError) throw cause;
+    throw new TransportError(`no answer from ${this.#server}: ${cause.cause?.message || cause.message}`, { cause });
+  }
+}
+
+/** It reads `this[name]`, because a Buffer has already turned `value` into a list of numbers. */
+function withBase64(name, value) {
+  return this[name] instanceof Uint8Array ? Buffer.from(this[name]).toString("base64") : value;
+}
