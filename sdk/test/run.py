@@ -32,7 +32,7 @@ PATIENCE = 120
 
 class Proxy(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    tries = Counter()
+    tries, not_before = Counter(), Counter()
 
     def forward(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -59,15 +59,32 @@ class Proxy(BaseHTTPRequestHandler):
         self.wfile.write(b"0\r\n\r\n")
 
     def fails(self, recipient):
-        """Drops the first answer. Every tenth message then also gets a gateway's error."""
+        """Drops the first answer. Some messages then get a gateway's error, a recipient's temporary error, or a 429."""
         self.tries[recipient] += 1
+        digit = recipient.split(b"@")[0][-1:] if self.tries[recipient] == 2 and b"batch" not in recipient else None
         if self.tries[recipient] == 1:
             self.close_connection = True
-        elif self.tries[recipient] == 2 and recipient.endswith(b"0@gmail"):
+        elif digit == b"0":
             self.send_error(502)
+        elif digit == b"1":
+            error = {"code": 14, "reason": "QUEUE_UNACKNOWLEDGED", "detail": "", "retry_after": "0.100s"}
+            self.answer(200, {"recipients": [{"recipient": "", "job_id": "", "error": error}]})
+        elif digit == b"2":
+            self.not_before[recipient] = time.monotonic() + 2
+            self.answer(429, {"status": 429, "reason": "BUSY", "detail": "", "errors": []})
+        elif time.monotonic() < self.not_before[recipient]:
+            self.answer(400, {"status": 400, "reason": "EARLY", "detail": "Retry-After was ignored", "errors": []})
         else:
             return False
         return True
+
+    def answer(self, status, fields):
+        body = json.dumps(fields).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("Retry-After", "2")
+        self.end_headers()
+        self.wfile.write(body)
 
     do_GET = do_POST = do_PUT = do_DELETE = forward
 
