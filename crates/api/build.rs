@@ -10,10 +10,19 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin",
         "suppressions",
         "operations",
+        "webhooks",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
-    let internal = ["job", "directory", "order", "worker", "report", "failure"]
-        .map(|name| format!("postrider/internal/v1/{name}.proto"));
+    let internal = [
+        "job",
+        "directory",
+        "order",
+        "worker",
+        "report",
+        "failure",
+        "webhook",
+    ]
+    .map(|name| format!("postrider/internal/v1/{name}.proto"));
     let descriptors = protox::compile(&public, [root])?;
     #[allow(
         clippy::disallowed_methods,
@@ -28,8 +37,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let all = protox::compile(public.iter().chain(&internal), [root])?;
     tonic_prost_build::configure()
         .bytes(".")
-        // It holds a private key.
-        .skip_debug([".postrider.v1.DkimOptions"])
+        // These hold private keys and passwords.
+        .skip_debug([
+            ".postrider.v1.DkimOptions",
+            ".postrider.v1.WebhookSettings",
+            ".postrider.internal.v1.WebhookSecrets",
+        ])
         .compile_fds_with_config(all, config)?;
     Ok(())
 }

@@ -113,6 +113,13 @@ impl Cell {
         Ok(cell)
     }
 
+    /// Starts an events service.
+    pub(crate) fn start_events(&mut self) -> anyhow::Result<()> {
+        self.services
+            .push(spawn(&self.dir, "events", "events-service", &[])?);
+        Ok(())
+    }
+
     /// Starts a worker; `overrides` are variables such as `("POSTRIDER__DELIVERY__SOURCE", "b")`.
     pub(crate) fn start_worker(
         &mut self,

@@ -9,6 +9,7 @@ mod signatures;
 mod submission;
 mod telemetry;
 mod throughput;
+mod webhooks;
 
 use std::fs::File;
 use std::io::Write as _;
@@ -44,6 +45,8 @@ pub(crate) enum Scenario {
     Signatures,
     /// The same mail without telemetry, and with a collector that takes it, hangs, refuses or is slow.
     Telemetry,
+    /// The same mail with batched webhooks and without, and the time from an event to its webhook.
+    Webhooks,
 }
 
 impl Scenario {
@@ -67,6 +70,7 @@ impl Scenario {
             Self::Scale => scale::run(bench, table).await,
             Self::Signatures => signatures::run(bench, table).await,
             Self::Telemetry => telemetry::run(bench, table).await,
+            Self::Webhooks => webhooks::run(bench, table).await,
         }
     }
 }

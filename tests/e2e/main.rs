@@ -10,6 +10,7 @@ mod storage;
 mod submit;
 mod support;
 mod tenants;
+mod webhooks;
 
 /// Built by cargo before these tests run.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_postrider-under-test");

@@ -12,7 +12,7 @@ use tests::{Cluster, PATIENCE, Setup, bulk, letter, limited, provider, submit_al
 use tokio::time::{Instant, interval};
 
 /// The services that Prometheus scrapes.
-pub(crate) const SERVICES: [&str; 4] = ["ingest", "worker-1", "worker-2", "feedback"];
+pub(crate) const SERVICES: [&str; 5] = ["ingest", "worker-1", "worker-2", "feedback", "events"];
 /// Between two of the rounds in which mail is submitted.
 const ROUND: Duration = Duration::from_millis(500);
 const PROVIDERS: [&str; 5] = ["gmail", "outlook", "yahoo", "limited", "strict"];
@@ -34,30 +34,34 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
         from: "30s".into(),
         until: "60s".into(),
     };
-    let setup = Setup::new(program).tenant("globex").configured(|config| {
-        config.delivery.providers = vec![
-            named("gmail"),
-            named("outlook"),
-            named("yahoo"),
-            limited("limited", 2),
-        ];
-        config.mailsim.providers = vec![
-            provider("gmail"),
-            mailsim::config::RawProvider {
-                down: vec![down],
-                ..provider("outlook")
-            },
-            mailsim::config::RawProvider {
-                rate_limit: Some("2/s".into()),
-                ..provider("yahoo")
-            },
-            provider("limited"),
-            mailsim::config::RawProvider {
-                manners: vec!["mail: say 550 5.7.1 your address is on a block list".into()],
-                ..provider("strict")
-            },
-        ];
-    });
+    let setup = Setup::new(program)
+        .tenant("globex")
+        .administered()
+        .configured(|config| {
+            config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()];
+            config.delivery.providers = vec![
+                named("gmail"),
+                named("outlook"),
+                named("yahoo"),
+                limited("limited", 2),
+            ];
+            config.mailsim.providers = vec![
+                provider("gmail"),
+                mailsim::config::RawProvider {
+                    down: vec![down],
+                    ..provider("outlook")
+                },
+                mailsim::config::RawProvider {
+                    rate_limit: Some("2/s".into()),
+                    ..provider("yahoo")
+                },
+                provider("limited"),
+                mailsim::config::RawProvider {
+                    manners: vec!["mail: say 550 5.7.1 your address is on a block list".into()],
+                    ..provider("strict")
+                },
+            ];
+        });
     let mut cluster = setup.saying_anything().start_with(1).await?;
     cluster.start_service(&Service {
         environment: &[("POSTRIDER__DELIVERY__SOURCE", "mta-2")],
@@ -68,7 +72,18 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
         .await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
+    add_webhook(&mut cluster).await?;
     Ok(cluster)
+}
+
+/// Starts the events service, and adds a webhook whose receiver lives as long as the test's process.
+async fn add_webhook(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.start_service(&Service::new("events", "events-service"))?;
+    let url = Box::leak(Box::new(tests::Receiver::start().await?)).url("shop");
+    let add = ["webhook", "add", "shop", &url, "--tenant", "acme"];
+    let added = cluster.verbs_with(tests::ADMIN_KEY)?.run(&add).await?;
+    ensure!(added.code == Some(0), "{added:?}");
+    cluster.logged("events", "events service running").await
 }
 
 /// A provider that has a name on the dashboards.

@@ -5,6 +5,7 @@ pub(crate) mod assault;
 mod assault_by_smtp;
 pub(crate) mod dialogue;
 pub(crate) mod health_port;
+pub(crate) mod receiver;
 pub(crate) mod streamed;
 pub(crate) mod stubborn;
 pub(crate) mod verbs;

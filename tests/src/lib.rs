@@ -23,6 +23,7 @@ pub use self::clients::api::Api;
 pub use self::clients::assault::Assault;
 pub use self::clients::dialogue::{Connection, Dialogue};
 pub use self::clients::health_port::get;
+pub use self::clients::receiver::{Hook, Receiver};
 pub use self::clients::streamed::stream_stubbornly;
 pub use self::clients::stubborn::{Answered, keyed, submit_stubbornly};
 pub use self::clients::verbs::{Printed, Verbs};

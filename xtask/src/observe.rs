@@ -33,6 +33,7 @@ pub fn metrics() -> Vec<(&'static str, &'static [&'static Metric])> {
         ("Ingest", ingest::metrics::METRICS),
         ("Delivery", delivery::metrics::METRICS),
         ("Feedback", feedback::metrics::METRICS),
+        ("Events", events::metrics::METRICS),
     ]
 }
 

@@ -1,7 +1,11 @@
 //! Converts events between the model and the wire.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use model::{Event, EventKind, Hop, JobId, Labels, MessageId, Provider, RecipientKey};
+use model::{
+    Event, EventKind, Hop, JobId, Labels, MessageId, MessageSummary, Provider, RecipientKey,
+};
 use prost::Message as _;
 
 use crate::convert::{
@@ -46,13 +50,14 @@ pub fn ends_job(event: &v1::Event) -> bool {
     is_terminal && event.report_id.is_empty() && !event.at_submission
 }
 
-/// Converts an event kind from the wire. `None` if it is unspecified, unknown, or about a sending
-/// domain.
+/// Converts an event kind from the wire. `None` if it is unspecified, unknown, or not about a job.
 pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
         v1::EventKind::Unspecified
         | v1::EventKind::DomainVerified
-        | v1::EventKind::DomainDegraded => None,
+        | v1::EventKind::DomainDegraded
+        | v1::EventKind::WebhookDisabled
+        | v1::EventKind::WebhookTest => None,
         v1::EventKind::Accepted => Some(EventKind::Accepted),
         v1::EventKind::Deferred => Some(EventKind::Deferred),
         v1::EventKind::Delivered => Some(EventKind::Delivered),
@@ -120,6 +125,13 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
             .map(ToString::to_string)
             .unwrap_or_default(),
         traceparent: event.traceparent.clone(),
+        from_domain: event
+            .from_domain
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        message: event.message.as_deref().map(summary_to_wire),
+        webhook: String::new(),
     }
 }
 
@@ -157,7 +169,32 @@ pub fn event_from_wire(wire: v1::Event) -> Result<Event, DecodeError> {
             text => Some(text.parse().map_err(|_| Field("sender"))?),
         },
         traceparent: wire.traceparent,
+        from_domain: match wire.from_domain.as_str() {
+            "" => None,
+            text => Some(text.parse().map_err(|_| Field("from_domain"))?),
+        },
+        message: wire.message.map(summary_from_wire).map(Arc::new),
     })
+}
+
+fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
+    v1::MessageSummary {
+        subject: message.subject.clone(),
+        from: message.from.clone(),
+        header_message_id: message.header_message_id.clone(),
+        size_bytes: message.size,
+        api_key: message.api_key.clone(),
+    }
+}
+
+fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
+    MessageSummary {
+        subject: message.subject,
+        from: message.from,
+        header_message_id: message.header_message_id,
+        size: message.size_bytes,
+        api_key: message.api_key,
+    }
 }
 
 fn hop_to_wire(hop: &Hop) -> v1::Hop {
@@ -220,6 +257,14 @@ mod tests {
             }),
             sender: Some("orders@shop.example".parse().unwrap()),
             traceparent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into(),
+            from_domain: Some("shop.example".parse().unwrap()),
+            message: Some(Arc::new(MessageSummary {
+                subject: "Your order".into(),
+                from: "orders@shop.example".into(),
+                header_message_id: "<1@shop.example>".into(),
+                size: 1234,
+                api_key: "shop".into(),
+            })),
         }
     }
 

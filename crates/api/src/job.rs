@@ -55,6 +55,11 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         Packing::Plain => internal::Packing::Unspecified,
         Packing::Lz4 => internal::Packing::Lz4,
     };
+    let sender_domain = job.sender.as_ref().map(Address::domain);
+    let from_domain = job
+        .from_domain
+        .as_ref()
+        .filter(|domain| Some(*domain) != sender_domain);
     let wire = internal::Job {
         version: JOB_VERSION,
         id: Bytes::copy_from_slice(job.id.as_bytes()),
@@ -90,6 +95,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         data_key_id: String::new(),
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
+        from_domain: from_domain.map(ToString::to_string).unwrap_or_default(),
     };
     wire.encode_to_vec()
 }
@@ -102,9 +108,13 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     let wire = internal::Job::decode(bytes)?;
     check_supported(&wire, size)?;
     let time = |time: &Option<prost_types::Timestamp>| time.as_ref().and_then(timestamp_from_wire);
-    let sender = match wire.sender.as_str() {
+    let sender: Option<Address> = match wire.sender.as_str() {
         "" => None,
         text => Some(text.parse().map_err(|_| Field("sender"))?),
+    };
+    let from_domain = match wire.from_domain.as_str() {
+        "" => sender.as_ref().map(|sender| sender.domain().clone()),
+        text => Some(text.parse().map_err(|_| Field("from_domain"))?),
     };
     let packing = match internal::Packing::try_from(wire.packing) {
         Ok(internal::Packing::Unspecified) => Packing::Plain,
@@ -127,6 +137,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
             .parse()
             .map_err(|_| Field("egress_group"))?,
         sender,
+        from_domain,
         recipient_key: RecipientKey::from_bytes(exactly(&wire.recipient_key, "recipient_key")?),
         recipient,
         attempt: wire.attempt,
@@ -223,6 +234,7 @@ mod tests {
             class: Class::Bulk,
             egress_group: EgressGroup::default(),
             sender: None,
+            from_domain: Some("shop.example".parse().unwrap()),
             recipient: "ann@example.com".parse().unwrap(),
             recipient_key: RecipientKey::of(&"ann@example.com".parse().unwrap()),
             attempt: 3,

@@ -19,6 +19,7 @@ mod order;
 mod sending_domain;
 mod suppression;
 mod tenant;
+mod webhook;
 
 pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire,
@@ -42,6 +43,7 @@ pub use tenant::{
     encode_api_key, encode_removal, encode_tenant, key_scope_from_wire, key_scope_to_wire,
     quotas_from_wire, quotas_to_wire,
 };
+pub use webhook::{StoredWebhook, read_webhook, webhook_digest, webhook_key, webhook_prefix};
 
 /// The generated bindings of package `postrider.v1`.
 #[allow(

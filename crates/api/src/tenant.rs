@@ -19,6 +19,7 @@ pub fn encode_tenant(tenant: &TenantRecord) -> Vec<u8> {
         added_at: Some(timestamp_to_wire(tenant.added_at)),
         quotas: Some(quotas_to_wire(&tenant.quotas)),
         without_bounce_mail: tenant.without_bounce_mail,
+        without_subjects: tenant.without_subjects,
     };
     wire.encode_to_vec()
 }
@@ -33,6 +34,7 @@ pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
         added_at: added_at.ok_or(DecodeError::Field("added_at"))?,
         quotas: quotas_from_wire(wire.quotas.unwrap_or_default()),
         without_bounce_mail: wire.without_bounce_mail,
+        without_subjects: wire.without_subjects,
     })
 }
 
@@ -128,6 +130,7 @@ pub fn key_scope_to_wire(scope: Scope) -> v1::Scope {
         Scope::Read => v1::Scope::Read,
         Scope::Domains => v1::Scope::Domains,
         Scope::Keys => v1::Scope::Keys,
+        Scope::Webhooks => v1::Scope::Webhooks,
     }
 }
 
@@ -139,6 +142,7 @@ pub fn key_scope_from_wire(number: i32) -> Option<Scope> {
         v1::Scope::Read => Some(Scope::Read),
         v1::Scope::Domains => Some(Scope::Domains),
         v1::Scope::Keys => Some(Scope::Keys),
+        v1::Scope::Webhooks => Some(Scope::Webhooks),
     }
 }
 
@@ -185,6 +189,7 @@ mod tests {
                 ..Quotas::default()
             },
             without_bounce_mail: true,
+            without_subjects: true,
         };
         assert_eq!(decode_tenant(&encode_tenant(&tenant)).unwrap(), tenant);
     }

@@ -4,10 +4,13 @@ pub(crate) mod failure;
 pub(crate) mod reply;
 pub(crate) mod verdict;
 
+use std::sync::Arc;
+
 use jiff::Timestamp;
 
 use crate::{
-    Address, BounceClass, Class, Job, JobId, Labels, MessageId, Provider, Reply, Source, Tenant,
+    Address, BounceClass, Class, Domain, Job, JobId, Labels, MessageId, Provider, Reply, Source,
+    Tenant,
 };
 
 /// The kind of an event.
@@ -96,6 +99,21 @@ pub struct Hop {
     pub tls_verification: String,
 }
 
+/// What was submitted, and by whom.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MessageSummary {
+    /// The decoded subject. Empty if the tenant keeps subjects out of events.
+    pub subject: String,
+    /// The address in From.
+    pub from: String,
+    /// The header field Message-ID.
+    pub header_message_id: String,
+    /// The size of the content in bytes.
+    pub size: u64,
+    /// The name of the API key. Empty if the client needed none.
+    pub api_key: String,
+}
+
 /// One thing that happened to one job, readable without any other record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
@@ -138,6 +156,10 @@ pub struct Event {
     pub sender: Option<Address>,
     /// The trace of the message, as the job carries it; empty where it has none.
     pub traceparent: String,
+    /// The domain in From, if it is known.
+    pub from_domain: Option<Domain>,
+    /// The message, in the first event of a job.
+    pub message: Option<Arc<MessageSummary>>,
 }
 
 impl Event {
@@ -163,6 +185,8 @@ impl Event {
             hop: None,
             sender: job.sender.clone().filter(|_| job.wants_bounce_mail),
             traceparent: job.traceparent.clone(),
+            from_domain: job.from_domain.clone(),
+            message: None,
         }
     }
 

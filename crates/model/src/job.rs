@@ -125,6 +125,8 @@ pub struct Job {
     pub egress_group: EgressGroup,
     /// The envelope sender; `None` is the null reverse-path.
     pub sender: Option<Address>,
+    /// The domain in From. Older builds did not store it.
+    pub from_domain: Option<Domain>,
     /// The envelope recipient.
     pub recipient: Address,
     /// The key of the recipient in the suppression list.

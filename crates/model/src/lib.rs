@@ -37,8 +37,8 @@ pub use directory::{
 pub use event::failure::Failure;
 pub use event::reply::{EnhancedCode, Reply};
 pub use event::verdict::{BounceClass, Permanence, Verdict};
-pub use event::{Event, EventKind, Hop};
-pub use job::id::{IdError, JobId, MessageId};
+pub use event::{Event, EventKind, Hop, MessageSummary};
+pub use job::id::{IdError, JobId, MessageId, WebhookId};
 pub use job::packing::{Packing, UnpackError};
 pub use job::turns::ClassTurns;
 pub use job::{Body, Class, Dsn, EgressGroup, Job, Labels};

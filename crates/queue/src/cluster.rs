@@ -1,6 +1,8 @@
 //! Lets the processes of an installation count, compare and ask each other.
 
+pub(crate) mod heartbeats;
 pub(crate) mod ingests;
 pub(crate) mod members;
 pub(crate) mod peers;
 pub(crate) mod questions;
+pub(crate) mod webhook_tests;

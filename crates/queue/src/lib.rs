@@ -7,7 +7,7 @@
 //!
 //! - `lanes`: which lane a job waits in, and which worker pulls it.
 //! - `jobs`: publishes jobs ([`Publisher`]) and pulls them ([`Puller`]).
-//! - `stores`: the streams and buckets for events, bodies, the directory, suppressions and reports.
+//! - `stores`: the streams and buckets for events, bodies, the directory, suppressions, reports and webhooks.
 //! - `inspect`: counts and finds waiting mail without pulling it.
 //! - `cluster`: lets the processes of an installation find and query each other.
 //! - `checks`: verifies that the servers store mail safely and have room for it.
@@ -33,9 +33,11 @@ mod stores;
 
 pub use checks::durability::ClusterStatus;
 pub use checks::replicas::ReplicaStatus;
+pub use cluster::heartbeats::Running;
 pub use cluster::members::Members;
 pub use cluster::peers::Peers;
 pub use cluster::questions::Answers;
+pub use cluster::webhook_tests::WebhookTest;
 pub use error::{QueueError, SetupError};
 pub use inspect::backlogs::{Backlog, Backlogs};
 pub use inspect::depths::Depth;
@@ -64,3 +66,4 @@ pub use stores::failures::{Failures, PulledFailure, StoredFailure};
 pub use stores::large_bodies::{LargeBodies, LargeBody, PutError};
 pub use stores::reports::{PulledReport, Reports};
 pub use stores::suppressions::{StoredShard, SuppressionStore, SuppressionUpdate};
+pub use stores::webhooks::{Outbox, OutboxSize, OutboxSizes, Outboxes, WaitingRequest};

@@ -11,15 +11,16 @@ use model::{Clock as _, SystemClock, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::cluster::ingests;
+use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{DIRECTORY, EVENTS, ORDERS};
+use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, ClusterStatus, Decode, Directory, Encode,
-    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Peers, Publisher,
-    Puller, QueueError, Reports, Settings, SetupError, Stage, SuppressionStore, SuppressionUpdate,
+    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Outboxes, Peers,
+    Publisher, Puller, QueueError, Reports, Running, Settings, SetupError, Stage, SuppressionStore,
+    SuppressionUpdate,
 };
 
 /// How long a stream may be unavailable, for example during a leader election.
@@ -251,6 +252,42 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), ORDERS, decode)
+    }
+
+    /// The webhooks of all tenants, and the task that keeps them up to date.
+    pub fn webhooks<T: Send + Sync + 'static>(
+        &self,
+        decode: Decode<T>,
+    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
+        Directory::follow(self.jetstream.clone(), ENDPOINTS, decode)
+    }
+
+    /// The waiting requests of webhooks, for a process that only counts or clears them.
+    pub fn outboxes(&self) -> Outboxes {
+        Outboxes::new(self.jetstream.clone())
+    }
+
+    /// The waiting requests of webhooks on a dedicated connection, so that they do not delay jobs.
+    pub async fn open_outboxes(&self) -> Result<Outboxes, QueueError> {
+        let jetstream = retry_open(|| dedicated_connection(&self.settings, "postrider webhooks"));
+        Ok(Outboxes::new(jetstream.await?))
+    }
+
+    /// The processes that send webhooks, and the task that updates them. Only these processes may run the task. The
+    /// value is `None` until this one has had time to hear from the others.
+    pub fn webhook_senders(
+        &self,
+    ) -> (
+        watch::Receiver<Option<Running>>,
+        impl Future<Output = ()> + Send + use<>,
+    ) {
+        let (known, senders) = watch::channel(None);
+        let report = move |running: &Running| drop(known.send_replace(Some(running.clone())));
+        let warm_up = Duration::from_millis(1500);
+        (
+            senders,
+            heartbeats::exchange(self.client.clone(), "webhooks.senders", warm_up, report),
+        )
     }
 
     /// The stored suppression list.

@@ -12,3 +12,4 @@ mod removals;
 pub(crate) mod reports;
 pub(crate) mod streams;
 pub(crate) mod suppressions;
+pub(crate) mod webhooks;

@@ -306,6 +306,7 @@ pub(crate) mod tests {
             class: Class::Bulk,
             egress_group: "default".parse().unwrap(),
             sender: None,
+            from_domain: None,
             recipient: "ann@b.example".parse().unwrap(),
             recipient_key: RecipientKey::from_bytes([0; 8]),
             attempt: 0,

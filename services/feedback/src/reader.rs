@@ -254,6 +254,7 @@ fn event(
         detail: found.detail,
         hop: delivery.and_then(|delivery| delivery.hop.clone()),
         at_submission: false,
+        message: None,
         is_dead_address: found.is_dead_address,
         recipient_key: found.token.recipient().to_bytes().to_vec().into(),
         report_id: report.id,

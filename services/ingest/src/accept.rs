@@ -15,6 +15,7 @@ pub(crate) mod quotas;
 pub(crate) mod readiness;
 mod recipients;
 mod screening;
+mod summary;
 mod suppressed;
 
 use std::sync::Arc;
@@ -25,7 +26,9 @@ use api::v1::{SubmitRequest, SubmitResponse, SubmittedRecipient};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use history::{Claim, History};
-use model::{Address, Body, Clock, Event, EventKind, Job, Packing, Sabotage, Tenant, Timestamp};
+use model::{
+    Address, Body, Clock, Event, EventKind, Job, KeyName, Packing, Sabotage, Tenant, Timestamp,
+};
 use prost::Message as _;
 use queue::{Batching, Blobs, EventRecorder, Failures, Publisher, QueueError, Stage};
 use suppression::Suppressions;
@@ -89,6 +92,7 @@ impl Acceptor {
         tenant: &Tenant,
         request: SubmitRequest,
         origin: Origin,
+        key: Option<KeyName>,
         submission: &mut Submission,
     ) -> Result<SubmitResponse, Refusal> {
         self.readiness.check()?;
@@ -109,6 +113,7 @@ impl Acceptor {
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
         };
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
+        self.complete_summary(&mut draft, key);
         let draft = Arc::new(draft);
         let screened = self.screen(&draft, earlier).await;
         let stored = match screened.needs_jobs() {
@@ -254,7 +259,7 @@ impl Acceptor {
         let jobs = self.jobs(draft, screened.to_queue(), content).await?;
         let published: Vec<Published> = stream::iter(traced(jobs, storing.as_ref()))
             .map(|job| async {
-                let stored = self.publish_job(&job, earlier, &copies).await;
+                let stored = self.publish_job(draft, &job, earlier, &copies).await;
                 Published {
                     recipient: job.recipient,
                     job: job.id,
@@ -296,6 +301,7 @@ impl Acceptor {
 
     async fn publish_job(
         &self,
+        draft: &Draft,
         job: &Job,
         earlier: EarlierCall,
         copies: &Copies<'_>,
@@ -306,6 +312,7 @@ impl Acceptor {
         }
         let accepted = Event {
             next_attempt_at: job.send_at,
+            message: Some(Arc::clone(&draft.summary)),
             ..Event::of(job, EventKind::Accepted, 0, job.accepted_at)
         };
         // The job is durable even if its event is lost.

@@ -4,6 +4,7 @@ pub(crate) mod bulk;
 pub(crate) mod compose;
 pub(crate) mod raw;
 pub(crate) mod received;
+pub(crate) mod summary;
 
 use model::Address;
 

@@ -11,6 +11,7 @@ use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
+use api::v1::webhooks_server::WebhooksServer;
 use axum::Router;
 use classify::Classifier;
 use history::History;
@@ -39,7 +40,7 @@ use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Overview};
 use crate::control::suppressions::SuppressionDeps;
-use crate::control::{admin, suppressions};
+use crate::control::{admin, suppressions, webhooks};
 use crate::grpc::admission::{self, Admission};
 use crate::grpc::connections;
 use crate::grpc::submission::SubmissionService;
@@ -61,6 +62,8 @@ pub struct Deps {
     pub domains: DomainDeps,
     /// The suppression list.
     pub suppressions: SuppressionDeps,
+    /// The addresses that the URL of a webhook may name.
+    pub webhook_addresses: routing::Dialable,
     /// Reports whether the service accepts messages.
     pub health: ServiceHealth,
     /// The registry for its metrics.
@@ -203,7 +206,10 @@ async fn start_services(
     )
     .await?;
     let operations = operations(&config, deps, tenants.clone(), tasks).await?;
+    let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
+    let webhooks = webhooks::start(&deps.queue, tenants.clone(), sealer, dialable, tasks).await;
     let remover = Remover {
+        webhooks: webhooks.clone(),
         tenants: tenants.clone(),
         orders: operations.orders.clone(),
         suppressions: Arc::clone(&suppressions.writer),
@@ -223,6 +229,7 @@ async fn start_services(
             remover,
         }))
         .add_service(OperationsServer::new(operations))
+        .add_service(WebhooksServer::new(webhooks))
         .add_service(SuppressionsServer::new(suppressions));
     let admit = axum::middleware::from_fn_with_state(state, admission::admit);
     Ok(Services {
@@ -439,6 +446,7 @@ async fn agent(
         tally: Arc::new(Tally::new(&deps.metrics)),
         traces: deps.traces.clone(),
         traceparent: None,
+        key: None,
         tasks: tasks.clone(),
     })
 }

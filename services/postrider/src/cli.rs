@@ -15,7 +15,7 @@ use telemetry::Telemetry;
 
 use crate::client::{
     Output, apply, cancel, domain, events, key, send, status, suppression, suspend, tenant, top,
-    why,
+    webhook, why,
 };
 use crate::config::{Config, RawConfig, keys, list_keys, reference};
 use crate::local::Playground;
@@ -74,6 +74,8 @@ enum Service {
     Delivery,
     /// Receive bounces and complaints. This is the feedback service, which turns them into events.
     Feedback,
+    /// Send webhooks. This is the events service.
+    EventsService,
     /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
     Unread,
     /// Simulate mailbox providers and their DNS on loopback.
@@ -89,6 +91,7 @@ impl Service {
             Self::Ingest => "postrider-ingest",
             Self::Delivery => "postrider-delivery",
             Self::Feedback => "postrider-feedback",
+            Self::EventsService => "postrider-events",
             Self::Unread => "postrider-unread",
             Self::Mailsim => "postrider-mailsim",
             Self::All(_) => "postrider",
@@ -106,7 +109,9 @@ impl Service {
             Self::Ingest => config.ingest.check_listeners(),
             Self::Feedback => config.domains.check_returns(),
             Self::All(args) if !args.embedded => config.ingest.check_listeners(),
-            Self::All(_) | Self::Delivery | Self::Unread | Self::Mailsim => Ok(()),
+            Self::All(_) | Self::Delivery | Self::EventsService | Self::Unread | Self::Mailsim => {
+                Ok(())
+            }
         }
     }
 }
@@ -130,7 +135,9 @@ enum Client {
     Tenant(tenant::TenantArgs),
     /// Manage API keys.
     Key(key::KeyArgs),
-    /// Apply tenants, domains, API keys and quotas from a file. Print the differences first.
+    /// Manage the URLs that events are posted to.
+    Webhook(Box<webhook::WebhookArgs>),
+    /// Apply tenants, domains, API keys, quotas and webhooks from a file. Print the differences first.
     Apply(apply::ApplyArgs),
     /// Show how much mail waits, and what holds it back.
     Top(top::TopArgs),
@@ -250,6 +257,7 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
             Service::Ingest => serve::ingest(config, observed, shutdown).await,
             Service::Delivery => serve::delivery(config, observed, additions, shutdown).await,
             Service::Feedback => serve::feedback(config, observed, shutdown).await,
+            Service::EventsService => serve::events(config, observed, shutdown).await,
             Service::Unread => unread::run(&config).await,
             Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
             Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,
@@ -270,6 +278,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Suppression(args) => suppression::run(args).await,
         Client::Tenant(args) => tenant::run(args).await,
         Client::Key(args) => key::run(args).await,
+        Client::Webhook(args) => webhook::run(args).await,
         Client::Apply(args) => apply::run(args).await,
         Client::Top(args) => top::run(args).await,
         Client::Why(args) => why::run(args).await,

@@ -1,5 +1,5 @@
 //! The commands that use the API: `send`, `status`, `cancel`, `events`, `domain`, `tenant`, `key`, `suppression`,
-//! `apply`, `top`, `why`, `suspend` and `resume`.
+//! `webhook`, `apply`, `top`, `why`, `suspend` and `resume`.
 
 mod api_client;
 pub mod apply;
@@ -14,6 +14,7 @@ pub mod suppression;
 pub mod suspend;
 pub mod tenant;
 pub mod top;
+pub mod webhook;
 pub mod why;
 
 pub use api_client::ApiClient;

@@ -51,6 +51,8 @@ pub struct RawConfig {
     pub delivery: delivery::config::RawConfig,
     /// The service that receives bounces and complaints. `domains.return_path_host` is its host name.
     pub feedback: feedback::config::RawConfig,
+    /// The service that sends webhooks.
+    pub events: events::config::RawConfig,
     /// The simulator.
     pub mailsim: mailsim::config::RawConfig,
 }
@@ -78,6 +80,8 @@ pub struct Config {
     pub delivery: delivery::config::Config,
     /// The service that receives bounces and complaints.
     pub feedback: feedback::config::Config,
+    /// The service that sends webhooks.
+    pub events: events::config::Config,
     /// The simulator.
     pub mailsim: mailsim::config::Config,
 }
@@ -112,6 +116,7 @@ impl TryFrom<RawConfig> for Config {
         let ingest = keep(&mut faults, raw.ingest.try_into());
         let delivery = keep(&mut faults, raw.delivery.try_into());
         let feedback = keep(&mut faults, raw.feedback.try_into());
+        let events = keep(&mut faults, raw.events.try_into());
         let mailsim = keep(&mut faults, raw.mailsim.try_into());
         let config = || {
             Some(Self {
@@ -125,6 +130,7 @@ impl TryFrom<RawConfig> for Config {
                 ingest: ingest?,
                 delivery: delivery?,
                 feedback: feedback?,
+                events: events?,
                 mailsim: mailsim?,
             })
         };

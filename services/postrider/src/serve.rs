@@ -121,6 +121,20 @@ pub(crate) async fn feedback(
     ended
 }
 
+/// Runs the events service.
+pub(crate) async fn events(
+    config: Config,
+    observed: Observed,
+    shutdown: Shutdown,
+) -> anyhow::Result<()> {
+    let background = Tasks::new(Shutdown::default());
+    let queue = deps::queue(&config, &background, &shutdown).await?;
+    let deps = deps::events(&config, &queue, &observed)?;
+    let ended = events::run(config.events, deps, shutdown).await;
+    close(&queue, &background).await;
+    ended
+}
+
 /// Runs the simulator.
 pub(crate) async fn mailsim(
     config: Config,
@@ -202,6 +216,9 @@ async fn services(
     let delivery_deps =
         deps::delivery(&config, &queue, suppressions, &observed, &background, hook).await?;
     let delivery = Delivery::prepare(config.delivery.clone(), delivery_deps, &deps::host_name())?;
+    let events_deps = deps::events(&config, &queue, &observed)?;
+    let events = events::run(config.events.clone(), events_deps, shutdown.clone());
+    services.spawn_vital("events", events);
     services.spawn_vital("ingest", ingest.run(shutdown.clone()));
     services.spawn_vital("delivery", delivery.run(shutdown.clone()));
     if let Some(feedback) = feedback {

@@ -11,7 +11,7 @@ const TAIL: usize = 12;
 
 /// Warnings that a slow machine can cause in any test, when Redis or the nats-server misses a
 /// deadline.
-const SLOW_MACHINE: [&str; 7] = [
+const SLOW_MACHINE: &[&str] = &[
     "events not stored yet, publishing again",
     "job leases not confirmed by the nats-server",
     "redis does not answer, going on without histories",
@@ -19,6 +19,8 @@ const SLOW_MACHINE: [&str; 7] = [
     "queue not ready, trying again",
     "redis does not answer, each worker keeps to its share of the limits",
     "timeline not read",
+    "waiting webhook requests not counted",
+    "webhook requests not stored yet, trying again",
 ];
 /// The texts that report a missed deadline.
 const TOO_LATE: [&str; 5] = [

@@ -1,6 +1,7 @@
 //! The alerts, with the text of their runbooks.
 
 mod processes;
+mod webhooks;
 
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, SOURCE_OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
@@ -28,6 +29,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         copies_are_missing(),
         limits_are_not_shared(),
         job_is_quarantined(),
+        webhooks::webhooks_fail(),
         processes::process_restarts(),
     ]
 }

@@ -1,6 +1,7 @@
 //! The panels of each dashboard.
 
 mod overview;
+mod webhooks;
 
 use delivery::metrics::{
     ACTIVE_JOBS, ATTEMPT_DURATION, CONNECTIONS, LOCAL_LIMITS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES,
@@ -52,6 +53,7 @@ pub fn dashboards() -> Vec<Dashboard> {
         sources(),
         tenants(),
         feedback(),
+        webhooks::webhooks(),
         queue(),
     ]
 }

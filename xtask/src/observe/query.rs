@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use telemetry::{Kind, Metric};
 
 /// Matches the end of a job that names a service.
-pub(crate) const SERVICE_SUFFIX: &str = "-(?:ingest|delivery|feedback)";
+pub(crate) const SERVICE_SUFFIX: &str = "-(?:ingest|delivery|feedback|events)";
 /// Outcomes of which delivery and bounce rates are shares. Deferred mail has no result yet.
 pub(crate) const ENDED: &str = "delivered|bounced|expired";
 /// Allows for one lost export at OTLP's default interval of 60 s.

@@ -32,14 +32,14 @@ pub struct ApiKey {
 }
 
 impl ApiKey {
-    /// A key in the configuration. It has all scopes for its tenant, everywhere, without an expiry.
+    /// A key in the configuration. It has all scopes except `webhooks` for its tenant, everywhere, without an expiry.
     pub fn configured(tenant: Tenant, digest: [u8; 32]) -> Self {
         let [a, b, c, d, ..] = digest;
         Self {
             tenant,
             name: KeyName(format!("config-{a:02x}{b:02x}{c:02x}{d:02x}").into()),
             digest,
-            scopes: Scope::ALL.into(),
+            scopes: [Scope::Send, Scope::Read, Scope::Domains, Scope::Keys].into(),
             networks: Vec::new(),
             created_at: None,
             expires_at: None,
@@ -154,11 +154,19 @@ pub enum Scope {
     Domains,
     /// Create and revoke the tenant's API keys.
     Keys,
+    /// Manage the tenant's webhooks, and choose whether its events have subjects.
+    Webhooks,
 }
 
 impl Scope {
     /// All of them.
-    pub const ALL: [Self; 4] = [Self::Send, Self::Read, Self::Domains, Self::Keys];
+    pub const ALL: [Self; 5] = [
+        Self::Send,
+        Self::Read,
+        Self::Domains,
+        Self::Keys,
+        Self::Webhooks,
+    ];
 
     /// Its name, as people write it.
     pub fn as_str(self) -> &'static str {
@@ -167,6 +175,7 @@ impl Scope {
             Self::Read => "read",
             Self::Domains => "domains",
             Self::Keys => "keys",
+            Self::Webhooks => "webhooks",
         }
     }
 }
@@ -179,7 +188,7 @@ impl fmt::Display for Scope {
 
 /// Not the name of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a scope; the scopes are send, read, domains and keys")]
+#[error("{0:?} is not a scope; the scopes are send, read, domains, keys and webhooks")]
 pub struct ScopeError(String);
 
 impl FromStr for Scope {

@@ -15,6 +15,8 @@ pub struct TenantRecord {
     pub quotas: Quotas,
     /// Whether bounce mail is turned off for this tenant.
     pub without_bounce_mail: bool,
+    /// Whether its events leave out the subjects of messages.
+    pub without_subjects: bool,
 }
 
 /// The quotas of a tenant. If a quota is not set, only the limits of the installation apply.

@@ -1,4 +1,4 @@
-//! The ids of messages and jobs.
+//! The ids of messages, jobs and webhooks.
 
 use std::fmt;
 use std::str::FromStr;
@@ -80,6 +80,10 @@ id! {
 id! {
     /// Names one job: one message to one recipient.
     JobId
+}
+id! {
+    /// Names one webhook. A later webhook with the same name has another id.
+    WebhookId
 }
 
 impl MessageId {

@@ -187,11 +187,16 @@ impl RecordedBatch {
 #[derive(Debug, Clone)]
 pub struct EventReader {
     jetstream: jetstream::Context,
+    /// Where a new shared consumer begins. `None`: at the oldest batch.
+    start: Option<Timestamp>,
 }
 
 impl EventReader {
     pub(crate) fn new(jetstream: jetstream::Context) -> Self {
-        Self { jetstream }
+        Self {
+            jetstream,
+            start: None,
+        }
     }
 
     /// Whether the stream still has all events after a cursor. Always true if `since` is no cursor.
@@ -202,6 +207,25 @@ impl EventReader {
         let events = self.stream_info().await?;
         let is_same_stream = seen.created_at == creation_time(&events);
         Ok(is_same_stream && seen.sequence.saturating_add(1) >= events.state.first_sequence)
+    }
+
+    /// When the oldest event was stored. `None` if the stream still has every event.
+    pub async fn oldest(&self) -> Result<Option<Timestamp>, QueueError> {
+        let state = self.stream_info().await?.state;
+        let oldest = match state.messages {
+            0 => state.last_timestamp,
+            _ => state.first_timestamp,
+        };
+        (state.first_sequence > 1)
+            .then(|| timestamp(oldest))
+            .transpose()
+    }
+
+    /// Makes [`project`](Self::project) skip the batches before `time`, if it is the first reader with its name.
+    #[must_use]
+    pub fn starting_at(self, time: Timestamp) -> Self {
+        let start = Some(time);
+        Self { start, ..self }
     }
 
     async fn stream_info(&self) -> Result<Info, QueueError> {
@@ -354,8 +378,27 @@ impl EventReader {
             deliver_policy: DeliverPolicy::All,
             ..pull::Config::default()
         };
-        let created = self.jetstream.create_consumer_on_stream(config, EVENTS);
-        let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
+        let consumer: PullConsumer = match self.start {
+            None => {
+                self.jetstream
+                    .create_consumer_on_stream(config, EVENTS)
+                    .await
+            }
+            // The start of an existing consumer cannot be changed.
+            Some(start) => {
+                let deliver_policy = deliver_policy(Since::Time(start))?;
+                let config = pull::Config {
+                    deliver_policy,
+                    ..config
+                };
+                let events = self.jetstream.get_stream(EVENTS).await;
+                events
+                    .map_err(QueueError::from_request)?
+                    .get_or_create_consumer(name, config)
+                    .await
+            }
+        }
+        .map_err(QueueError::from_request)?;
         let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         messages.messages().await.map_err(QueueError::from_request)
     }

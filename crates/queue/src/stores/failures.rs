@@ -37,7 +37,7 @@ const PREFETCH: usize = 64;
 /// Failures that wait for the hourly limit of bounce mail stay pending. They must not block others.
 const MAX_ACK_PENDING: i64 = 200_000;
 /// nats-server's answers if a message to delete does not exist.
-const NOT_STORED: [ErrorCode; 2] = [
+pub(super) const NOT_STORED: [ErrorCode; 2] = [
     ErrorCode::SEQUENCE_NOT_FOUND,
     ErrorCode::STREAM_MESSAGE_DELETE_FAILED,
 ];

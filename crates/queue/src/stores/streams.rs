@@ -10,7 +10,7 @@ use async_nats::jetstream::{self, ErrorCode, kv, object_store};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{failures, large_bodies, reports};
+use super::{failures, large_bodies, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
 use crate::{Lane, LaneMap, Settings, SetupError, Stage};
 
@@ -30,6 +30,8 @@ pub(crate) const DIRECTORY: &str = "directory";
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
+/// The bucket of webhooks.
+pub(crate) const ENDPOINTS: &str = "webhooks";
 
 /// A job that is published again with the same id within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -63,6 +65,7 @@ pub(crate) async fn set_up(
         ensure_stream(jetstream, config).await?;
     }
     ensure_stream(jetstream, failures::stream(settings)).await?;
+    ensure_stream(jetstream, webhooks::stream(settings)).await?;
     let max_age = max_age_for(jetstream, WAITING_BODIES, settings).await?;
     ensure_stream(jetstream, waiting_bodies(max_age, settings)).await?;
     let max_age = max_age_for(jetstream, large_bodies::LARGE_BODIES, settings).await?;
@@ -70,7 +73,7 @@ pub(crate) async fn set_up(
     let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
     ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
-    for bucket in [DIRECTORY, ORDERS] {
+    for bucket in [DIRECTORY, ORDERS, ENDPOINTS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
     ensure_object_store(jetstream, settings).await
@@ -277,6 +280,8 @@ pub(crate) async fn missing(
         format!("KV_{DIRECTORY}"),
         SUPPRESSIONS.to_owned(),
         format!("KV_{ORDERS}"),
+        format!("KV_{ENDPOINTS}"),
+        webhooks::WEBHOOKS.to_owned(),
         format!("OBJ_{BODIES}"),
     ];
     let lanes = lanes.lanes().flat_map(lane_streams);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::v1::{SubmitRequest, SubmitResponse};
-use model::Tenant;
+use model::{KeyName, Tenant};
 use runtime::Tasks;
 use telemetry::Traces;
 
@@ -24,6 +24,8 @@ pub(crate) struct SubmissionAgent {
     pub(crate) traces: Traces,
     /// The client's own trace of the call (W3C Trace Context), if it has one.
     pub(crate) traceparent: Option<Arc<str>>,
+    /// The name of the client's API key, if it has one.
+    pub(crate) key: Option<KeyName>,
     pub(crate) tasks: Tasks,
 }
 
@@ -37,13 +39,13 @@ impl SubmissionAgent {
         memory: Option<Permit>,
     ) -> Result<SubmitResponse, Refusal> {
         let (acceptor, tenant) = (Arc::clone(&self.acceptor), tenant.clone());
-        let tally = Arc::clone(&self.tally);
+        let (tally, key) = (Arc::clone(&self.tally), self.key.clone());
         let span = self.traces.begin("submit", self.traceparent.as_deref());
         let accepting = async move {
             let _permit = memory;
             let mut submission = tally.begin(&request);
             let answer = acceptor
-                .accept(&tenant, request, origin, &mut submission)
+                .accept(&tenant, request, origin, key, &mut submission)
                 .await;
             tally.end(&submission, &tenant, &answer);
             answer

@@ -1,13 +1,14 @@
 //! A checked request: everything that the jobs of a message have in common.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::{SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
     Address, Body, Class, Domain, EgressGroup, Event, EventKind, Job, JobId, Labels, MessageId,
-    Packing, RecipientKey, Tenant, Timestamp,
+    MessageSummary, Packing, RecipientKey, Tenant, Timestamp,
 };
 use suppression::Mail;
 
@@ -20,6 +21,7 @@ use crate::content::CheckedContent;
 use crate::content::bulk::BulkMarks;
 use crate::content::compose::{compose, to_field};
 use crate::content::raw::{Dated, canonicalise};
+use crate::content::summary::summary;
 use crate::refusal::Refusal;
 use crate::refusal::violations::{Violations, quoted, read_time};
 
@@ -42,6 +44,8 @@ pub(crate) struct Draft {
     pub(crate) sender: Option<Address>,
     /// The domain in From.
     pub(crate) author: Domain,
+    /// What the first event of each job says about the message.
+    pub(crate) summary: Arc<MessageSummary>,
     /// The valid recipients, without duplicates.
     pub(crate) recipients: Vec<Address>,
     /// Maps each recipient in the request to its answer.
@@ -120,6 +124,7 @@ impl Draft {
                 class: class?,
                 sender: sender?,
                 author: content.from.domain().clone(),
+                summary: Arc::new(summary(&content)),
                 recipients,
                 requested,
                 labels,
@@ -182,6 +187,8 @@ impl Draft {
                 .clone()
                 .filter(|_| self.wants_bounce_mail(recipient)),
             traceparent: String::new(),
+            from_domain: Some(self.author.clone()),
+            message: Some(Arc::clone(&self.summary)),
         }
     }
 
@@ -200,6 +207,7 @@ impl Draft {
             tenant: self.tenant.clone(),
             class: self.class,
             egress_group: EgressGroup::default(),
+            from_domain: Some(self.author.clone()),
             sender: self.sender.clone(),
             recipient: recipient.clone(),
             recipient_key: RecipientKey::of(recipient),

@@ -183,6 +183,7 @@ mod tests {
             class: Class::Bulk,
             egress_group: EgressGroup::default(),
             sender: None,
+            from_domain: None,
             recipient: format!("ann@{domain}").parse().unwrap(),
             recipient_key: RecipientKey::from_bytes([0; 8]),
             attempt: 0,

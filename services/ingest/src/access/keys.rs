@@ -53,6 +53,11 @@ impl VerifiedKey {
     pub(crate) fn tenant(&self) -> &Tenant {
         &self.key.tenant
     }
+
+    /// The name of the key.
+    pub(crate) fn name(&self) -> &model::KeyName {
+        &self.key.name
+    }
 }
 
 impl Keys {
@@ -63,10 +68,13 @@ impl Keys {
         history: History,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let configured = config
-            .api_keys
-            .iter()
-            .map(|(digest, tenant)| Arc::new(ApiKey::configured(tenant.clone(), *digest)));
+        let is_trial = config.sample_domain.is_some();
+        let configured = config.api_keys.iter().map(|(digest, tenant)| {
+            let mut key = ApiKey::configured(tenant.clone(), *digest);
+            // A newcomer has one key, and tries everything with it.
+            key.scopes.extend(is_trial.then_some(Scope::Webhooks));
+            Arc::new(key)
+        });
         let configured: Arc<[_]> = configured.collect();
         let first = Arc::clone(&configured);
         let ring = Derived::new(directory, move |directory| {

@@ -2,10 +2,10 @@
 //!
 //! Stores nothing itself: the data is in the directory, which every process follows.
 
-mod change;
+pub(super) mod change;
 mod domains;
 mod keys;
-mod page;
+pub(super) mod page;
 mod removal;
 mod tenants;
 
@@ -222,6 +222,19 @@ impl Admin for AdminService {
         let set = |record: &mut TenantRecord| record.without_bounce_mail = without_bounce_mail;
         let changed = self.tenants.change(&tenant, set, revision);
         changed.await.map(Response::new)
+    }
+
+    async fn set_subjects(
+        &self,
+        request: Request<v1::SetSubjectsRequest>,
+    ) -> Result<Response<v1::Tenant>, Status> {
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
+        let without_subjects = request.get_ref().without_subjects;
+        let set = |record: &mut TenantRecord| record.without_subjects = without_subjects;
+        self.tenants
+            .change(&tenant, set, 0)
+            .await
+            .map(Response::new)
     }
 
     async fn remove_tenant(

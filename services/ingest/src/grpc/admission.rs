@@ -35,10 +35,11 @@ use crate::config::Config;
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
 /// The services that also accept the admin key.
-const ADMIN: [&str; 3] = [
+const ADMIN: [&str; 4] = [
     "/postrider.v1.Admin/",
     "/postrider.v1.Operations/",
     "/postrider.v1.Suppressions/",
+    "/postrider.v1.Webhooks/",
 ];
 const REFLECTION: &str = "/grpc.reflection.";
 /// The maximum bytes of a request other than a tenant's submission or import, with and without an

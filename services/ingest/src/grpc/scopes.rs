@@ -34,6 +34,16 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         "Admin/CreateKey" | "Admin/ChangeKey" | "Admin/ListKeys" | "Admin/RevokeKey" => {
             &[Scope::Keys]
         }
+        "Webhooks/Add"
+        | "Webhooks/Change"
+        | "Webhooks/List"
+        | "Webhooks/Remove"
+        | "Webhooks/RotateSecret"
+        | "Webhooks/SetEnabled"
+        | "Webhooks/Test"
+        | "Webhooks/Replay"
+        | "Webhooks/ListAttempts"
+        | "Admin/SetSubjects" => &[Scope::Webhooks],
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
         _ => &Scope::ALL,

@@ -14,13 +14,12 @@ use api::v1::{
 use futures_util::{Stream, StreamExt as _, future, stream};
 use model::Tenant;
 use runtime::Shutdown;
-use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::key_order::{KeyOrder, Turn};
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
-use crate::access::keys::tenant_of;
+use crate::access::keys::{VerifiedKey, tenant_of};
 use crate::access::memory::{MessagePermits, Permit};
 use crate::refusal::Refusal;
 use crate::refusal::violations::{Violations, status};
@@ -43,12 +42,14 @@ pub(crate) struct SubmissionService {
 }
 
 impl SubmissionService {
-    /// An agent that continues the client's trace of this call, if there is one.
-    fn agent_for(&self, metadata: &MetadataMap) -> SubmissionAgent {
-        let traceparent = metadata.get("traceparent");
+    /// An agent that knows the API key of this call, and continues the client's trace, if there is one.
+    fn agent_for<T>(&self, request: &Request<T>) -> SubmissionAgent {
+        let key = request.extensions().get::<VerifiedKey>();
+        let traceparent = request.metadata().get("traceparent");
         let traceparent = traceparent.and_then(|value| value.to_str().ok());
         SubmissionAgent {
             traceparent: traceparent.map(Arc::from),
+            key: key.map(|key| key.name().clone()),
             ..self.agent.clone()
         }
     }
@@ -63,7 +64,7 @@ impl Submission for SubmissionService {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitResponse>, Status> {
         let tenant = tenant_of(&request)?;
-        let agent = self.agent_for(request.metadata());
+        let agent = self.agent_for(&request);
         let accept = agent.accept(&tenant, request.into_inner(), Origin::Api, None);
         let accepted = accept.await?;
         Ok(Response::new(accepted))
@@ -74,7 +75,7 @@ impl Submission for SubmissionService {
         request: Request<SubmitBatchRequest>,
     ) -> Result<Response<SubmitBatchResponse>, Status> {
         let tenant = tenant_of(&request)?;
-        let agent = self.agent_for(request.metadata());
+        let agent = self.agent_for(&request);
         let messages = request.into_inner().messages;
         check_batch(&messages)?;
         let mut order = KeyOrder::default();
@@ -98,7 +99,7 @@ impl Submission for SubmissionService {
         let tenant = tenant_of(&request)?;
         let permits = request.extensions().get::<MessagePermits>().cloned();
         let permits = permits.unwrap_or_default();
-        let agent = self.agent_for(request.metadata());
+        let agent = self.agent_for(&request);
         let input_error = Arc::new(OnceLock::new());
         let first_error = Arc::clone(&input_error);
         let shutdown = self.shutdown.clone();

@@ -9,7 +9,7 @@ use secrecy::ExposeSecret as _;
 use smtp::server::Credentials;
 
 use super::guesses::Guesses;
-use crate::access::keys::{ApiKeyError, Keys};
+use crate::access::keys::{ApiKeyError, Keys, VerifiedKey};
 use crate::config::{Config, MIN_KEY_LENGTH, digest};
 
 /// The reason why a login is refused. Only a client with a valid key learns the details.
@@ -75,12 +75,12 @@ impl Access {
         &self,
         credentials: &Credentials,
         client: IpAddr,
-    ) -> Result<Tenant, LoginError> {
+    ) -> Result<VerifiedKey, LoginError> {
         let secret = credentials.password.expose_secret();
         let verified = self.keys.verify(secret, client, &[Scope::Send])?;
         let (tenant, user) = (verified.tenant(), credentials.user.trim());
         match tenant.as_str().eq_ignore_ascii_case(user) {
-            true => Ok(tenant.clone()),
+            true => Ok(verified),
             false => Err(LoginError::WrongUser(tenant.clone())),
         }
     }

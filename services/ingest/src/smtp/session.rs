@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
-use model::{Address, Domain, EnhancedCode, Reply, Tenant};
+use model::{Address, Domain, EnhancedCode, KeyName, Reply, Tenant};
 use smtp::server::{
     Answer, Credentials, Envelope, Handler, Hello, Message, Recipient, Sender, Syntax, TlsFacts,
 };
@@ -39,6 +39,8 @@ pub(super) struct Session {
     login: Option<Login>,
     /// The tenant of the login, for the log.
     tenant: Option<Tenant>,
+    /// The name of the login's API key, for events.
+    key: Option<KeyName>,
     wrong_passwords: u32,
     /// The memory of the current message.
     message_memory: Option<MessageMemory>,
@@ -77,6 +79,7 @@ impl Session {
             is_encrypted: false,
             tenant: network.clone(),
             login: network.map(Login::Network),
+            key: None,
             wrong_passwords: 0,
             message_memory: None,
             allowance: Allowance::default(),
@@ -89,8 +92,8 @@ impl Session {
         match &self.login {
             Some(Login::Network(tenant)) => Ok(tenant.clone()),
             Some(Login::Password(credentials)) => {
-                let tenant = self.server.access.of(credentials, self.client);
-                tenant.map_err(|refused| {
+                let key = self.server.access.of(credentials, self.client);
+                key.map(|key| key.tenant().clone()).map_err(|refused| {
                     let text = format!("your login is no longer valid: {refused}");
                     Answer::say_and_close(reply(530, (5, 7, 0), &text))
                 })
@@ -202,8 +205,9 @@ impl Session {
         let in_progress = or_busy(in_progress).await?;
         self.message_memory = None;
         let request = request(envelope, content)?;
-        let agent = &self.server.agent;
-        Ok(submit::submit(agent, &tenant, request, origin, in_progress).await)
+        let mut agent = self.server.agent.clone();
+        agent.key.clone_from(&self.key);
+        Ok(submit::submit(&agent, &tenant, request, origin, in_progress).await)
     }
 }
 
@@ -249,8 +253,8 @@ impl Handler for Session {
 
     async fn authenticate(&mut self, credentials: Credentials) -> Answer {
         // Check the password first: a correct one is accepted despite any failures from the same address.
-        let tenant = match self.server.access.of(&credentials, self.client) {
-            Ok(tenant) => tenant,
+        let (tenant, key) = match self.server.access.of(&credentials, self.client) {
+            Ok(key) => (key.tenant().clone(), key.name().clone()),
             Err(refused) => return self.refuse_login(&credentials.user, refused).await,
         };
         tracing::debug!(client = %self.client, %tenant, "client logged in");
@@ -258,7 +262,7 @@ impl Handler for Session {
         if let Some(session) = &mut self.open_session {
             session.set_tenant(&tenant);
         }
-        self.tenant = Some(tenant);
+        (self.tenant, self.key) = (Some(tenant), Some(key));
         reply(235, (2, 7, 0), "logged in").into()
     }
 

@@ -15,7 +15,10 @@ const COMMAND_INDENT: usize = 20;
 
 /// The commands in the order of `postrider --help`.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Send messages", &["send", "status", "events", "cancel"]),
+    (
+        "Send messages",
+        &["send", "status", "events", "webhook", "cancel"],
+    ),
     (
         "Watch and control the queue",
         &["top", "why", "suspend", "resume"],
@@ -28,7 +31,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Set up",
         &["init", "doctor", "config-reference", "completions"],
     ),
-    ("Run services", &["all", "ingest", "delivery", "feedback"]),
+    (
+        "Run services",
+        &["all", "ingest", "delivery", "feedback", "events-service"],
+    ),
     (
         "Test and troubleshoot",
         &["demo", "load", "verify", "mailsim", "classify", "unread"],

@@ -9,8 +9,10 @@ use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::suppressions_client::SuppressionsClient;
+use api::v1::webhooks_client::WebhooksClient;
 use api::v1::{
-    ApiKey, ListDomainsRequest, ListKeysRequest, ListTenantsRequest, SendingDomain, Tenant,
+    ApiKey, ListDomainsRequest, ListKeysRequest, ListTenantsRequest, ListWebhooksRequest,
+    SendingDomain, Tenant, Webhook,
 };
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -97,6 +99,26 @@ impl ApiClient {
     pub fn messages(&self) -> MessagesClient<InterceptedService<Channel, WithKey>> {
         MessagesClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.Webhooks`.
+    pub fn webhooks(&self) -> WebhooksClient<InterceptedService<Channel, WithKey>> {
+        WebhooksClient::with_interceptor(self.channel.clone(), self.key.clone())
+            .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// All webhooks of a tenant. An empty name stands for all tenants.
+    pub(crate) async fn all_webhooks(&self, tenant: &str) -> Result<Vec<Webhook>, Status> {
+        all_pages(async |page_token| {
+            let request = ListWebhooksRequest {
+                tenant: tenant.to_owned(),
+                page_token,
+                page_size: 0,
+            };
+            let page = self.webhooks().list(request).await?.into_inner();
+            Ok((page.webhooks, page.next_page_token))
+        })
+        .await
     }
 
     /// All sending domains of a tenant. An empty name stands for all tenants.

@@ -3,19 +3,19 @@
 mod domain;
 mod file;
 mod step;
+mod webhook;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::anyhow;
-use api::v1::{ApiKey, CreateKeyResponse};
 use clap::Args;
 use model::{Clock as _, SystemClock};
 use serde_json::json;
 use tonic::Status;
 use tonic_types::StatusExt as _;
 
-use self::file::read;
+use self::file::{Installation, read};
 use self::step::{Known, Step, difference};
 use super::api_client::{ApiClient, refuse_flags, report};
 use super::args::{Output, ServerArgs};
@@ -27,7 +27,7 @@ pub struct ApplyArgs {
     #[command(flatten)]
     server: ServerArgs,
 
-    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys` and `quotas`.
+    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas` and `webhooks`.
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 
@@ -35,7 +35,7 @@ pub struct ApplyArgs {
     #[arg(long)]
     dry_run: bool,
 
-    /// Also remove tenants, domains and API keys that are not in the file. Those in the configuration stay.
+    /// Also remove tenants, domains, API keys and webhooks that are not in the file. Those in the configuration stay.
     #[arg(long)]
     prune: bool,
 
@@ -56,7 +56,7 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         return Ok(refuse_flags(&anyhow!(problem)));
     }
     let client = ApiClient::new(&args.server)?;
-    let known = match ask(&client).await {
+    let known = match ask(&client, &wanted).await {
         Ok(known) => known,
         Err(status) => return Ok(report(&args.server.server, &status)),
     };
@@ -106,11 +106,12 @@ fn is_configured(status: &Status) -> bool {
     info.is_some_and(|info| info.reason == "TENANT_CONFIGURED")
 }
 
-async fn ask(client: &ApiClient) -> Result<Known, Status> {
+async fn ask(client: &ApiClient, wanted: &Installation) -> Result<Known, Status> {
     Ok(Known {
         tenants: client.tenants().await?,
         domains: client.domains("").await?,
         keys: client.keys("").await?,
+        webhooks: webhook::known(client, wanted).await?,
     })
 }
 
@@ -137,15 +138,28 @@ fn show(changes: &[Step], output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the secret of a new key. It cannot be shown again.
-fn print_secret(created: CreateKeyResponse, output: Output) -> anyhow::Result<()> {
-    let CreateKeyResponse { key, secret } = created;
-    let ApiKey { tenant, name, .. } = key.unwrap_or_default();
+/// The secret of a new API key or webhook.
+struct Secret {
+    /// What it belongs to: in words, and as a key in JSON.
+    of: (&'static str, &'static str),
+    tenant: String,
+    name: String,
+    secret: String,
+}
+
+/// Prints a new secret. It cannot be shown again.
+fn print_secret(created: Secret, output: Output) -> anyhow::Result<()> {
+    let Secret {
+        of: (owner, key),
+        tenant,
+        name,
+        secret,
+    } = created;
     match output {
         Output::Text => print(format!(
-            "secret of API key {name} of tenant {tenant}, shown only this once: {secret}"
+            "secret of {owner} {name} of tenant {tenant}, shown only this once: {secret}"
         )),
-        Output::Json => print(json!({ "tenant": tenant, "key": name, "secret": secret })),
+        Output::Json => print(json!({ "tenant": tenant, key: name, "secret": secret })),
     }
 }
 

@@ -27,8 +27,7 @@ pub struct EventsArgs {
     id: Option<String>,
 
     /// Only events of this kind: accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed,
-    /// complained, unsubscribed, or domain_verified and domain_degraded for sending domains. Repeat it for more
-    /// kinds.
+    /// complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled. Repeat it for more kinds.
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,
 
@@ -45,11 +44,12 @@ pub struct EventsArgs {
     output: Output,
 }
 
-fn kind(text: &str) -> Result<EventKind, String> {
+/// Parses the name of a kind of event.
+pub(super) fn kind(text: &str) -> Result<EventKind, String> {
     let known = EventKind::from_str_name(&format!("EVENT_KIND_{}", text.to_ascii_uppercase()));
     known.ok_or_else(|| {
-        "use accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, complained, unsubscribed, domain_verified or \
-         domain_degraded".to_owned()
+        "use accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, complained, unsubscribed, domain_verified, \
+         domain_degraded or webhook_disabled".to_owned()
     })
 }
 
@@ -94,8 +94,8 @@ fn print(response: &WatchResponse, output: Output, zone: &TimeZone) -> std::io::
     };
     let line = match output {
         Output::Text => {
-            // One of the two is empty.
-            let about = format!("{}{}", event.recipient, event.domain);
+            // Only one of them is set.
+            let about = format!("{}{}{}", event.recipient, event.domain, event.webhook);
             format!("{about:<40} {}", event_line(event, zone))
         }
         Output::Json => {

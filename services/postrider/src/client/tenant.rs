@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use api::json::to_json;
 use api::v1::{
-    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetQuotasRequest, Tenant,
+    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetQuotasRequest,
+    SetSubjectsRequest, Tenant,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use model::ByteSize;
@@ -31,7 +32,9 @@ enum TenantCommand {
     /// Change the quotas of a tenant. Quotas that you do not give stay the same.
     Quota(QuotaArgs),
     /// Switch bounce mail on or off. It tells the sender when a message that was submitted by SMTP has failed.
-    BounceMail(BounceMailArgs),
+    BounceMail(SwitchArgs),
+    /// Choose whether events have the subjects of messages.
+    Subjects(SwitchArgs),
     /// Remove a tenant. Cancels its waiting mail, and erases its suppression list.
     Remove(RemoveArgs),
 }
@@ -62,11 +65,11 @@ struct QuotaArgs {
 }
 
 #[derive(Debug, Args)]
-struct BounceMailArgs {
+struct SwitchArgs {
     /// The name of the tenant.
     name: String,
 
-    /// Whether senders get bounce mail.
+    /// The new setting.
     #[arg(value_enum)]
     switch: Switch,
 
@@ -144,7 +147,7 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
     let common = match &args.command {
         TenantCommand::Add(args) | TenantCommand::Quota(args) => &args.common,
         TenantCommand::List(common) => common,
-        TenantCommand::BounceMail(args) => &args.common,
+        TenantCommand::BounceMail(args) | TenantCommand::Subjects(args) => &args.common,
         TenantCommand::Remove(args) => &args.common,
     };
     let client = ApiClient::new(&common.server)?;
@@ -153,6 +156,7 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
         TenantCommand::List(_) => client.tenants().await,
         TenantCommand::Quota(args) => set_quotas(&client, args).await,
         TenantCommand::BounceMail(args) => set_bounce_mail(&client, args).await,
+        TenantCommand::Subjects(args) => set_subjects(&client, args).await,
         TenantCommand::Remove(args) => remove(&client, args).await,
     };
     let tenants = match changed {
@@ -193,13 +197,22 @@ async fn set_quotas(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>,
     Ok(vec![changed.into_inner()])
 }
 
-async fn set_bounce_mail(client: &ApiClient, args: &BounceMailArgs) -> Result<Vec<Tenant>, Status> {
+async fn set_bounce_mail(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
     let request = SetBounceMailRequest {
         tenant: args.name.clone(),
         without_bounce_mail: args.switch == Switch::Off,
         revision: 0,
     };
     let changed = client.admin().set_bounce_mail(request).await?;
+    Ok(vec![changed.into_inner()])
+}
+
+async fn set_subjects(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
+    let request = SetSubjectsRequest {
+        tenant: args.name.clone(),
+        without_subjects: args.switch == Switch::Off,
+    };
+    let changed = client.admin().set_subjects(request).await?;
     Ok(vec![changed.into_inner()])
 }
 
@@ -250,6 +263,9 @@ fn table(tenants: &[Tenant]) -> Table {
                 "on"
             }),
         ]);
+        if tenant.without_subjects {
+            table.note(Text("SUBJECTS"), "left out of events");
+        }
     }
     table
 }

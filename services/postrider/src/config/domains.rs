@@ -22,7 +22,7 @@ pub struct RawDomains {
     pub spf_include: String,
     /// The host that receives bounces, which go to the return paths of sending domains: "bounces.mail.example.com".
     pub return_path_host: String,
-    /// The file with the secret that encrypts the private DKIM keys: 32 random bytes in base64. Create it with
+    /// The file with the secret that encrypts the private DKIM keys and the secrets of webhooks: 32 random bytes in base64. Create it with
     /// `openssl rand -base64 32`. Use the same secret in every process.
     pub secret_file: String,
     /// The secret itself, instead of `secret_file`. Set it with the environment variable POSTRIDER__DOMAINS__SECRET.

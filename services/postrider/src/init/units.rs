@@ -51,7 +51,7 @@ ReadWritePaths={dir}
 fn postrider(machine: &Machine) -> String {
     format!(
         "[Unit]
-Description=Postrider: ingest, delivery and feedback
+Description=Postrider: ingest, delivery, feedback and events
 # The servers start before Postrider, and stop after it. Postrider keeps running while one of them restarts.
 Wants=network-online.target postrider-nats.service postrider-redis.service
 After=network-online.target postrider-nats.service postrider-redis.service

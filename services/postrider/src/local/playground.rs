@@ -49,6 +49,12 @@ impl Playground {
         // Mail from other domains is accepted until the user adds a domain.
         config.ingest.sample_domain = SAMPLE_DOMAIN.parse().ok();
         config.mailsim.add_catch_all();
+        // The receiver of a first webhook runs on this machine.
+        config
+            .events
+            .webhooks
+            .allowed_networks
+            .extend(model::parse_network("127.0.0.0/8"));
         let zone_file = embedded.dir().join("senders.zone");
         let zone_file = config.mailsim.zone_file.get_or_insert(zone_file);
         Self {

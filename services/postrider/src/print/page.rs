@@ -26,10 +26,12 @@ impl Tone {
     /// The tone for the name of a state or an event, such as "delivered".
     pub(crate) fn of(state: &str) -> Self {
         match state {
-            "ok" | "delivered" | "verified" => Self::Good,
-            "warning" | "deferred" | "pending" | "suppressed" | "cancelled" => Self::Warning,
+            "ok" | "delivered" | "verified" | "active" => Self::Good,
+            "warning" | "deferred" | "pending" | "suppressed" | "cancelled" | "failing" => {
+                Self::Warning
+            }
             "bad" | "bounced" | "expired" | "quarantined" | "complained" | "degraded"
-            | "missing" | "wrong" => Self::Bad,
+            | "missing" | "wrong" | "disabled" | "failed" => Self::Bad,
             _ => Self::Plain,
         }
     }

@@ -157,6 +157,7 @@ pub(crate) async fn ingest(
             known: suppressions.clone(),
             rules: config.suppression,
         },
+        webhook_addresses: config.events.webhooks.dialable(),
         health: observed.health.of("ingest"),
         metrics: observed.metrics.clone(),
         traces: observed.traces.clone(),
@@ -247,6 +248,21 @@ pub(crate) async fn feedback(
         metrics: observed.metrics.clone(),
         traces: observed.traces.clone(),
     }))
+}
+
+/// The dependencies of the events service.
+pub(crate) fn events(
+    config: &Config,
+    queue: &Queue,
+    observed: &Observed,
+) -> anyhow::Result<events::Deps> {
+    Ok(events::Deps {
+        queue: queue.clone(),
+        sealer: config.domains.sealer()?,
+        clock: Arc::new(SystemClock),
+        health: observed.health.of("events"),
+        metrics: observed.metrics.clone(),
+    })
 }
 
 /// A unique name for this process: "host-1234".

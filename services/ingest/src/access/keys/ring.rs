@@ -119,7 +119,10 @@ mod tests {
 
     #[test]
     fn a_refusal_has_its_reason() {
-        assert_eq!(verify(key("acme"), &Scope::ALL), Ok("acme".into()));
+        assert_eq!(
+            verify(key("acme"), &[Scope::Send, Scope::Keys]),
+            Ok("acme".into())
+        );
         let past = Timestamp::from_second(99).ok();
         let expired = ApiKey {
             expires_at: past,

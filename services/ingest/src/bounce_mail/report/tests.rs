@@ -15,6 +15,8 @@ fn failure(to: &str, kind: EventKind, class: Option<BounceClass>) -> Failure {
     Failure {
         event: Event {
             kind,
+            from_domain: None,
+            message: None,
             occurred_at: at,
             tenant: "acme".parse().unwrap(),
             class: Class::Transactional,

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 use crate::refusal::violations::status;
 
 /// Refuses a change if the record is no longer at the revision that was `read`. 0 skips the check.
-pub(super) fn check_revision(name: impl Display, read: u64, now: u64) -> Result<(), Status> {
+pub(crate) fn check_revision(name: impl Display, read: u64, now: u64) -> Result<(), Status> {
     match read == 0 || read == now {
         true => Ok(()),
         false => Err(outdated(name)),
@@ -16,7 +16,7 @@ pub(super) fn check_revision(name: impl Display, read: u64, now: u64) -> Result<
 }
 
 /// The status for a change that the directory did not store.
-pub(super) fn not_changed(name: impl Display, error: &ChangeError) -> Status {
+pub(crate) fn not_changed(name: impl Display, error: &ChangeError) -> Status {
     if matches!(error, ChangeError::Outdated) {
         return outdated(name);
     }
@@ -26,7 +26,7 @@ pub(super) fn not_changed(name: impl Display, error: &ChangeError) -> Status {
 }
 
 /// The status for a record that a newer build has written.
-pub(super) fn unreadable(key: &str, problem: &str) -> Status {
+pub(crate) fn unreadable(key: &str, problem: &str) -> Status {
     let problem = format!("the directory's record {key} cannot be read: {problem}; upgrade ingest");
     status(Code::FailedPrecondition, "RECORD_UNREADABLE", &problem)
 }

@@ -14,7 +14,7 @@ const MAX_PAGE_SIZE: usize = 1000;
 
 /// The part of a list that a request asks for.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(crate) struct Page {
     size: usize,
     /// The key of the last entry of the previous page. Empty for the first page.
     after: String,
@@ -22,7 +22,7 @@ pub(super) struct Page {
 
 impl Page {
     /// Checks `page_size` and `page_token` of a request. The keys of the list begin with `prefix`.
-    pub(super) fn check(prefix: &str, size: i32, token: &str) -> Result<Self, Status> {
+    pub(crate) fn check(prefix: &str, size: i32, token: &str) -> Result<Self, Status> {
         let mut violations = Violations::default();
         let size = usize::try_from(size)
             .map_err(|_| format!("is negative; give 1 to {MAX_PAGE_SIZE}, or 0 for the default"));
@@ -40,7 +40,7 @@ impl Page {
     }
 
     /// This page of `entries`, which come with their keys, and the token of the next page. The token is empty on the last page.
-    pub(super) fn of<E, T: Message>(
+    pub(crate) fn of<E, T: Message>(
         &self,
         entries: impl Iterator<Item = (String, E)>,
         mut show: impl FnMut(E) -> T,

@@ -1,6 +1,6 @@
 //! Removes a tenant, so that a later tenant with the same name inherits nothing.
 //!
-//! Permanent data is erased: keys, domains, orders and suppressions. Events, timelines and counters
+//! Permanent data is erased: keys, domains, webhooks, orders and suppressions. Events, timelines and counters
 //! expire by themselves. Until then, a [`Removal`] in the directory hides them.
 //!
 //! Invariant: the tenant's own record is removed last, so an interrupted removal can be repeated.
@@ -18,6 +18,7 @@ use super::Tenants;
 use super::change::not_changed;
 use crate::control::operations::Orders;
 use crate::control::suppressions::Writer;
+use crate::control::webhooks::Endpoints;
 
 /// How long it takes until every ingest refuses a revoked key, and has finished the calls that had begun.
 const REVOCATION_DELAY: Duration = Duration::from_secs(3);
@@ -27,6 +28,7 @@ pub(crate) struct Remover {
     pub(crate) tenants: Tenants,
     pub(crate) orders: Orders,
     pub(crate) suppressions: Arc<Writer>,
+    pub(crate) webhooks: Endpoints,
 }
 
 impl Remover {
@@ -43,6 +45,7 @@ impl Remover {
         self.tenants.add(name, |_| {}).await?;
         self.revoke_keys(name).await?;
         let removal = self.record_removal(name, Duration::ZERO).await?;
+        self.webhooks.remove_all(name).await?;
         self.orders.close(&removal).await?;
         self.suppressions.erase(name).await?;
         self.remove_records(name).await?;

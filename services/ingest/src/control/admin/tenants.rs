@@ -53,7 +53,7 @@ impl Tenants {
         check_revision(name, read, revision.unwrap_or_default())?;
         let set = self.store(name, change, revision).await?;
         let (quotas, without_bounce_mail) = (set.quotas, set.without_bounce_mail);
-        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, "settings of a tenant changed");
+        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, "settings of a tenant changed");
         self.show(name)
     }
 
@@ -122,7 +122,7 @@ impl Tenants {
     }
 
     /// Refuses an unknown tenant, which is usually a typo.
-    pub(super) fn check_exists(&self, name: &Tenant) -> Result<(), Status> {
+    pub(crate) fn check_exists(&self, name: &Tenant) -> Result<(), Status> {
         let is_known = self.directory.get(&tenant_key(name)).is_some()
             || self.directory.has_any(&domain_prefix(Some(name)))
             || self.directory.has_any(&api_key_prefix(Some(name)))
@@ -159,6 +159,7 @@ impl Tenants {
                 added_at: self.clock.now(),
                 quotas: Quotas::default(),
                 without_bounce_mail: false,
+                without_subjects: false,
             },
         };
         change(&mut record);
@@ -230,6 +231,7 @@ fn describe(tenant: &mut v1::Tenant, record: &Record<DirectoryRecord>) {
         tenant.added_at = Some(api::timestamp_to_wire(known.added_at));
         tenant.quotas = Some(api::quotas_to_wire(&known.quotas));
         tenant.without_bounce_mail = known.without_bounce_mail;
+        tenant.without_subjects = known.without_subjects;
     }
 }
 

@@ -9,6 +9,7 @@ use model::{ByteSize, Domain, KeyName, Scope, Tenant, parse_network};
 use serde::Deserialize;
 
 use super::domain::WantedDomain;
+use super::webhook::{self, WantedWebhooks};
 use crate::client::args::time::parse_time;
 
 #[derive(Debug, Deserialize)]
@@ -31,6 +32,11 @@ struct RawTenant {
     quotas: Option<RawQuotas>,
     /// Whether senders get bounce mail. If missing, the setting stays unchanged.
     bounce_mail: Option<bool>,
+    /// Tables with a name and the settings of a webhook.
+    #[serde(default)]
+    webhooks: Vec<toml::Table>,
+    /// Whether events have subjects. If missing, the setting stays unchanged.
+    subjects: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -72,6 +78,8 @@ pub(super) struct Wanted {
     pub(super) keys: BTreeMap<KeyName, CreateKeyRequest>,
     pub(super) quotas: Option<Quotas>,
     pub(super) bounce_mail: Option<bool>,
+    pub(super) webhooks: WantedWebhooks,
+    pub(super) subjects: Option<bool>,
 }
 
 pub(super) fn read(file: &Path) -> anyhow::Result<Installation> {
@@ -92,6 +100,8 @@ pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<Installation
             keys: keys(&name, &tenant.keys, &at)?,
             quotas: tenant.quotas.map(|raw| quotas(&raw, &at)).transpose()?,
             bounce_mail: tenant.bounce_mail,
+            webhooks: webhook::read(tenant.webhooks, directory, &at)?,
+            subjects: tenant.subjects,
         };
         let is_new = installation.insert(name, wanted).is_none();
         ensure!(

@@ -1,16 +1,17 @@
 //! The steps that change an installation to what the file says.
 
 use api::v1::{
-    AddDomainRequest, AddTenantRequest, ApiKey, ChangeKeyRequest, CreateKeyRequest,
-    CreateKeyResponse, Quotas, RemoveDomainRequest, RemoveTenantRequest, RevokeKeyRequest,
-    RotateDkimRequest, SendingDomain, SetBounceMailRequest, SetQuotasRequest, SetReturnPathRequest,
-    Tenant,
+    AddDomainRequest, AddTenantRequest, ApiKey, ChangeKeyRequest, CreateKeyRequest, Quotas,
+    RemoveDomainRequest, RemoveTenantRequest, RevokeKeyRequest, RotateDkimRequest, SendingDomain,
+    SetBounceMailRequest, SetQuotasRequest, SetReturnPathRequest, Tenant, Webhook,
 };
 use model::Timestamp;
 use serde_json::{Value, json};
 use tonic::Status;
 
+use super::Secret;
 use super::file::Installation;
+use super::webhook::{self, WebhookStep};
 use crate::client::api_client::ApiClient;
 
 /// The current state of an installation.
@@ -19,6 +20,7 @@ pub(super) struct Known {
     pub(super) tenants: Vec<Tenant>,
     pub(super) domains: Vec<SendingDomain>,
     pub(super) keys: Vec<ApiKey>,
+    pub(super) webhooks: Vec<Webhook>,
 }
 
 /// One step.
@@ -35,6 +37,7 @@ pub(super) enum Step {
     RevokeKey(RevokeKeyRequest),
     RemoveDomain(RemoveDomainRequest),
     RemoveTenant(RemoveTenantRequest),
+    Webhook(WebhookStep),
 }
 
 /// The steps that add and change things, followed by those that remove things.
@@ -67,6 +70,11 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
             });
         }
     }
+    changes.extend(
+        webhook::difference(wanted, known)
+            .into_iter()
+            .map(Step::Webhook),
+    );
     changes.extend(surplus(wanted, known));
     changes
 }
@@ -170,6 +178,7 @@ impl Step {
     pub(super) fn removes(&self) -> bool {
         match self {
             Self::RevokeKey(_) | Self::RemoveDomain(_) | Self::RemoveTenant(_) => true,
+            Self::Webhook(step) => step.removes(),
             Self::AddTenant(_)
             | Self::SetQuotas(_)
             | Self::SetBounceMail(_)
@@ -218,6 +227,7 @@ impl Step {
                 };
                 format!("~ bounce mail of tenant {}: {switch}", tenant.tenant)
             }
+            Self::Webhook(step) => step.text(),
             Self::AddDomain(domain) => {
                 format!("+ domain {} of tenant {}", domain.name, domain.tenant)
             }
@@ -251,6 +261,7 @@ impl Step {
     /// The step for programs.
     pub(super) fn json(&self) -> Value {
         match self {
+            Self::Webhook(step) => step.json(),
             Self::AddTenant(tenant) => json!({ "change": "add", "tenant": tenant.name }),
             Self::SetQuotas(SetQuotasRequest { tenant, quotas, .. }) => {
                 let quotas = shown(&quotas.unwrap_or_default());
@@ -284,11 +295,8 @@ impl Step {
         }
     }
 
-    /// Runs the step. Returns the key if the step created a secret.
-    pub(super) async fn make(
-        self,
-        client: &ApiClient,
-    ) -> Result<Option<CreateKeyResponse>, Status> {
+    /// Runs the step. Returns the secret if it created one.
+    pub(super) async fn make(self, client: &ApiClient) -> Result<Option<Secret>, Status> {
         let mut admin = client.admin();
         match self {
             Self::AddTenant(request) => admin.add_tenant(request).await.map(drop)?,
@@ -299,8 +307,17 @@ impl Step {
             Self::RotateDkim(request) => admin.rotate_dkim(request).await.map(drop)?,
             Self::CreateKey(request) => {
                 let created = admin.create_key(request).await?.into_inner();
-                return Ok(Some(created).filter(|created| !created.secret.is_empty()));
+                let (ApiKey { tenant, name, .. }, secret) =
+                    (created.key.unwrap_or_default(), created.secret);
+                let of = ("API key", "key");
+                return Ok((!secret.is_empty()).then_some(Secret {
+                    of,
+                    tenant,
+                    name,
+                    secret,
+                }));
             }
+            Self::Webhook(step) => return step.make(client).await,
             Self::ChangeKey(request) => admin.change_key(request).await.map(drop)?,
             Self::RevokeKey(request) => admin.revoke_key(request).await.map(drop)?,
             Self::RemoveDomain(request) => admin.remove_domain(request).await.map(drop)?,
@@ -369,6 +386,7 @@ mod tests {
                 key("acme", "website", 8),
                 key("default", "config-1", 0),
             ],
+            ..Known::default()
         }
     }
 

@@ -18,6 +18,8 @@ fn last(reply: Option<&str>, next: Option<i64>) -> Event {
     };
     Event {
         kind,
+        from_domain: None,
+        message: None,
         occurred_at: at(0),
         tenant: "acme".parse().unwrap(),
         class: Class::Bulk,

@@ -1,0 +1,277 @@
+//! The stream WEBHOOKS: an outbox of waiting HTTP requests for each webhook, and its last attempts (ADR 54).
+//!
+//! The stream has no consumer. The process that owns a webhook reads its subjects, and deletes each request that has
+//! succeeded. So a dead endpoint costs nothing but storage. A subject names the size of its requests, so that
+//! nats-server's counts tell how much each outbox holds.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use async_nats::HeaderMap;
+use async_nats::jetstream;
+use async_nats::jetstream::response::Response;
+use async_nats::jetstream::stream::{
+    Config, DiscardPolicy, LastRawMessageErrorKind, RawMessageErrorKind, StorageType,
+    Stream as NatsStream,
+};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, future};
+use model::{Tenant, WebhookId};
+use serde::de::IgnoredAny;
+
+use super::failures::NOT_STORED;
+use crate::nats::browse::{PageSize, browse};
+use crate::nats::commit::{self, Entry, MIN_BATCH};
+use crate::nats::recreated::creation_time;
+use crate::{QueueError, Settings};
+
+pub(crate) const WEBHOOKS: &str = "WEBHOOKS";
+
+/// A divisor of `nats.event_bytes`. With the other streams that have such a part, the limits of all streams stay
+/// below 80 % of the storage (see `checks::budget`), so nats-server can always reserve them.
+const SHARE: u64 = 4;
+/// Room for the largest request, however small `nats.event_bytes` is.
+const MIN_STREAM_BYTES: u64 = 1 << 20;
+/// How long a request is repeated.
+const MAX_AGE: Duration = Duration::from_secs(3 * 86_400);
+/// More than nats-server adds to a stored request: its subject and its header.
+const HEADER_BYTES: usize = 256;
+const PAGE: PageSize = PageSize {
+    messages: 32,
+    bytes: 1 << 20,
+};
+/// Announces new requests to the process that owns their webhook. These messages are not stored.
+const NOTICES: &str = "webhooks.added";
+
+/// A full stream refuses new requests. It never discards one before [`MAX_AGE`].
+pub(crate) fn stream(settings: &Settings) -> Config {
+    Config {
+        name: WEBHOOKS.to_owned(),
+        subjects: vec!["hook.>".to_owned()],
+        discard: DiscardPolicy::New,
+        max_bytes: i64::try_from(MIN_STREAM_BYTES.max(settings.event_bytes.0 / SHARE))
+            .unwrap_or(i64::MAX),
+        max_age: MAX_AGE,
+        allow_atomic_publish: true,
+        allow_rollup: true,
+        allow_direct: true,
+        storage: StorageType::File,
+        num_replicas: settings.replicas,
+        ..Config::default()
+    }
+}
+
+/// Names the outbox of one webhook.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Outbox {
+    /// The owner of the webhook.
+    pub tenant: Tenant,
+    /// The webhook.
+    pub webhook: WebhookId,
+}
+
+impl Outbox {
+    /// `hook.<tenant>.<webhook>.request.<bytes, rounded up to a power of two>`, or `….attempts`.
+    fn subject(&self, rest: &str) -> String {
+        format!("hook.{}.{}.{rest}", self.tenant, self.webhook)
+    }
+
+    /// The outbox and the size that a request's subject names.
+    fn of(subject: &str) -> Option<(Self, u64)> {
+        let mut tokens = subject.split('.').skip(1);
+        let (tenant, webhook) = (tokens.next()?.parse().ok()?, tokens.next()?.parse().ok()?);
+        Some((Self { tenant, webhook }, tokens.nth(1)?.parse().ok()?))
+    }
+}
+
+/// How much an outbox holds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct OutboxSize {
+    /// The number of requests.
+    pub requests: u64,
+    /// Their size in the stream. An estimate that is up to twice too high.
+    pub bytes: u64,
+}
+
+/// How much the stream holds.
+#[derive(Debug, Clone, Default)]
+pub struct OutboxSizes {
+    /// When the stream was created, in Unix milliseconds. A recreated stream reuses the numbers of requests.
+    pub created_at: i64,
+    /// The limit of the stream in bytes.
+    pub capacity: u64,
+    /// The outboxes that are not empty.
+    pub outboxes: HashMap<Outbox, OutboxSize>,
+}
+
+/// A request in an outbox.
+#[derive(Debug, Clone)]
+pub struct WaitingRequest {
+    /// Its stream sequence.
+    pub number: u64,
+    /// The request, as it was stored.
+    pub payload: Bytes,
+}
+
+/// Reads and writes outboxes. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Outboxes {
+    jetstream: jetstream::Context,
+}
+
+impl Outboxes {
+    pub(crate) fn new(jetstream: jetstream::Context) -> Self {
+        Self { jetstream }
+    }
+
+    /// Stores requests, and announces them. After an error, any of them may be stored.
+    pub async fn add(&self, outbox: &Outbox, requests: &[Bytes]) -> Result<(), QueueError> {
+        let entry = |payload: &Bytes| Entry {
+            subject: outbox.subject(&format!(
+                "request.{}",
+                (payload.len() + HEADER_BYTES).next_power_of_two()
+            )),
+            headers: HeaderMap::new(),
+            payload: payload.clone(),
+        };
+        let entries: Vec<Entry> = requests.iter().map(entry).collect();
+        for batch in entries.chunks(commit::BATCH_LIMITS.items) {
+            // nats-server limits the atomic batches in progress, and does not say why one has failed.
+            if batch.len() < MIN_BATCH || commit::store_all(&self.jetstream, batch).await.is_err() {
+                try_join_all(
+                    batch
+                        .iter()
+                        .map(|entry| commit::publish_one(&self.jetstream, entry)),
+                )
+                .await?;
+            }
+        }
+        let (client, id) = (self.jetstream.client(), outbox.webhook.to_string());
+        if let Err(error) = client.publish(NOTICES, id.into()).await {
+            tracing::debug!(%error, "new webhook requests not announced");
+        }
+        Ok(())
+    }
+
+    /// The webhooks that get new requests from now on. Notices can be lost.
+    pub async fn notices(
+        &self,
+    ) -> Result<impl Stream<Item = WebhookId> + Send + use<>, QueueError> {
+        let notices = self.jetstream.client().subscribe(NOTICES).await;
+        let notices = notices.map_err(QueueError::from_request)?;
+        Ok(notices.filter_map(|notice| {
+            future::ready(String::from_utf8_lossy(&notice.payload).parse().ok())
+        }))
+    }
+
+    /// The next requests whose numbers are above `after`, and whether more follow.
+    pub async fn after(
+        &self,
+        outbox: &Outbox,
+        after: u64,
+    ) -> Result<(Vec<WaitingRequest>, bool), QueueError> {
+        let subjects = outbox.subject("request.*");
+        let (page, next) = browse(&self.jetstream, WEBHOOKS, &subjects, after + 1, PAGE).await?;
+        let requests = page.into_iter().map(|message| WaitingRequest {
+            number: message.sequence,
+            payload: message.payload,
+        });
+        Ok((requests.collect(), next.is_some()))
+    }
+
+    /// The request with this number. `None`: it has expired, or was removed.
+    pub async fn get(
+        &self,
+        outbox: &Outbox,
+        number: u64,
+    ) -> Result<Option<WaitingRequest>, QueueError> {
+        match self.open().await?.get_raw_message(number).await {
+            Ok(found) => {
+                // A recreated stream has another outbox's request under this number.
+                let is_ours = found.subject.starts_with(&outbox.subject("request."));
+                let payload = found.payload;
+                Ok(is_ours.then_some(WaitingRequest { number, payload }))
+            }
+            Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => Ok(None),
+            Err(error) => Err(QueueError::from_request(error)),
+        }
+    }
+
+    /// Removes the request with this number, if it is still stored.
+    pub async fn remove(&self, number: u64) -> Result<(), QueueError> {
+        // The client library's call would also overwrite the message on disk.
+        let request = serde_json::json!({ "seq": number, "no_erase": true });
+        let subject = format!("STREAM.MSG.DELETE.{WEBHOOKS}");
+        let response = self.jetstream.request(subject, &request).await;
+        match response.map_err(QueueError::from_request)? {
+            Response::Ok(IgnoredAny) => Ok(()),
+            Response::Err { error } if NOT_STORED.contains(&error.error_code()) => Ok(()),
+            Response::Err { error } => Err(QueueError::from_request(error)),
+        }
+    }
+
+    /// Removes all requests and attempts of a webhook.
+    pub async fn clear(&self, outbox: &Outbox) -> Result<(), QueueError> {
+        let stream = self.open().await?;
+        let purged = stream.purge().filter(outbox.subject(">")).await;
+        purged.map(drop).map_err(QueueError::from_request)
+    }
+
+    /// The sizes of one tenant's outboxes, or of all.
+    pub async fn sizes(&self, tenant: Option<&Tenant>) -> Result<OutboxSizes, QueueError> {
+        let filter = format!("hook.{}.*.request.*", tenant.map_or("*", Tenant::as_str));
+        let subjects = self.open().await?.info_with_subjects(filter).await;
+        let mut subjects = subjects.map_err(QueueError::from_request)?;
+        let mut sizes = OutboxSizes {
+            created_at: creation_time(&subjects.info),
+            capacity: u64::try_from(subjects.info.config.max_bytes).unwrap_or(u64::MAX),
+            outboxes: HashMap::new(),
+        };
+        while let Some((subject, count)) = subjects
+            .try_next()
+            .await
+            .map_err(QueueError::from_request)?
+        {
+            if let Some((outbox, bytes)) = Outbox::of(&subject) {
+                let size = sizes.outboxes.entry(outbox).or_default();
+                size.requests += count as u64;
+                size.bytes += count as u64 * bytes;
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// The stored list of a webhook's attempts. Empty if there is none.
+    pub async fn attempts(&self, outbox: &Outbox) -> Result<Bytes, QueueError> {
+        let (stream, subject) = (self.open().await?, outbox.subject("attempts"));
+        match stream.get_last_raw_message_by_subject(&subject).await {
+            Ok(found) => Ok(found.payload),
+            Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => {
+                Ok(Bytes::new())
+            }
+            Err(error) => Err(QueueError::from_request(error)),
+        }
+    }
+
+    /// Replaces the list of a webhook's attempts.
+    pub async fn set_attempts(&self, outbox: &Outbox, payload: Bytes) -> Result<(), QueueError> {
+        let mut headers = HeaderMap::new();
+        headers.insert("Nats-Rollup", "sub");
+        let subject = outbox.subject("attempts");
+        commit::publish_one(
+            &self.jetstream,
+            &Entry {
+                subject,
+                headers,
+                payload,
+            },
+        )
+        .await
+    }
+
+    async fn open(&self) -> Result<NatsStream<()>, QueueError> {
+        let stream = self.jetstream.get_stream_no_info(WEBHOOKS).await;
+        stream.map_err(QueueError::from_request)
+    }
+}

@@ -1,0 +1,137 @@
+//! The metrics of the events service. docs/metrics.md, the dashboards and the alerts are generated from this list.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::StoredWebhook;
+use api::v1::WebhookState;
+use model::Tenant;
+use parking_lot::Mutex;
+use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, Unit};
+
+/// Every metric of the events service.
+pub const METRICS: &[&Metric] = &[&REQUESTS, &DELAY, &DROPPED, &WAITING, &ENDPOINTS];
+
+/// HTTP requests, by result.
+pub const REQUESTS: Metric = Metric {
+    name: "postrider.webhooks.requests",
+    kind: Kind::Counter,
+    unit: Unit::Things("request"),
+    labels: &["outcome"],
+    about: "HTTP requests to webhook endpoints, by result: succeeded or failed. Each attempt counts.",
+    question: "Do endpoints accept their webhooks?",
+};
+/// The time from an event to its webhook.
+pub const DELAY: Metric = Metric {
+    name: "postrider.webhooks.delay",
+    kind: Kind::Histogram(&[
+        0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0, 3600.0, 86_400.0,
+    ]),
+    unit: Unit::Seconds,
+    labels: &[],
+    about: "The time from the first event of a request until its endpoint has accepted it. Includes retries and replays.",
+    question: "How soon do applications learn of an event?",
+};
+/// Events that were not queued.
+pub const DROPPED: Metric = Metric {
+    name: "postrider.webhooks.dropped",
+    kind: Kind::Counter,
+    unit: Unit::Things("event"),
+    labels: &[],
+    about: "Events that were not queued for a webhook, because its backlog was full.",
+    question: "Does an application miss events?",
+};
+/// Waiting requests, by tenant.
+pub const WAITING: Metric = Metric {
+    name: "postrider.webhooks.waiting",
+    kind: Kind::Gauge,
+    unit: Unit::Things("request"),
+    labels: &["tenant"],
+    about: "Requests that wait to be sent or repeated, by tenant. Each process reports its own webhooks, so add them up. \
+         The first 200 tenants of a process have a label, others are \"other\".",
+    question: "Whose endpoints do not keep up?",
+};
+/// Webhooks, by state.
+pub const ENDPOINTS: Metric = Metric {
+    name: "postrider.webhooks.endpoints",
+    kind: Kind::Gauge,
+    unit: Unit::Things("endpoint"),
+    labels: &["state"],
+    about: "Webhooks by state: active, failing or disabled. Each process reports its own webhooks, so add them up.",
+    question: "Are endpoints failing?",
+};
+
+/// The maximum number of tenants with their own label.
+const MAX_TENANT_LABELS: usize = 200;
+const STATES: [(WebhookState, &str); 3] = [
+    (WebhookState::Active, "active"),
+    (WebhookState::Failing, "failing"),
+    (WebhookState::Disabled, "disabled"),
+];
+
+/// The tenant, the state and the number of waiting requests of each webhook of this process.
+type Owned = Vec<(Tenant, WebhookState, u64)>;
+
+/// Counts requests and events.
+pub(crate) struct Tally {
+    requests: Counter,
+    delay: Histogram,
+    dropped: Counter,
+    owned: Arc<Mutex<Owned>>,
+}
+
+impl Tally {
+    /// Creates the metrics, with every counter at zero.
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        let tally = Self {
+            requests: metrics.counter(&REQUESTS),
+            delay: metrics.histogram(&DELAY),
+            dropped: metrics.counter(&DROPPED),
+            owned: Arc::default(),
+        };
+        tally.requests.add(0, &["succeeded"]);
+        tally.requests.add(0, &["failed"]);
+        tally.dropped(0);
+        let owned = Arc::clone(&tally.owned);
+        metrics.observe(&ENDPOINTS, move |readings| {
+            for (state, label) in STATES {
+                let count = owned.lock().iter().filter(|one| one.1 == state).count();
+                readings.set(count as f64, &[label]);
+            }
+        });
+        let (owned, tenants) = (Arc::clone(&tally.owned), Names::first(MAX_TENANT_LABELS));
+        metrics.observe(&WAITING, move |readings| {
+            let owned = owned.lock();
+            let mut waiting = BTreeMap::<&str, u64>::new();
+            for (tenant, _, requests) in owned.iter() {
+                *waiting.entry(tenants.label(tenant.as_str())).or_default() += requests;
+            }
+            for (tenant, requests) in waiting {
+                readings.set(requests as f64, &[tenant]);
+            }
+        });
+        tally
+    }
+
+    /// Counts a request that was accepted `delay` after its first event.
+    pub(crate) fn succeeded(&self, delay: Duration) {
+        self.requests.add(1, &["succeeded"]);
+        self.delay.record(delay.as_secs_f64(), &[]);
+    }
+
+    pub(crate) fn failed(&self) {
+        self.requests.add(1, &["failed"]);
+    }
+
+    pub(crate) fn dropped(&self, events: u64) {
+        self.dropped.add(events, &[]);
+    }
+
+    /// Sets the gauges from the webhooks of this process, each with its number of waiting requests.
+    pub(crate) fn set_owned<'a>(&self, owned: impl Iterator<Item = (&'a StoredWebhook, u64)>) {
+        let owned = owned
+            .map(|(webhook, waiting)| (webhook.tenant.clone(), webhook.shown.state(), waiting));
+        *self.owned.lock() = owned.collect();
+    }
+}

@@ -1,0 +1,59 @@
+//! Starts and stops the tasks of the service.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::Clock;
+use queue::Queue;
+use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
+use signing::Sealer;
+use telemetry::Metrics;
+
+use crate::config::Config;
+use crate::webhooks;
+
+/// How long shutdown waits, beyond the timeout of open requests.
+const DRAIN_GRACE: Duration = Duration::from_secs(3);
+
+/// The dependencies of the events service.
+pub struct Deps {
+    /// The queue, set up and checked.
+    pub queue: Queue,
+    /// Decrypts the secrets of webhooks. Without it, no request can be signed.
+    pub sealer: Option<Arc<Sealer>>,
+    /// Wall time.
+    pub clock: Arc<dyn Clock>,
+    /// Reports whether the service can read events.
+    pub health: ServiceHealth,
+    /// The metrics registry.
+    pub metrics: Metrics,
+}
+
+/// Passes events on until `shutdown`. Then finishes the open requests.
+pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result<()> {
+    let tasks = Tasks::new(shutdown.child());
+    let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
+    webhooks::start(config.webhooks, &deps, &tasks).await?;
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "keep time",
+        until.run_until_cancelled_owned(deps.queue.keep_time()),
+    );
+    let queue = deps.queue;
+    let readiness = move || {
+        Readiness::ready_if(
+            queue.is_connected(),
+            "no nats-server is connected, so webhooks wait",
+        )
+    };
+    tasks.spawn(
+        "report readiness",
+        deps.health.follow(readiness, tasks.shutdown().clone()),
+    );
+    tracing::info!("events service running");
+    tasks.shutdown().requested().await;
+    if let Err(busy) = tasks.finish(drain_deadline).await {
+        tracing::warn!(%busy, "events service stopped at its deadline, some webhooks will be sent again");
+    }
+    tasks.failure().map_or(Ok(()), Err)
+}

@@ -1,0 +1,118 @@
+//! Posts events to the tenants' endpoints (ADR 54).
+//!
+//! The path of an event: [`fan_out`] reads it from EVENTS, and [`body`] turns it into a request for each webhook that
+//! wants it. The request is stored in the webhook's outbox, if there is [`room`]. [`senders`] runs a [`sender`] for each
+//! webhook of this process, which reads the outbox at the [`pace`] that the endpoint allows. The [`client`] signs and
+//! posts the request, to an address that the [`guard`] allows.
+//!
+//! Invariants: a request leaves its outbox only after its endpoint has accepted it, or after three days. Nothing that
+//! webhooks share waits for an endpoint.
+
+mod attempts;
+mod body;
+mod client;
+mod fan_out;
+mod guard;
+mod json;
+mod pace;
+mod replay;
+mod room;
+mod sender;
+mod senders;
+mod state;
+mod test_requests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::StoredWebhook;
+use model::Clock;
+use queue::{Directory, EventReader, EventRecorder, Outbox, Outboxes};
+use runtime::Tasks;
+
+use self::client::ClientSettings;
+use self::room::Room;
+use crate::Deps;
+use crate::config::WebhooksConfig;
+use crate::metrics::Tally;
+
+/// The delay before a failed call to the queue is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// What all tasks of webhooks share.
+struct Shared {
+    directory: Directory<StoredWebhook>,
+    outboxes: Outboxes,
+    room: Room,
+    reader: EventReader,
+    recorder: EventRecorder,
+    client: Arc<ClientSettings>,
+    disable_after: Duration,
+    clock: Arc<dyn Clock>,
+    tally: Tally,
+    tasks: Tasks,
+}
+
+/// Starts the tasks that send webhooks.
+pub(crate) async fn start(
+    config: WebhooksConfig,
+    deps: &Deps,
+    tasks: &Tasks,
+) -> anyhow::Result<()> {
+    let (queue, until) = (&deps.queue, || tasks.shutdown().token());
+    let client = Arc::new(ClientSettings::new(&config, deps)?);
+    let outboxes = queue.open_outboxes().await.context("open the outboxes")?;
+    let notices = outboxes.notices().await.context("follow the outboxes")?;
+    let tests = queue.webhook_tests().await.context("wait for tests")?;
+    let (directory, follow) = queue.webhooks(api::read_webhook);
+    tasks.spawn("follow webhooks", until().run_until_cancelled_owned(follow));
+    let (running, heartbeats) = queue.webhook_senders();
+    tasks.spawn(
+        "find other senders",
+        until().run_until_cancelled_owned(heartbeats),
+    );
+    let (recorder, record) = queue.event_recorder(api::encode_batch);
+    tasks.spawn(
+        "record events of webhooks",
+        until().run_until_cancelled_owned(record),
+    );
+    let testing = test_requests::answer(tests, Arc::clone(&client), tasks.clone());
+    tasks.spawn("answer tests", until().run_until_cancelled_owned(testing));
+    let shared = Arc::new(Shared {
+        directory,
+        room: Room::new(outboxes.clone()),
+        outboxes,
+        reader: queue.event_reader(),
+        recorder,
+        client,
+        disable_after: config.disable_after,
+        clock: Arc::clone(&deps.clock),
+        tally: Tally::new(&deps.metrics),
+        tasks: tasks.clone(),
+    });
+    tasks.spawn_vital("queue webhooks", fan_out::run(Arc::clone(&shared)));
+    tasks.spawn_vital("run senders", senders::run(shared, running, notices));
+    Ok(())
+}
+
+/// All webhooks that this build can read.
+fn readable(
+    directory: &Directory<StoredWebhook>,
+) -> impl Iterator<Item = Arc<StoredWebhook>> + use<> {
+    let records = directory.list(&api::webhook_prefix(None));
+    records
+        .into_iter()
+        .filter_map(|(_, record)| record.value.ok())
+}
+
+fn outbox(webhook: &StoredWebhook) -> Outbox {
+    Outbox {
+        tenant: webhook.tenant.clone(),
+        webhook: webhook.id,
+    }
+}
+
+fn time(wire: Option<prost_types::Timestamp>) -> Option<model::Timestamp> {
+    api::timestamp_from_wire(&wire?)
+}

@@ -1,0 +1,266 @@
+//! Signs a request as Standard Webhooks specifies, and posts it once.
+//!
+//! Never follows a redirect, never uses a proxy, and reads only the beginning of an answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::StoredWebhook;
+use api::internal::{WebhookRequest, WebhookSecrets};
+use api::v1::WebhookAttempt;
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use model::{Clock, Packing, Timestamp};
+use prost::Message as _;
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{Response, redirect};
+use routing::Dialable;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use signing::Sealer;
+use tokio::time::Instant;
+use url::Url;
+
+use super::guard::Guard;
+use super::time;
+use crate::Deps;
+use crate::config::WebhooksConfig;
+
+/// A connection is reused only if its answer was read completely.
+const MAX_ANSWER_BYTES: usize = 16 << 10;
+/// How long the body of an answer may take. Its status counts in any case.
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_DETAIL_BYTES: usize = 200;
+/// Shorter than the keep-alive of common servers, which is 5 seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// What the clients of all webhooks have in common.
+pub(super) struct ClientSettings {
+    tls: rustls::ClientConfig,
+    dialable: Dialable,
+    timeout: Duration,
+    sealer: Option<Arc<Sealer>>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+/// The HTTP client of one webhook, with its own connections. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Client {
+    http: reqwest::Client,
+    guard: Guard,
+    settings: Arc<ClientSettings>,
+}
+
+/// The result of one attempt.
+pub(super) struct Posted {
+    pub(super) attempt: WebhookAttempt,
+    /// How long the endpoint asks to be left alone.
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl ClientSettings {
+    /// Reads the certificate authorities.
+    pub(super) fn new(config: &WebhooksConfig, deps: &Deps) -> anyhow::Result<Self> {
+        let mut roots =
+            rustls::RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+        if let Some(file) = &config.ca_file {
+            let context = || format!("read events.webhooks.ca_file: {}", file.display());
+            for certificate in CertificateDer::pem_file_iter(file).with_context(context)? {
+                roots
+                    .add(certificate.with_context(context)?)
+                    .with_context(context)?;
+            }
+        }
+        Ok(Self {
+            tls: rustls::ClientConfig::builder()
+                .with_root_certificates(roots)
+                .with_no_client_auth(),
+            dialable: config.dialable(),
+            timeout: config.timeout,
+            sealer: deps.sealer.clone(),
+            clock: Arc::clone(&deps.clock),
+        })
+    }
+
+    fn secrets(&self, webhook: &StoredWebhook) -> anyhow::Result<WebhookSecrets> {
+        let sealer = self
+            .sealer
+            .as_ref()
+            .context("the events service has no domains.secret_file; its operator must set it")?;
+        let opened = sealer.open(&webhook.sealed_secrets, &webhook.place()).ok();
+        let opened = opened.context("the webhook's secret cannot be decrypted; ingest and the events service need the same domains.secret_file")?;
+        Ok(WebhookSecrets::decode(&opened[..])?)
+    }
+}
+
+impl Client {
+    pub(super) fn new(settings: &Arc<ClientSettings>) -> reqwest::Result<Self> {
+        let guard = Guard::new(settings.dialable.clone());
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(settings.tls.clone())
+            .dns_resolver(guard.clone())
+            .redirect(redirect::Policy::none())
+            .no_proxy()
+            .timeout(settings.timeout)
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .user_agent(concat!("Postrider/", env!("CARGO_PKG_VERSION")))
+            .build()?;
+        let settings = Arc::clone(settings);
+        Ok(Self {
+            http,
+            guard,
+            settings,
+        })
+    }
+
+    /// Makes one attempt.
+    pub(super) async fn post(&self, webhook: &StoredWebhook, request: &WebhookRequest) -> Posted {
+        let (now, started) = (self.settings.clock.now(), Instant::now());
+        let mut attempt = WebhookAttempt {
+            request_id: request.id.clone(),
+            started_at: Some(api::timestamp_to_wire(now)),
+            events: request.events,
+            ..WebhookAttempt::default()
+        };
+        let mut retry_after = None;
+        match self.send(webhook, request, now).await {
+            Ok(answer) => {
+                attempt.status = answer.status().as_u16().into();
+                attempt.succeeded = answer.status().is_success();
+                retry_after = answer
+                    .headers()
+                    .get(RETRY_AFTER)
+                    .and_then(|value| delay(value.to_str().ok()?, now));
+                let body = beginning(answer).await;
+                if !attempt.succeeded {
+                    attempt.detail = short_line(&String::from_utf8_lossy(&body));
+                }
+            }
+            Err(error) => attempt.detail = short_line(&self.explain(&error)),
+        }
+        attempt.duration_ms = u32::try_from(started.elapsed().as_millis()).unwrap_or(u32::MAX);
+        Posted {
+            attempt,
+            retry_after,
+        }
+    }
+
+    async fn send(
+        &self,
+        webhook: &StoredWebhook,
+        request: &WebhookRequest,
+        now: Timestamp,
+    ) -> anyhow::Result<Response> {
+        let url = Url::parse(&webhook.shown.url)?;
+        self.guard.check(&url).map_err(anyhow::Error::msg)?;
+        let secrets = self.settings.secrets(webhook)?;
+        let size = request.body_size as usize;
+        let packing = if request.body.len() < size {
+            Packing::Lz4
+        } else {
+            Packing::Plain
+        };
+        let body = packing.unpack(&request.body, size)?;
+        let mut post = self.http.post(url);
+        for (name, value) in &secrets.headers {
+            post = post.header(name, value);
+        }
+        let content_type = match request.is_ndjson {
+            true => "application/x-ndjson",
+            false => "application/json",
+        };
+        let post = post
+            .header(CONTENT_TYPE, content_type)
+            .header("webhook-id", &request.id)
+            .header("webhook-timestamp", now.as_second())
+            .header(
+                "webhook-signature",
+                signatures(&secrets, &request.id, now, &body),
+            );
+        Ok(post.body(body).send().await?)
+    }
+
+    /// The innermost error says most, and does not quote the URL.
+    fn explain(&self, error: &anyhow::Error) -> String {
+        match error.downcast_ref::<reqwest::Error>() {
+            Some(error) if error.is_timeout() => {
+                format!("no answer within {} s", self.settings.timeout.as_secs())
+            }
+            Some(_) | None => error.root_cause().to_string(),
+        }
+    }
+}
+
+/// The value of `webhook-signature`: one signature for each valid key.
+fn signatures(secrets: &WebhookSecrets, id: &str, now: Timestamp, body: &[u8]) -> String {
+    let sign = |key: &[u8]| {
+        let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+        mac.update(format!("{id}.{}.", now.as_second()).as_bytes());
+        mac.update(body);
+        format!("v1,{}", STANDARD.encode(mac.sign()))
+    };
+    match time(secrets.previous_expires_at) > Some(now) {
+        true => format!("{} {}", sign(&secrets.key), sign(&secrets.previous_key)),
+        false => sign(&secrets.key),
+    }
+}
+
+/// Reads `Retry-After`: seconds, or a date (RFC 9110 section 10.2.3).
+fn delay(text: &str, now: Timestamp) -> Option<Duration> {
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let until = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
+    until.duration_since(now).try_into().ok()
+}
+
+async fn beginning(mut answer: Response) -> Vec<u8> {
+    let (mut body, deadline) = (Vec::new(), Instant::now() + BODY_TIMEOUT);
+    while body.len() < MAX_ANSWER_BYTES
+        && let Ok(Ok(Some(chunk))) = tokio::time::timeout_at(deadline, answer.chunk()).await
+    {
+        body.extend_from_slice(&chunk);
+    }
+    body
+}
+
+fn short_line(text: &str) -> String {
+    let text = text.trim();
+    text[..text.floor_char_boundary(MAX_DETAIL_BYTES)].replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_previous_key_signs_until_it_expires() {
+        let second = |second| Timestamp::from_second(second).unwrap();
+        let secrets = WebhookSecrets {
+            key: vec![1; 32].into(),
+            previous_key: vec![2; 32].into(),
+            previous_expires_at: Some(api::timestamp_to_wire(second(100))),
+            ..WebhookSecrets::default()
+        };
+        let count = |now| {
+            signatures(&secrets, "msg_1", second(now), b"{}")
+                .split(' ')
+                .count()
+        };
+        assert_eq!((count(99), count(100)), (2, 1));
+    }
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let now = "2026-01-31T12:00:00Z".parse().unwrap();
+        assert_eq!(delay("90", now), Some(Duration::from_secs(90)));
+        assert_eq!(
+            delay("Sat, 31 Jan 2026 12:02:00 GMT", now),
+            Some(Duration::from_secs(120))
+        );
+        assert_eq!(delay("Sat, 31 Jan 2026 11:00:00 GMT", now), None);
+        assert_eq!(delay("soon", now), None);
+    }
+}

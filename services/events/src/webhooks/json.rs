@@ -1,0 +1,178 @@
+//! Writes events as JSON.
+//!
+//! The result equals that of [`api::json::to_json`], and a test compares them. That function builds two trees for each
+//! event, which is too slow for every event of a busy installation.
+
+use api::json::short;
+use api::v1::{BounceClass, Class, Event, EventKind, Hop, MessageSummary, Reply};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use serde_json::Value;
+
+/// Writes the fields of a JSON object.
+struct Object<'a> {
+    out: &'a mut Vec<u8>,
+    separator: u8,
+}
+
+/// Writes variables as the fields with their names.
+macro_rules! fields {
+    ($object:ident: $($name:ident),+) => { $($object.field(stringify!($name), &$name);)+ };
+}
+
+/// An enum value as the API's JSON has it: its short name, `null` for 0, or its number if it is unknown.
+macro_rules! named {
+    ($type:ty, $prefix:literal, $number:expr) => {
+        match <$type>::try_from($number) {
+            Ok(_) if $number == 0 => Value::Null,
+            Ok(known) => short(known.as_str_name(), $prefix).into(),
+            Err(_) => $number.into(),
+        }
+    };
+}
+
+impl<'a> Object<'a> {
+    fn write(out: &'a mut Vec<u8>, fill: impl FnOnce(&mut Self)) {
+        let mut object = Self {
+            out,
+            separator: b'{',
+        };
+        fill(&mut object);
+        object.out.push(b'}');
+    }
+
+    fn key(&mut self, name: &str) {
+        self.out
+            .extend([std::mem::replace(&mut self.separator, b','), b'"']);
+        self.out.extend_from_slice(name.as_bytes());
+        self.out.extend_from_slice(b"\":");
+    }
+
+    fn field(&mut self, name: &str, value: &impl Serialize) {
+        self.key(name);
+        // Strings, numbers and maps of strings can always be written to memory.
+        let _ = serde_json::to_writer(&mut *self.out, value);
+    }
+
+    fn object<T>(&mut self, name: &str, value: Option<&T>, fill: fn(&T, &mut Object<'_>)) {
+        self.key(name);
+        match value {
+            Some(value) => Object::write(self.out, |object| fill(value, object)),
+            None => self.out.extend_from_slice(b"null"),
+        }
+    }
+}
+
+/// Appends `{"type": ..., "timestamp": ..., "data": event}`, the payload that Standard Webhooks recommends.
+pub(super) fn write_envelope(event: &Event, out: &mut Vec<u8>) {
+    let kind = short(event.kind().as_str_name(), "EVENT_KIND_");
+    let event_type = match event.job_id.is_empty() {
+        true => kind.replacen('_', ".", 1),
+        false => format!("message.{kind}"),
+    };
+    Object::write(out, |envelope| {
+        envelope.field("type", &event_type);
+        envelope.field("timestamp", &event.occurred_at.map(|time| time.to_string()));
+        envelope.object("data", Some(event), write_event);
+    });
+}
+
+fn write_event(event: &Event, object: &mut Object<'_>) {
+    // A new field does not compile until it is listed here.
+    #[rustfmt::skip]
+    let Event {
+        id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list, accepted_at,
+        next_attempt_at, reply, bounce_class, detail, hop, domain, is_dead_address, recipient_key, report_id, sender,
+        traceparent, at_submission, from_domain, message, webhook,
+    } = event;
+    let kind = named!(EventKind, "EVENT_KIND_", *kind);
+    let class = named!(Class, "CLASS_", *class);
+    let bounce_class = named!(BounceClass, "BOUNCE_CLASS_", *bounce_class);
+    let [occurred_at, accepted_at, next_attempt_at] =
+        [occurred_at, accepted_at, next_attempt_at].map(|time| time.map(|time| time.to_string()));
+    let recipient_key = STANDARD.encode(recipient_key);
+    fields!(object: id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list);
+    fields!(object: accepted_at, next_attempt_at, bounce_class, detail, domain, is_dead_address, recipient_key);
+    fields!(object: report_id, sender, traceparent, at_submission, from_domain, webhook);
+    object.object("message", message.as_ref(), write_message);
+    object.object("reply", reply.as_ref(), write_reply);
+    object.object("hop", hop.as_ref(), write_hop);
+}
+
+fn write_message(message: &MessageSummary, object: &mut Object<'_>) {
+    let MessageSummary {
+        subject,
+        from,
+        header_message_id,
+        size_bytes,
+        api_key,
+    } = message;
+    fields!(object: subject, from, header_message_id, size_bytes, api_key);
+}
+
+fn write_reply(reply: &Reply, object: &mut Object<'_>) {
+    let Reply {
+        code,
+        enhanced_code,
+        text,
+    } = reply;
+    fields!(object: code, enhanced_code, text);
+}
+
+fn write_hop(hop: &Hop, object: &mut Object<'_>) {
+    let Hop {
+        provider,
+        mx_host,
+        address,
+        source,
+        tls,
+        tls_verification,
+    } = hop;
+    fields!(object: provider, mx_host, address, source, tls, tls_verification);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_data_is_the_event_as_the_api_shows_it() {
+        let time = |nanos| {
+            Some(prost_types::Timestamp {
+                seconds: 1_800_000_000,
+                nanos,
+            })
+        };
+        let bounced = Event {
+            kind: EventKind::Bounced.into(),
+            job_id: "j".into(),
+            class: Class::Bulk.into(),
+            bounce_class: BounceClass::MailboxFull.into(),
+            occurred_at: time(123_456_789),
+            accepted_at: time(0),
+            next_attempt_at: time(500_000_000),
+            tags: [("a\"".into(), "ü\n".into())].into(),
+            recipient_key: vec![0xff; 8].into(),
+            message: Some(MessageSummary {
+                size_bytes: 1 << 40,
+                ..MessageSummary::default()
+            }),
+            reply: Some(Reply::default()),
+            hop: Some(Hop::default()),
+            ..Event::default()
+        };
+        let verified = Event {
+            kind: EventKind::DomainVerified.into(),
+            bounce_class: 999,
+            ..Event::default()
+        };
+        for (event, event_type) in [(bounced, "message.bounced"), (verified, "domain.verified")] {
+            let mut out = Vec::new();
+            write_envelope(&event, &mut out);
+            let data = api::json::to_json(&event).unwrap();
+            let expected = serde_json::json!({ "type": event_type, "timestamp": data["occurred_at"], "data": data });
+            assert_eq!(serde_json::from_slice::<Value>(&out).unwrap(), expected);
+        }
+    }
+}

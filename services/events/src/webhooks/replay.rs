@@ -1,0 +1,62 @@
+//! Queues the stored events of a time span again, as fast as the endpoint takes them.
+//!
+//! The span is in the webhook's record until the replay is complete. If the process ends, the next one begins again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::StoredWebhook;
+use api::v1::{Event, WebhookReplay};
+use futures_util::TryStreamExt as _;
+use queue::{QueueError, Since};
+
+use super::{RETRY_DELAY, Shared, body, fan_out, outbox, time};
+
+/// How often a replay looks whether the outbox has room.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs the replay, and then removes it from the record.
+pub(super) async fn run(shared: Arc<Shared>, webhook: Arc<StoredWebhook>, span: WebhookReplay) {
+    let mut position = Since::Time(time(span.since).unwrap_or_default());
+    while let Err(error) = queue_from(&shared, &webhook, span, &mut position).await {
+        tracing::debug!(%error, "replay interrupted, resuming");
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    let end = |current: &mut StoredWebhook| {
+        current.shown.replay = current.shown.replay.filter(|other| *other != span)
+    };
+    while !shared.change(&webhook, end).await {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, "replay queued completely");
+}
+
+/// Queues the events from `position` on, and moves it.
+async fn queue_from(
+    shared: &Shared,
+    webhook: &StoredWebhook,
+    span: WebhookReplay,
+    position: &mut Since,
+) -> Result<(), QueueError> {
+    let (outbox, times) = (outbox(webhook), time(span.since)..=time(span.until));
+    let is_replayed = |event: &&Event| {
+        event.tenant == webhook.tenant.as_str() && times.contains(&time(event.occurred_at))
+    };
+    let mut batches = Box::pin(shared.reader.recorded(*position).await?);
+    while let Some(batch) = batches.try_next().await? {
+        let Some(current) = shared.current(webhook) else {
+            break;
+        };
+        let events = fan_out::decode(batch.payload);
+        let payloads =
+            fan_out::encode(&body::requests(&current, events.iter().filter(is_replayed)));
+        if !payloads.is_empty() {
+            while !shared.room.reserve_if_idle(&outbox, &payloads).await? {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            shared.outboxes.add(&outbox, &payloads).await?;
+        }
+        *position = Since::Cursor(batch.cursor);
+    }
+    Ok(())
+}

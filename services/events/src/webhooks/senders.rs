@@ -1,0 +1,163 @@
+//! Runs a sender for each webhook that belongs to this process, and its replay.
+//!
+//! The processes divide the webhooks by a hash. If two send for one webhook for a moment, requests are only repeated.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use api::StoredWebhook;
+use api::v1::WebhookReplay;
+use futures_util::{Stream, StreamExt as _};
+use model::WebhookId;
+use queue::{OutboxSizes, Running};
+use runtime::Shutdown;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+use super::sender::Sender;
+use super::{Shared, outbox, readable, replay};
+
+/// A task that stops when this is dropped.
+struct Task {
+    stop: Shutdown,
+    handle: JoinHandle<()>,
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.stop.request();
+    }
+}
+
+/// The tasks of this process's webhooks.
+struct Senders {
+    shared: Arc<Shared>,
+    senders: HashMap<WebhookId, (Task, Arc<Notify>)>,
+    replays: HashMap<WebhookId, (Task, WebhookReplay)>,
+    /// When the stream was created that the senders read.
+    stream_created_at: i64,
+}
+
+/// Starts, wakes and stops senders until shutdown. `running` changes every second.
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    mut running: watch::Receiver<Option<Running>>,
+    notices: impl Stream<Item = WebhookId>,
+) -> anyhow::Result<()> {
+    let shutdown = shared.tasks.shutdown().clone();
+    let mut notices = std::pin::pin!(notices);
+    let mut all = Senders {
+        shared,
+        senders: HashMap::new(),
+        replays: HashMap::new(),
+        stream_created_at: 0,
+    };
+    loop {
+        tokio::select! {
+            biased;
+            () = shutdown.requested() => return Ok(()),
+            changed = running.changed() => {
+                changed.context("follow the other processes")?;
+                let running = running.borrow().clone();
+                let is_own = |webhook: &Arc<StoredWebhook>| running.as_ref().is_some_and(|running| running.owns(webhook.id.as_bytes()));
+                let owned = readable(&all.shared.directory).filter(is_own).collect();
+                all.reconcile(owned).await?;
+            }
+            Some(webhook) = notices.next() => all.wake(webhook),
+        }
+    }
+}
+
+impl Senders {
+    /// Makes the tasks match the `owned` webhooks.
+    async fn reconcile(&mut self, owned: Vec<Arc<StoredWebhook>>) -> anyhow::Result<()> {
+        let Some(sizes) = self.sizes(&owned).await else {
+            return Ok(());
+        };
+        let waiting = |webhook: &StoredWebhook| {
+            sizes
+                .outboxes
+                .get(&outbox(webhook))
+                .map_or(0, |size| size.requests)
+        };
+        self.shared
+            .tally
+            .set_owned(owned.iter().map(|webhook| (&**webhook, waiting(webhook))));
+        if std::mem::replace(&mut self.stream_created_at, sizes.created_at) != sizes.created_at {
+            self.senders.clear();
+        }
+        let enabled = owned.into_iter().filter(|webhook| webhook.is_enabled());
+        let enabled: HashMap<WebhookId, Arc<StoredWebhook>> =
+            enabled.map(|webhook| (webhook.id, webhook)).collect();
+        self.senders
+            .retain(|id, (task, _)| enabled.contains_key(id) && !task.handle.is_finished());
+        self.replays.retain(|id, (_, span)| {
+            enabled
+                .get(id)
+                .is_some_and(|webhook| webhook.shown.replay == Some(*span))
+        });
+        for webhook in enabled.values() {
+            self.start_sender(webhook)?;
+            self.start_replay(webhook);
+            if waiting(webhook) > 0 {
+                self.wake(webhook.id);
+            }
+        }
+        Ok(())
+    }
+
+    /// The sizes of the outboxes. Does not ask the queue if this process has no webhook.
+    async fn sizes(&self, owned: &[Arc<StoredWebhook>]) -> Option<OutboxSizes> {
+        if owned.is_empty() {
+            return Some(OutboxSizes::default());
+        }
+        let sizes = self.shared.room.sizes().await;
+        sizes
+            .inspect_err(|error| tracing::warn!(%error, "waiting webhook requests not counted"))
+            .ok()
+    }
+
+    fn start_sender(&mut self, webhook: &Arc<StoredWebhook>) -> anyhow::Result<()> {
+        if self.senders.contains_key(&webhook.id) {
+            return Ok(());
+        }
+        let sender = Sender::new(Arc::clone(&self.shared), Arc::clone(webhook))
+            .context("build an HTTP client")?;
+        let (wake, stop) = (
+            Arc::new(Notify::new()),
+            self.shared.tasks.shutdown().child(),
+        );
+        let handle = self
+            .shared
+            .tasks
+            .spawn("send webhooks", sender.run(Arc::clone(&wake), stop.clone()));
+        self.senders
+            .insert(webhook.id, (Task { stop, handle }, wake));
+        Ok(())
+    }
+
+    fn start_replay(&mut self, webhook: &Arc<StoredWebhook>) {
+        let Some(span) = webhook
+            .shown
+            .replay
+            .filter(|_| !self.replays.contains_key(&webhook.id))
+        else {
+            return;
+        };
+        let stop = self.shared.tasks.shutdown().child();
+        let replaying = replay::run(Arc::clone(&self.shared), Arc::clone(webhook), span);
+        let until = stop.token();
+        let handle = self.shared.tasks.spawn("replay events", async move {
+            until.run_until_cancelled(replaying).await;
+        });
+        self.replays
+            .insert(webhook.id, (Task { stop, handle }, span));
+    }
+
+    fn wake(&self, webhook: WebhookId) {
+        if let Some((_, wake)) = self.senders.get(&webhook) {
+            wake.notify_one();
+        }
+    }
+}

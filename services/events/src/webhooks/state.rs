@@ -1,0 +1,144 @@
+//! Writes the state of a webhook to its record: failing, switched off, or missing events.
+//!
+//! A change that cannot be stored is only logged. The next request of the webhook repeats it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::StoredWebhook;
+use api::v1::{Event, EventKind, WebhookAttempt, WebhookState};
+use model::Timestamp;
+use prost::Message as _;
+
+use super::Shared;
+
+/// Shorter outages are not recorded, so that a flapping endpoint cannot keep the directory busy.
+const FAILING_AFTER: Duration = Duration::from_secs(60);
+/// The status with which an endpoint asks for no more requests.
+const GONE: u32 = 410;
+const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Shared {
+    /// The current record of `webhook`. `None`: it was removed.
+    pub(super) fn current(&self, webhook: &StoredWebhook) -> Option<Arc<StoredWebhook>> {
+        let current = self.directory.get(&webhook.key())?.value.ok()?;
+        (current.id == webhook.id).then_some(current)
+    }
+
+    /// Changes the current record of `webhook`. Returns whether that stored something.
+    pub(super) async fn change(
+        &self,
+        webhook: &StoredWebhook,
+        change: impl FnOnce(&mut StoredWebhook),
+    ) -> bool {
+        let key = webhook.key();
+        let Some(record) = self.directory.get(&key) else {
+            return false;
+        };
+        let Some(current) = record.value.ok().filter(|current| current.id == webhook.id) else {
+            return false;
+        };
+        let mut changed = StoredWebhook::clone(&current);
+        change(&mut changed);
+        if changed == *current {
+            return false;
+        }
+        let stored = self
+            .directory
+            .put(&key, changed.encode(), Some(record.revision))
+            .await;
+        let stored = stored
+            .inspect_err(|error| tracing::debug!(%error, key, "state of a webhook not stored"));
+        stored.is_ok()
+    }
+
+    /// Notes that events from `since` on were dropped.
+    pub(super) async fn note_missed(&self, webhook: &StoredWebhook, since: Timestamp) {
+        let is_first = webhook.missed_since().is_none();
+        if self.change(webhook, |current| current.miss(since)).await && is_first {
+            tracing::warn!(tenant = %webhook.tenant, webhook = %webhook.name, "backlog of a webhook is full, dropping its new events");
+        }
+    }
+
+    /// Notes that the webhook has no failing request any more.
+    pub(super) async fn note_recovery(&self, webhook: &StoredWebhook) {
+        let now = self.clock.now();
+        let recover = |current: &mut StoredWebhook| {
+            if current.shown.state() == WebhookState::Failing {
+                current.set_state(WebhookState::Active, now, "");
+            }
+        };
+        if webhook.shown.state() == WebhookState::Failing && self.change(webhook, recover).await {
+            tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, "webhook no longer failing");
+        }
+    }
+
+    /// Notes that `attempt` has failed, like all attempts from `since` on. May switch the webhook off.
+    pub(super) async fn note_failure(
+        &self,
+        webhook: &StoredWebhook,
+        attempt: &WebhookAttempt,
+        since: Timestamp,
+    ) {
+        let failing_for = self.clock.now().duration_since(since).unsigned_abs();
+        let result = match attempt.status {
+            0 => attempt.detail.clone(),
+            status => format!("the endpoint answered {status}"),
+        };
+        if attempt.status == GONE {
+            return self.disable(webhook, &result).await;
+        }
+        if failing_for >= self.disable_after {
+            return self
+                .disable(
+                    webhook,
+                    &format!("every request since {since:.0} has failed: {result}"),
+                )
+                .await;
+        }
+        let fail = |current: &mut StoredWebhook| {
+            if current.shown.state() == WebhookState::Active {
+                current.set_state(WebhookState::Failing, since, &result);
+            }
+        };
+        if failing_for >= FAILING_AFTER && self.change(webhook, fail).await {
+            tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, result, "webhook failing");
+        }
+    }
+
+    /// Records the event first, so that no webhook is off without one. A repeated event has the same id.
+    async fn disable(&self, webhook: &StoredWebhook, reason: &str) {
+        let (now, enabled_at) = (
+            self.clock.now(),
+            super::time(webhook.shown.enabled_at).unwrap_or_default(),
+        );
+        let event = Event {
+            id: format!("{}:{}:disabled", webhook.id, enabled_at.as_millisecond()),
+            kind: EventKind::WebhookDisabled.into(),
+            occurred_at: Some(api::timestamp_to_wire(now)),
+            tenant: webhook.tenant.to_string(),
+            webhook: webhook.name.to_string(),
+            detail: reason.to_owned(),
+            ..Event::default()
+        };
+        let recording = async {
+            self.recorder
+                .record(event.encode_to_vec())
+                .await
+                .ok()?
+                .await
+                .ok()
+        };
+        let is_recorded = matches!(
+            tokio::time::timeout(EVENT_TIMEOUT, recording).await,
+            Ok(Some(()))
+        );
+        if is_recorded
+            && self
+                .change(webhook, |current| current.disable(now, reason))
+                .await
+        {
+            tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, reason, "webhook switched off");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Sends the requests of `postrider webhook test`. They bypass the outbox, so the caller gets the result at once.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use api::StoredWebhook;
+use api::v1::WebhookAttempt;
+use futures_util::{Stream, StreamExt as _};
+use parking_lot::Mutex;
+use prost::Message as _;
+use queue::WebhookTest;
+use runtime::Tasks;
+
+use super::body;
+use super::client::{Client, ClientSettings};
+
+/// Runs each test in its own task, and one at a time for each webhook's name.
+pub(super) async fn answer(
+    tests: impl Stream<Item = WebhookTest>,
+    settings: Arc<ClientSettings>,
+    tasks: Tasks,
+) {
+    let running = Arc::<Mutex<HashSet<String>>>::default();
+    let mut tests = std::pin::pin!(tests);
+    while let Some(test) = tests.next().await {
+        let (settings, running) = (Arc::clone(&settings), Arc::clone(&running));
+        tasks.spawn("test a webhook", async move {
+            let attempt = run(&test, &settings, &running).await;
+            let attempt = attempt.unwrap_or_else(|error| WebhookAttempt {
+                detail: error.to_string(),
+                ..WebhookAttempt::default()
+            });
+            test.answer(attempt.encode_to_vec().into()).await;
+        });
+    }
+}
+
+async fn run(
+    test: &WebhookTest,
+    settings: &Arc<ClientSettings>,
+    running: &Mutex<HashSet<String>>,
+) -> anyhow::Result<WebhookAttempt> {
+    let (webhook, client) = (
+        StoredWebhook::decode(test.webhook.clone())?,
+        Client::new(settings)?,
+    );
+    anyhow::ensure!(
+        running.lock().insert(webhook.key()),
+        "another test of this webhook is running; wait for its result"
+    );
+    let posted = client
+        .post(
+            &webhook,
+            &body::test_request(&webhook, settings.clock.now()),
+        )
+        .await;
+    running.lock().remove(&webhook.key());
+    Ok(posted.attempt)
+}
