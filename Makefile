@@ -89,7 +89,7 @@ proto-baseline: ## Make today's protos the baseline of `make proto`
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
 ##@ Longer tests
-.PHONY: proof sabotage powercut peers clients observe-test collector-test corpus fuzz
+.PHONY: proof sabotage powercut peers clients webhook-libraries observe-test collector-test corpus fuzz
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -115,6 +115,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   smtp_in/inbound_smtp_smuggling_fails \
   smtp_in/password_guessing_delays_no_valid_login \
   storage/a_backlog_costs_little \
+  webhooks/no_webhook_is_lost \
   storage/large_bodies_leave_the_store)
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 
@@ -137,6 +138,10 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 	@deploy/tools.sh clients
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
+
+webhook-libraries: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
+	@deploy/tools.sh webhooks
+	tests/scripts/webhook-libraries.sh
 
 observe-test: tools ## Run every dashboard query and alert against a real Prometheus
 	@deploy/tools.sh observe

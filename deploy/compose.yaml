@@ -6,6 +6,8 @@
 #
 # To send real mail, remove `--mailsim`, set your own API key below and in compose.toml, and set POSTRIDER__DELIVERY__EHLO_NAME to the
 # reverse DNS name of your address.
+#
+# Webhooks need the two variables that are commented out below. Then use the admin key: docs/webhooks.md.
 name: postrider
 
 services:
@@ -16,6 +18,8 @@ services:
     environment:
       POSTRIDER_CONFIG: /etc/postrider.toml
       POSTRIDER_API_KEY: postrider-trial-key    # for `postrider send` and the other commands
+      # POSTRIDER__DOMAINS__SECRET: ...         # openssl rand -base64 32
+      # POSTRIDER__INGEST__ADMIN_KEY_SHA256: ...  # printf %s "$ADMIN_KEY" | sha256sum
     configs: [{ source: postrider, target: /etc/postrider.toml }]
     ports: ["127.0.0.1:50051:50051"]
     read_only: true

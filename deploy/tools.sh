@@ -14,6 +14,7 @@
 #   image          buildah
 #   observe        Prometheus
 #   tokio-console  tokio-console
+#   webhooks       the Python and Node libraries of Standard Webhooks
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -88,6 +89,13 @@ clients() {
     fi
 }
 
+webhooks() {
+    local libraries=.tools/webhooks
+    has npm || fail "install Node: it is needed to run a receiver of webhooks"
+    [ -d "$libraries/standardwebhooks" ] || python3 -m pip install --quiet --disable-pip-version-check --target "$libraries" 'standardwebhooks>=1,<2'
+    [ -d "$libraries/node_modules/standardwebhooks" ] || npm install --silent --prefix "$libraries" standardwebhooks@1
+}
+
 fuzz() {
     rustup run nightly rustc --version >/dev/null || fail "install a nightly compiler: rustup toolchain add nightly"
     has cargo-fuzz || [ -x "$tools/cargo-fuzz" ] || cargo install --quiet --locked --debug --root .tools cargo-fuzz
@@ -146,7 +154,7 @@ docker-compose) prebuilt docker-compose from_conda docker-compose=5.5.1 ;;
 helm) prebuilt helm from_conda kubernetes-helm=4.2.0 ;;
 syft) prebuilt syft from_conda syft=1.44.0 ;;
 bench) [ -x /usr/sbin/smtp-source ] || from_debian postfix ;;
-clients | cluster | collector | fuzz) "$1" ;;
+clients | cluster | collector | fuzz | webhooks) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 tokio-console) has tokio-console || [ -x "$tools/tokio-console" ] || cargo install --quiet --locked --root .tools tokio-console ;;

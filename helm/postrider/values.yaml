@@ -85,6 +85,18 @@ feedback:
   affinity: {}
   priorityClassName: ""
 
+# The service that sends webhooks. Needs config.domains.secret_file.
+events:
+  enabled: false
+  replicas: 2
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+    limits: { memory: 1Gi }
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+
 # Publishes the unsubscribe page at the host and path of config.feedback.unsubscribe_url. Needs feedback.enabled. Choose one of the two ways.
 unsubscribe:
   parentRefs: []         # an HTTPRoute for these Gateways: - { name: public, namespace: gateways }
@@ -169,7 +181,7 @@ extraVolumes: []
 extraVolumeMounts: []
 extraObjects: []
 
-# For all pods, including NATS and Redis. ingest, delivery, each group, feedback, nats and redis can also have their own podLabels and podAnnotations.
+# For all pods, including NATS and Redis. ingest, delivery, each group, feedback, events, nats and redis can also have their own podLabels and podAnnotations.
 podLabels: {}
 podAnnotations: {}
 # For all objects and pods.

@@ -7,6 +7,7 @@ The pod template of a Postrider service. Takes:
   graceSeconds            how long the pod may take to end
   preStopSeconds          how long it goes on as before, until nobody is sent to it any more
   env                     variables of its own
+  command                 the service's command, if it is not the component's name
   test                    the arguments of a command that runs once, in place of the service
 */}}
 {{- define "postrider.pod" -}}
@@ -42,7 +43,7 @@ spec:
   containers:
     - name: {{ .component }}
       {{- include "postrider.container" .root | nindent 6 }}
-      args: {{ .test | default (list .component) | toJson }}
+      args: {{ .test | default (list (.command | default .component)) | toJson }}
       env:
         - name: POSTRIDER_CONFIG
           value: /etc/postrider/postrider.json

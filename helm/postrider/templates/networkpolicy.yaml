@@ -45,7 +45,7 @@ spec:
     matchLabels:
       {{- include "postrider.selector" $scope | nindent 6 }}
     matchExpressions:
-      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback] }
+      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, events] }
   policyTypes: [Ingress]
   ingress:
     - ports:

@@ -23,7 +23,7 @@ pub use self::tls::{RawTls, Tls};
 pub struct RawConfig {
     /// Address and port of the gRPC API. Port 0 selects a free port.
     pub listen: String,
-    /// API keys of tenants, in addition to those from `postrider key create`. Each has all scopes for its tenant.
+    /// API keys of tenants, in addition to those from `postrider key create`. Each has all scopes but `webhooks`.
     pub api_keys: Vec<RawApiKey>,
     /// The SHA-256 of the admin key, in the format of `api_keys[].key_sha256`. The admin key manages all tenants,
     /// with their domains and API keys. A tenant's key can only manage its own tenant.

@@ -72,7 +72,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// `hook.<tenant>.<webhook>.request.<bytes, rounded up to a power of two>`, or `….attempts`.
+    /// `hook.<tenant>.<webhook>.request.<bytes, rounded up>`, or `….attempts`.
     fn subject(&self, rest: &str) -> String {
         format!("hook.{}.{}.{rest}", self.tenant, self.webhook)
     }
@@ -90,8 +90,17 @@ impl Outbox {
 pub struct OutboxSize {
     /// The number of requests.
     pub requests: u64,
-    /// Their size in the stream. An estimate that is up to twice too high.
+    /// Their size in the stream. An estimate that is up to a quarter too high.
     pub bytes: u64,
+}
+
+impl OutboxSize {
+    /// What a request with a payload of this length adds to `bytes`. It is rounded up, so that an outbox has few
+    /// subjects.
+    pub fn counted_bytes(length: usize) -> u64 {
+        let bytes = (length + HEADER_BYTES) as u64;
+        bytes.next_multiple_of(bytes.next_power_of_two() / 8)
+    }
 }
 
 /// How much the stream holds.
@@ -130,7 +139,7 @@ impl Outboxes {
         let entry = |payload: &Bytes| Entry {
             subject: outbox.subject(&format!(
                 "request.{}",
-                (payload.len() + HEADER_BYTES).next_power_of_two()
+                OutboxSize::counted_bytes(payload.len())
             )),
             headers: HeaderMap::new(),
             payload: payload.clone(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::Tenant;
-use queue::{Outbox, OutboxSizes, Outboxes, QueueError};
+use queue::{Outbox, OutboxSize, OutboxSizes, Outboxes, QueueError};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -16,8 +16,6 @@ use tokio::time::Instant;
 const MAX_AGE: Duration = Duration::from_millis(500);
 /// A divisor of the capacity. An outbox that holds less has room, however much the others hold.
 const MIN_SHARE: u64 = 1024;
-/// What nats-server adds to a stored request, roughly.
-const OVERHEAD_BYTES: u64 = 128;
 
 /// Decides which requests may be stored.
 pub(super) struct Room {
@@ -121,7 +119,7 @@ impl Usage {
     }
 
     fn add(&mut self, outbox: &Outbox, bytes: usize) {
-        let bytes = bytes as u64 + OVERHEAD_BYTES;
+        let bytes = OutboxSize::counted_bytes(bytes);
         self.sizes.outboxes.entry(outbox.clone()).or_default().bytes += bytes;
         *self.tenants.entry(outbox.tenant.clone()).or_default() += bytes;
         self.total += bytes;
