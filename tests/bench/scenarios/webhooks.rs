@@ -90,7 +90,7 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Run> {
     };
     let mut cell = Cell::start(&dir, layout).await?;
     if mode != Mode::NoService {
-        cell.start_events()?;
+        cell.start_service("events-service")?;
     }
     cell.start_worker("worker", &[])?;
     if mode == Mode::Batches {

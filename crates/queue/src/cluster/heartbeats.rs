@@ -38,10 +38,12 @@ impl Running {
     }
 }
 
-/// Exchanges heartbeats on `subject`, forever. After it has listened for `warm_up`, it calls `report` every second.
+/// Exchanges heartbeats on `subject`, forever. Each is the process's id, followed by `mark`. After it has listened for
+/// `warm_up`, it calls `report` every second.
 pub(crate) async fn exchange(
     client: Client,
     subject: &'static str,
+    mark: &'static str,
     warm_up: Duration,
     report: impl Fn(&Running),
 ) {
@@ -52,7 +54,7 @@ pub(crate) async fn exchange(
         }
     };
     let mut running = Running {
-        own_id: Bytes::from(uuid::Uuid::now_v7().simple().to_string()),
+        own_id: Bytes::from(uuid::Uuid::now_v7().simple().to_string() + mark),
         last_seen: BTreeMap::new(),
     };
     let started = Instant::now();

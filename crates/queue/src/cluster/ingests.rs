@@ -4,9 +4,8 @@ use async_nats::Client;
 use tokio::sync::watch;
 
 use super::heartbeats::{self, HEARTBEAT_TTL, Running};
+use crate::nats::ingest_heartbeat::{READS_COMPRESSED, SUBJECT};
 
-/// The subject of the heartbeats.
-const SUBJECT: &str = "ingests";
 /// The assumed number of processes during the first [`HEARTBEAT_TTL`].
 const INITIAL_COUNT: u32 = 4;
 
@@ -18,6 +17,6 @@ pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output
     };
     (
         counted,
-        heartbeats::exchange(client, SUBJECT, HEARTBEAT_TTL, report),
+        heartbeats::exchange(client, SUBJECT, READS_COMPRESSED, HEARTBEAT_TTL, report),
     )
 }
