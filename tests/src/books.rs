@@ -239,7 +239,9 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::Complained
         | EventKind::Unsubscribed
         | EventKind::DomainVerified
-        | EventKind::DomainDegraded => false,
+        | EventKind::DomainDegraded
+        | EventKind::WebhookDisabled
+        | EventKind::WebhookTest => false,
         EventKind::Delivered
         | EventKind::Bounced
         | EventKind::Expired

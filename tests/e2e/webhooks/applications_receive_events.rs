@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use api::v1::SubmitRequest;
 use serde_json::{Value, json};
-use tests::{ADMIN_KEY, Cluster, Hook, PATIENCE, Receiver, eventually, letter, letter_to};
+use tests::{ADMIN_KEY, Cluster, Hook, PATIENCE, Receiver, eventually, letter, letter_to, raw};
 
 use super::{listed, setup, start_events, try_webhook, webhook};
 
@@ -60,7 +60,13 @@ async fn applications_receive_events() -> anyhow::Result<()> {
     .await?;
     start_events(&mut cluster, "events").await?;
 
-    let of_another_tenant = cluster.api(1)?.submit(letter("zoe@gmail.example")).await?;
+    let of_another_tenant = cluster
+        .api(1)?
+        .submit(raw(
+            "zoe@gmail.example",
+            b"From: news@globex.example\r\n\r\nHello\r\n".into(),
+        ))
+        .await?;
     let request = SubmitRequest {
         campaign: CAMPAIGN.into(),
         tags: [("order".into(), "17".into())].into(),
