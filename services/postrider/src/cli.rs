@@ -75,7 +75,8 @@ enum Service {
     /// Receive bounces and complaints. This is the feedback service, which turns them into events.
     Feedback,
     /// Send webhooks. This is the events service.
-    EventsService,
+    #[command(name = "events-service")]
+    Events,
     /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
     Unread,
     /// Simulate mailbox providers and their DNS on loopback.
@@ -91,7 +92,7 @@ impl Service {
             Self::Ingest => "postrider-ingest",
             Self::Delivery => "postrider-delivery",
             Self::Feedback => "postrider-feedback",
-            Self::EventsService => "postrider-events",
+            Self::Events => "postrider-events",
             Self::Unread => "postrider-unread",
             Self::Mailsim => "postrider-mailsim",
             Self::All(_) => "postrider",
@@ -109,9 +110,7 @@ impl Service {
             Self::Ingest => config.ingest.check_listeners(),
             Self::Feedback => config.domains.check_returns(),
             Self::All(args) if !args.embedded => config.ingest.check_listeners(),
-            Self::All(_) | Self::Delivery | Self::EventsService | Self::Unread | Self::Mailsim => {
-                Ok(())
-            }
+            Self::All(_) | Self::Delivery | Self::Events | Self::Unread | Self::Mailsim => Ok(()),
         }
     }
 }
@@ -257,7 +256,7 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
             Service::Ingest => serve::ingest(config, observed, shutdown).await,
             Service::Delivery => serve::delivery(config, observed, additions, shutdown).await,
             Service::Feedback => serve::feedback(config, observed, shutdown).await,
-            Service::EventsService => serve::events(config, observed, shutdown).await,
+            Service::Events => serve::events(config, observed, shutdown).await,
             Service::Unread => unread::run(&config).await,
             Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
             Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,
