@@ -40,24 +40,7 @@ async fn applications_receive_events() -> anyhow::Result<()> {
         untested.err.contains("no events service is running"),
         "{untested:?}"
     );
-    let lists = receiver.url("lists").replace("//", "//api:hunter2@");
-    webhook(&cluster, &format!("add lists {lists} --format listmonk")).await?;
-    webhook(
-        &cluster,
-        &format!(
-            "add array {} --batch-size 3 --kind accepted",
-            receiver.url("array")
-        ),
-    )
-    .await?;
-    webhook(
-        &cluster,
-        &format!(
-            "add lines {} --batch-size 500 --format ndjson",
-            receiver.url("lines")
-        ),
-    )
-    .await?;
+    add_other_formats(&cluster, &receiver).await?;
     start_events(&mut cluster, "events").await?;
 
     let of_another_tenant = cluster
@@ -103,29 +86,62 @@ async fn applications_receive_events() -> anyhow::Result<()> {
     );
     listmonk_gets_what_it_documents(&receiver.receive("lists", 3).await?);
 
-    let new_secret = webhook(&cluster, "rotate shop").await?;
-    webhook(&cluster, "test shop").await?;
-    let test = receiver.receive("shop", 1).await?.remove(0);
-    assert!(
-        test.is_signed_with(&secret) && test.is_signed_with(&new_secret),
-        "{test:?}"
-    );
-    assert_eq!(test.objects()[0]["type"], "webhook.test");
-    webhook(&cluster, "replay shop --since 1h").await?;
-    // Also the event of the domain, which is older than the webhook.
-    let again = receiver.receive("shop", EVENTS + 1).await?;
-    for first in &hooks {
-        let is_same = |hook: &Hook| {
-            hook.body == first.body && hook.headers["webhook-id"] == first.headers["webhook-id"]
-        };
-        assert!(again.iter().any(is_same), "{first:?}");
-    }
+    rotate_and_replay(&cluster, &receiver, &secret, &hooks).await?;
     let shown = webhook(&cluster, "list -o json").await?
         + &cluster.log("ingest")?
         + &cluster.log("events")?;
     assert!(!shown.contains("hunter2") && !shown.contains(secret.trim()));
     apply_manages_webhooks(&cluster, &receiver).await?;
     cluster.finish().await
+}
+
+async fn add_other_formats(cluster: &Cluster, receiver: &Receiver) -> anyhow::Result<()> {
+    let lists = receiver.url("lists").replace("//", "//api:hunter2@");
+    webhook(cluster, &format!("add lists {lists} --format listmonk")).await?;
+    webhook(
+        cluster,
+        &format!(
+            "add array {} --batch-size 3 --kind accepted",
+            receiver.url("array")
+        ),
+    )
+    .await?;
+    webhook(
+        cluster,
+        &format!(
+            "add lines {} --batch-size 500 --format ndjson",
+            receiver.url("lines")
+        ),
+    )
+    .await?;
+    Ok(())
+}
+
+/// `hooks` are the requests that were sent before, with `secret`.
+async fn rotate_and_replay(
+    cluster: &Cluster,
+    receiver: &Receiver,
+    secret: &str,
+    hooks: &[Hook],
+) -> anyhow::Result<()> {
+    let new_secret = webhook(cluster, "rotate shop").await?;
+    webhook(cluster, "test shop").await?;
+    let test = receiver.receive("shop", 1).await?.remove(0);
+    assert!(
+        test.is_signed_with(secret) && test.is_signed_with(&new_secret),
+        "{test:?}"
+    );
+    assert_eq!(test.objects()[0]["type"], "webhook.test");
+    webhook(cluster, "replay shop --since 1h").await?;
+    // Also the event of the domain, which is older than the webhook.
+    let again = receiver.receive("shop", EVENTS + 1).await?;
+    for first in hooks {
+        let is_same = |hook: &Hook| {
+            hook.body == first.body && hook.headers["webhook-id"] == first.headers["webhook-id"]
+        };
+        assert!(again.iter().any(is_same), "{first:?}");
+    }
+    Ok(())
 }
 
 /// The events in `hooks`, by id.
