@@ -22,7 +22,7 @@ const YEAR_2100: i64 = 4_102_444_800;
 
 /// The expected status of each call about acme's resources, for: a stranger, another tenant, acme
 /// with a read-only key, acme with a full key, and the administrator.
-const TABLE: [(&str, [Code; 5]); 15] = [
+const TABLE: [(&str, [Code; 5]); 16] = [
     ("AddDomain", [Unknown, Denied, Denied, Done, Done]),
     ("GetDomain", [Unknown, Denied, Done, Done, Done]),
     ("ListDomains", [Unknown, Denied, Done, Done, Done]),
@@ -34,6 +34,8 @@ const TABLE: [(&str, [Code; 5]); 15] = [
     ("ListTenants", [Unknown, Done, Done, Done, Done]),
     ("SetQuotas", [Unknown, Denied, Denied, Denied, Done]),
     ("SetBounceMail", [Unknown, Denied, Denied, Denied, Done]),
+    // Keys in the configuration lack the scope `webhooks`.
+    ("SetSubjects", [Unknown, Denied, Denied, Denied, Done]),
     ("CreateKey", [Unknown, Denied, Denied, Done, Done]),
     ("ChangeKey", [Unknown, Denied, Denied, Done, Done]),
     ("ListKeys", [Unknown, Denied, Denied, Done, Done]),
@@ -168,6 +170,13 @@ async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
                 revision,
             };
             admin.set_bounce_mail(request).await.map(drop)
+        }
+        "SetSubjects" => {
+            let request = api::v1::SetSubjectsRequest {
+                tenant,
+                without_subjects: true,
+            };
+            admin.set_subjects(request).await.map(drop)
         }
         "RemoveTenant" => {
             let request = RemoveTenantRequest {

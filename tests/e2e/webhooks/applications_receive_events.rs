@@ -91,6 +91,7 @@ async fn applications_receive_events() -> anyhow::Result<()> {
         + &cluster.log("ingest")?
         + &cluster.log("events")?;
     assert!(!shown.contains("hunter2") && !shown.contains(secret.trim()));
+    a_tenant_sees_only_its_own(&cluster).await?;
     apply_manages_webhooks(&cluster, &receiver).await?;
     cluster.finish().await
 }
@@ -221,6 +222,30 @@ fn listmonk_gets_what_it_documents(hooks: &[Hook]) {
     }
     let expected = json!({ "bounce@gmail.example": "hard", "latefull@gmail.example": "soft", "complaint@gmail.example": "complaint" });
     assert_eq!(json!(types), expected);
+}
+
+async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
+    let create = [
+        "key", "create", "hooks", "--tenant", "globex", "--scope", "webhooks",
+    ];
+    let key = cluster.verbs_with(ADMIN_KEY)?.run(&create).await?.out;
+    let globex = cluster.verbs_with(key.trim())?;
+    let list = globex.run(&["webhook", "list", "-o", "json"]).await?;
+    assert_eq!((list.code, &*list.out), (Some(0), ""), "{list:?}");
+    for command in [
+        "webhook list --tenant acme",
+        "webhook attempts shop",
+        "webhook rotate shop --tenant acme",
+        "webhook change shop https://globex.example --tenant acme",
+        "tenant subjects acme off",
+    ] {
+        let refused = globex.run(&command.split(' ').collect::<Vec<_>>()).await?;
+        assert!(
+            refused.code == Some(2) && refused.err.contains("tenant globex"),
+            "{command}: {refused:?}"
+        );
+    }
+    Ok(())
 }
 
 async fn apply_manages_webhooks(cluster: &Cluster, receiver: &Receiver) -> anyhow::Result<()> {
