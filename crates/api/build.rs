@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "suppressions",
         "operations",
         "sources",
+        "webhooks",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [
@@ -21,6 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "report",
         "failure",
         "sources",
+        "webhook",
     ]
     .map(|name| format!("postrider/internal/v1/{name}.proto"));
     let descriptors = protox::compile(&public, [root])?;
@@ -37,9 +39,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let all = protox::compile(public.iter().chain(&internal), [root])?;
     tonic_prost_build::configure()
         .bytes(".")
-        // They hold a private key or a password.
+        // These hold private keys and passwords.
         .skip_debug([
             ".postrider.v1.DkimOptions",
+            ".postrider.v1.WebhookSettings",
+            ".postrider.internal.v1.WebhookSecrets",
             ".postrider.v1.SetSourceRequest",
         ])
         .compile_fds_with_config(all, config)?;

@@ -13,6 +13,7 @@ mod sources;
 mod submission;
 mod telemetry;
 mod throughput;
+mod webhooks;
 
 use std::fs::File;
 use std::io::Write as _;
@@ -56,6 +57,8 @@ pub(crate) enum Scenario {
     Sources,
     /// The same mail without telemetry, and with a collector that takes it, hangs, refuses or is slow.
     Telemetry,
+    /// The same mail with batched webhooks and without, and the time from an event to its webhook.
+    Webhooks,
 }
 
 impl Scenario {
@@ -83,6 +86,7 @@ impl Scenario {
             Self::Signatures => signatures::run(bench, table).await,
             Self::Sources => sources::run(bench, table).await,
             Self::Telemetry => telemetry::run(bench, table).await,
+            Self::Webhooks => webhooks::run(bench, table).await,
         }
     }
 }

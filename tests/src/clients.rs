@@ -7,6 +7,7 @@ mod assault_by_smtp;
 pub(crate) mod dialogue;
 pub(crate) mod health_port;
 pub(crate) mod http;
+pub(crate) mod receiver;
 pub(crate) mod streamed;
 pub(crate) mod stubborn;
 pub(crate) mod verbs;

@@ -34,16 +34,17 @@ const DELIVERY: Arrows = &[
     ("config",     "judge"),
     ("job",        "judge"),
     ("message",    "judge"),
-    ("metrics",    "job"),
     ("connect",    "judge config"),
-    ("site",       "config job"),
+    ("sources",    "connect"),
+    ("metrics",    "job sources"),
+    ("site",       "config job sources"),
     ("settle",     "judge job metrics site"),
     ("session",    "judge job message connect site settle"),
-    ("sites",      "judge config job metrics site session"),
-    ("pull",       "judge config job settle sites"),
-    ("inspect",    "job metrics site settle sites pull"),
+    ("sites",      "judge config job sources metrics site session"),
+    ("pull",       "judge config job sources settle sites"),
+    ("inspect",    "job sources metrics site settle sites pull"),
     ("background", "settle"),
-    ("service",    "judge config job message metrics connect site settle session sites pull inspect background"),
+    ("service",    "judge config job message connect sources metrics site settle session sites pull inspect background"),
 ];
 
 /// Two arrows point to a later row: `checks` and `cluster` add methods to `Queue`.

@@ -16,7 +16,7 @@ use telemetry::Telemetry;
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, send, status, suppression, suspend, tenant, top,
-    why,
+    webhook, why,
 };
 use crate::config::{Config, RawConfig, keys, list_keys, reference};
 use crate::local::Playground;
@@ -75,6 +75,9 @@ enum Service {
     Delivery,
     /// Receive bounces and complaints. This is the feedback service, which turns them into events.
     Feedback,
+    /// Send webhooks. This is the events service.
+    #[command(name = "events-service")]
+    Events,
     /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
     Unread,
     /// Simulate mailbox providers and their DNS on loopback.
@@ -90,6 +93,7 @@ impl Service {
             Self::Ingest => "postrider-ingest",
             Self::Delivery => "postrider-delivery",
             Self::Feedback => "postrider-feedback",
+            Self::Events => "postrider-events",
             Self::Unread => "postrider-unread",
             Self::Mailsim => "postrider-mailsim",
             Self::All(_) => "postrider",
@@ -107,7 +111,7 @@ impl Service {
             Self::Ingest => config.ingest.check_listeners(),
             Self::Feedback => config.domains.check_returns(),
             Self::All(args) if !args.embedded => config.ingest.check_listeners(),
-            Self::All(_) | Self::Delivery | Self::Unread | Self::Mailsim => Ok(()),
+            Self::All(_) | Self::Delivery | Self::Events | Self::Unread | Self::Mailsim => Ok(()),
         }
     }
 }
@@ -131,7 +135,9 @@ enum Client {
     Tenant(tenant::TenantArgs),
     /// Manage API keys.
     Key(key::KeyArgs),
-    /// Apply tenants, domains, API keys, sources and pools from a file. Print the differences first.
+    /// Manage the URLs that events are posted to.
+    Webhook(Box<webhook::WebhookArgs>),
+    /// Apply tenants, domains, API keys, webhooks and pools from a file. Print the differences first.
     Apply(apply::ApplyArgs),
     /// Send mail through another mail server (a smart host).
     Relay(relay::RelayArgs),
@@ -257,6 +263,7 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
             Service::Ingest => serve::ingest(config, observed, shutdown).await,
             Service::Delivery => serve::delivery(config, observed, additions, shutdown).await,
             Service::Feedback => serve::feedback(config, observed, shutdown).await,
+            Service::Events => serve::events(config, observed, shutdown).await,
             Service::Unread => unread::run(&config).await,
             Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
             Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,
@@ -277,6 +284,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Suppression(args) => suppression::run(args).await,
         Client::Tenant(args) => tenant::run(args).await,
         Client::Key(args) => key::run(args).await,
+        Client::Webhook(args) => webhook::run(args).await,
         Client::Apply(args) => apply::run(args).await,
         Client::Relay(args) => relay::run(args).await,
         Client::Source(args) => source::run(args).await,

@@ -2,6 +2,7 @@
 
 mod processes;
 mod sources;
+mod webhooks;
 
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, SOURCE_OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
@@ -30,6 +31,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         copies_are_missing(),
         limits_are_not_shared(),
         job_is_quarantined(),
+        webhooks::webhooks_fail(),
         processes::process_restarts(),
     ]
 }
