@@ -14,7 +14,10 @@
 #   image          buildah
 #   observe        Prometheus
 #   schemathesis   schemathesis and openapi-spec-validator
+#   standardwebhooks
+#                  the Python library of Standard Webhooks, for `make sdk`
 #   tokio-console  tokio-console
+#   webhooks       the Python and Node libraries of Standard Webhooks
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -99,6 +102,13 @@ clients() {
     fi
 }
 
+webhooks() {
+    local libraries=.tools/webhooks
+    has npm || fail "install Node: it is needed to run a receiver of webhooks"
+    [ -d "$libraries/standardwebhooks" ] || python3 -m pip install --quiet --disable-pip-version-check --target "$libraries" 'standardwebhooks>=1,<2'
+    [ -d "$libraries/node_modules/standardwebhooks" ] || npm install --silent --prefix "$libraries" standardwebhooks@1
+}
+
 fuzz() {
     rustup run nightly rustc --version >/dev/null || fail "install a nightly compiler: rustup toolchain add nightly"
     has cargo-fuzz || [ -x "$tools/cargo-fuzz" ] || cargo install --quiet --locked --debug --root .tools cargo-fuzz
@@ -159,10 +169,11 @@ bench)
     [ -x /usr/sbin/smtp-source ] || from_debian postfix
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
-clients | cluster | collector | fuzz) "$1" ;;
+clients | cluster | collector | fuzz | webhooks) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;
+standardwebhooks) python_environment standardwebhooks standardwebhooks==1.4.2 ;;
 tokio-console) has tokio-console || [ -x "$tools/tokio-console" ] || cargo install --quiet --locked --root .tools tokio-console ;;
 *) fail "unknown tool \"$1\": the names are listed at the top of $0" ;;
 esac

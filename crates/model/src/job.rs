@@ -125,10 +125,10 @@ pub struct Job {
     pub egress_group: EgressGroup,
     /// The pool that the message names. `None`: the rules choose.
     pub pool: Option<PoolName>,
-    /// The domain in From, if rules may need it and `sender` has another.
-    pub from_domain: Option<Domain>,
     /// The envelope sender; `None` is the null reverse-path.
     pub sender: Option<Address>,
+    /// The domain in From. Older builds did not store it.
+    pub from_domain: Option<Domain>,
     /// The envelope recipient.
     pub recipient: Address,
     /// The key of the recipient in the suppression list.
@@ -169,12 +169,6 @@ impl Job {
     /// The recipient's domain.
     pub fn destination(&self) -> &Domain {
         self.recipient.domain()
-    }
-
-    /// The domain that pool rules match as the sender's.
-    pub fn sender_domain(&self) -> Option<&Domain> {
-        let of_envelope = self.sender.as_ref().map(Address::domain);
-        self.from_domain.as_ref().or(of_envelope)
     }
 
     /// The number of the next attempt, from 1.

@@ -13,3 +13,4 @@ pub(crate) mod reports;
 mod sources;
 pub(crate) mod streams;
 pub(crate) mod suppressions;
+pub(crate) mod webhooks;

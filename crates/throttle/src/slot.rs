@@ -23,6 +23,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A session does not keep its connection through a longer pause, or a longer wait for a cap.
 const MAX_STOP: Duration = Duration::from_secs(2);
 
+/// How long a provider may take to notice that a connection is closed.
+const LINGER: Duration = Duration::from_millis(250);
+
 /// A slot that was or may have been granted. On drop it is handed over or released, unless it was
 /// withdrawn.
 #[derive(Debug)]
@@ -206,6 +209,15 @@ impl SlotGuard {
             .inner
             .record_refused_connection(gate, *id, reply)
             .await
+    }
+
+    /// Gives the slot up, after its connection was closed. If the provider counts connections, it gets a moment to
+    /// notice. Otherwise it could refuse the next one as one too many.
+    pub async fn release(self) {
+        let is_counted = self.slot.gate.tracker().state.connections.was_refused();
+        if is_counted {
+            sleep(LINGER).await;
+        }
     }
 
     /// Takes the token that came with the slot, and counts its message. It expires after one slot TTL.

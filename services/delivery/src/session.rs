@@ -68,6 +68,7 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
     }
     session_loop.wait_for_completion_record().await;
     session_loop.connection.session.quit().await;
+    session_loop.slot.release().await;
 }
 
 struct SessionLoop<'a> {

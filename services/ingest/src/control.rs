@@ -1,4 +1,4 @@
-//! The gRPC services that do not accept mail: limits, messages, operations, sources, suppressions and administration.
+//! The gRPC services that do not accept mail: limits, messages, operations, sources, suppressions, webhooks and administration.
 
 pub(crate) mod admin;
 pub(crate) mod limits;
@@ -6,3 +6,4 @@ pub(crate) mod messages;
 pub(crate) mod operations;
 pub(crate) mod sources;
 pub(crate) mod suppressions;
+pub(crate) mod webhooks;

@@ -2,6 +2,7 @@
 
 mod limits;
 mod overview;
+mod webhooks;
 
 use delivery::metrics::{
     ACTIVE_JOBS, ATTEMPT_DURATION, CONNECTIONS, LOCAL_LIMITS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES,
@@ -53,6 +54,7 @@ pub fn dashboards() -> Vec<Dashboard> {
         sources(),
         tenants(),
         feedback(),
+        webhooks::webhooks(),
         queue(),
     ]
 }

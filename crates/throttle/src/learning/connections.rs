@@ -26,8 +26,13 @@ pub(crate) struct Connections {
 impl Connections {
     /// How many connections may be open.
     pub(crate) fn count(&self, start: u32, ceiling: u32) -> u32 {
-        let floor = if self.wait > 0.0 { 1 } else { start };
+        let floor = if self.was_refused() { 1 } else { start };
         self.learned.unwrap_or(start).max(floor).min(ceiling)
+    }
+
+    /// Whether the provider has shown a limit.
+    pub(crate) fn was_refused(&self) -> bool {
+        self.wait > 0.0
     }
 
     /// The provider has refused a connection while `open` others were open, of `count` that were allowed.

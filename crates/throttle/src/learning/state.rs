@@ -21,7 +21,7 @@ pub struct State {
     pub(crate) version: u64,
     pub(crate) changed_at: Seconds,
     pub(crate) pace: Pace,
-    connections: Connections,
+    pub(crate) connections: Connections,
     /// The messages that one connection may carry, and when that was learned.
     messages: Option<(u32, Seconds)>,
     /// The reply that caused the last cut, and its time.

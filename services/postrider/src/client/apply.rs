@@ -5,19 +5,19 @@ mod file;
 mod limits;
 mod sources;
 mod step;
+mod webhook;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::anyhow;
-use api::v1::{ApiKey, CreateKeyResponse};
 use clap::Args;
 use model::{Clock as _, SystemClock};
 use serde_json::json;
 use tonic::Status;
 use tonic_types::StatusExt as _;
 
-use self::file::read;
+use self::file::{Installation, read};
 use self::limits::WantedLimits;
 use self::sources::WantedSources;
 use self::step::{Known, Step, difference};
@@ -31,7 +31,7 @@ pub struct ApplyArgs {
     #[command(flatten)]
     server: ServerArgs,
 
-    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys` and `quotas`. It can also have
+    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas` and `webhooks`. It can also have
     /// [[limits]], [[sources]], [[pools]] and [[pool_rules]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
@@ -40,7 +40,7 @@ pub struct ApplyArgs {
     #[arg(long)]
     dry_run: bool,
 
-    /// Also remove tenants, domains and API keys that are not in the file. Those in the configuration stay. Limits,
+    /// Also remove tenants, domains, API keys and webhooks that are not in the file. Those in the configuration stay. Limits,
     /// sources and pools are removed only if the file has their key.
     #[arg(long)]
     prune: bool,
@@ -68,7 +68,7 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     }
     let client = ApiClient::new(&args.server)?;
     let (known, source_steps, limit_steps) = match tokio::try_join!(
-        ask(&client),
+        ask(&client, &wanted),
         sources.difference(&client),
         limits.difference(&client)
     ) {
@@ -126,11 +126,12 @@ fn is_configured(status: &Status) -> bool {
     info.is_some_and(|info| info.reason == "TENANT_CONFIGURED")
 }
 
-async fn ask(client: &ApiClient) -> Result<Known, Status> {
+async fn ask(client: &ApiClient, wanted: &Installation) -> Result<Known, Status> {
     Ok(Known {
         tenants: client.tenants().await?,
         domains: client.domains("").await?,
         keys: client.keys("").await?,
+        webhooks: webhook::known(client, wanted).await?,
     })
 }
 
@@ -157,15 +158,28 @@ fn show(changes: &[Step], output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the secret of a new key. It cannot be shown again.
-fn print_secret(created: CreateKeyResponse, output: Output) -> anyhow::Result<()> {
-    let CreateKeyResponse { key, secret } = created;
-    let ApiKey { tenant, name, .. } = key.unwrap_or_default();
+/// The secret of a new API key or webhook.
+struct Secret {
+    /// What it belongs to: in words, and as a key in JSON.
+    of: (&'static str, &'static str),
+    tenant: String,
+    name: String,
+    secret: String,
+}
+
+/// Prints a new secret. It cannot be shown again.
+fn print_secret(created: Secret, output: Output) -> anyhow::Result<()> {
+    let Secret {
+        of: (owner, key),
+        tenant,
+        name,
+        secret,
+    } = created;
     match output {
         Output::Text => print(format!(
-            "secret of API key {name} of tenant {tenant}, shown only this once: {secret}"
+            "secret of {owner} {name} of tenant {tenant}, shown only this once: {secret}"
         )),
-        Output::Json => print(json!({ "tenant": tenant, "key": name, "secret": secret })),
+        Output::Json => print(json!({ "tenant": tenant, key: name, "secret": secret })),
     }
 }
 
