@@ -1,4 +1,4 @@
-# What the collector of `make collector-test` is built of, by OpenTelemetry's own builder.
+# The parts of the collector of `make collector-test`, for OpenTelemetry's builder. otel-collector.yaml is its configuration.
 dist:
   name: otelcol
   description: Takes telemetry by OTLP and passes it on
@@ -7,7 +7,9 @@ receivers:
   - gomod: go.opentelemetry.io/collector/receiver/otlpreceiver v0.165.0
 exporters:
   - gomod: go.opentelemetry.io/collector/exporter/otlpexporter v0.165.0
+  - gomod: github.com/open-telemetry/opentelemetry-collector-contrib/exporter/prometheusremotewriteexporter v0.165.0
 providers:
   - gomod: go.opentelemetry.io/collector/confmap/provider/fileprovider v1.71.0
+  - gomod: go.opentelemetry.io/collector/confmap/provider/envprovider v1.71.0
 conf_resolver:
-  default_uri_scheme: file
+  default_uri_scheme: env

@@ -1,4 +1,4 @@
-//! Checks that Redis does not evict keys, and that its version has the necessary commands.
+//! Checks how full Redis is, that it does not evict keys, and that its version has the necessary commands.
 
 use redis::InfoDict;
 
@@ -10,6 +10,17 @@ const NO_EVICTION: &str = "noeviction";
 const MIN_MAJOR_VERSION: u32 = 7;
 
 impl History {
+    /// The bytes that Redis uses, and its limit: `maxmemory`, or else the memory of its machine. The limit is `None`
+    /// if Redis reports neither.
+    pub async fn memory(&self) -> Result<(u64, Option<u64>), HistoryError> {
+        let mut ask = redis::pipe();
+        ask.cmd("INFO").arg("memory");
+        let (memory,): (InfoDict,) = self.inner.link.run(&ask).await?;
+        let bytes = |field| memory.get::<u64>(field).filter(|bytes| *bytes > 0);
+        let limit = bytes("maxmemory").or(bytes("total_system_memory"));
+        Ok((bytes("used_memory").unwrap_or_default(), limit))
+    }
+
     /// The policy by which Redis drops keys when its memory is full. `None`: it drops none.
     ///
     /// Uses `INFO`, because managed servers often forbid `CONFIG`.

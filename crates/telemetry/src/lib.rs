@@ -26,11 +26,11 @@ use self::otlp::Exporters;
 
 pub use logs::{LogFormat, check_filter};
 pub use metric::{Kind, Metric, Unit};
-pub use metrics::{Counter, Histogram, Metrics, Readings};
+pub use metrics::{Counter, Gauge, Histogram, Metrics, Readings};
 pub use names::{Names, OTHER};
 pub use opentelemetry::KeyValue;
 pub use opentelemetry::trace::{SpanContext, SpanKind};
-pub use otlp::{Collector, Signal};
+pub use otlp::{Collector, Protocol, Signal};
 pub use traces::{OpenSpan, Parent, PastSpan, Traces, following, note, within};
 
 /// The settings of telemetry.
@@ -42,8 +42,8 @@ pub struct Settings {
     pub instance: String,
     /// The destination of telemetry.
     pub collector: Collector,
-    /// The signals to send.
-    pub signals: Vec<Signal>,
+    /// The signals to send, each with its protocol.
+    pub signals: Vec<(Signal, Protocol)>,
     /// The share of messages that are traced, from 0 to 1.
     pub traced_share: f64,
     /// The additional messages per second that are traced at a client's request.
@@ -71,18 +71,17 @@ impl Telemetry {
             collector => Some(Exporters::new(collector)?),
         };
         let sending = |signal| {
-            exporters
-                .as_ref()
-                .filter(|_| settings.signals.contains(&signal))
+            let (_, protocol) = settings.signals.iter().find(|(sent, _)| *sent == signal)?;
+            Some((exporters.as_ref()?, *protocol))
         };
         let reader = sending(Signal::Metrics)
-            .map(Exporters::metrics)
+            .map(|(to, protocol)| to.metrics(protocol))
             .transpose()?;
         let spans = sending(Signal::Traces)
-            .map(|to| to.traces(resource.clone()))
+            .map(|(to, protocol)| to.traces(protocol, resource.clone()))
             .transpose()?;
         let lines = sending(Signal::Logs)
-            .map(|to| to.logs(resource.clone()))
+            .map(|(to, protocol)| to.logs(protocol, resource.clone()))
             .transpose()?;
         let traces = spans.as_ref().map(|spans| {
             let (share, of_clients) = (settings.traced_share, settings.traced_for_clients);

@@ -1,11 +1,15 @@
 //! Creates instruments from metrics, and exports their values for Prometheus.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use opentelemetry::metrics::{self, Meter, MeterProvider as _};
 use opentelemetry::{KeyValue, StringValue};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use opentelemetry_sdk::metrics::reader::MetricReader;
+use parking_lot::Mutex;
 use prometheus::{Registry, TextEncoder};
 
 use crate::process;
@@ -82,6 +86,19 @@ impl Metrics {
         }
     }
 
+    /// Creates a gauge for values that a task measures from time to time. It has no series until then.
+    pub fn gauge(&self, metric: &'static Metric) -> Gauge {
+        let gauge = Gauge::default();
+        let series = Arc::clone(&gauge.series);
+        self.observe(metric, move |readings| {
+            for (labels, value) in &*series.lock() {
+                let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
+                readings.set(*value, &labels);
+            }
+        });
+        gauge
+    }
+
     /// Calls `read` for the values of `metric` at every export. It must not block.
     pub fn observe(
         &self,
@@ -119,6 +136,30 @@ impl Counter {
     /// series: one that first appears with a failure hides that failure from `rate()`.
     pub fn add(&self, count: u64, labels: &[&str]) {
         self.counter.add(count, &attributes(self.metric, labels));
+    }
+}
+
+/// A gauge that keeps its last measurement; cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Gauge {
+    series: Arc<Mutex<BTreeMap<Vec<String>, f64>>>,
+}
+
+impl Gauge {
+    /// Replaces the measurement. Values with the same labels are added up.
+    ///
+    /// A series that is missing now becomes zero. If it ended, Prometheus would keep its last pushed value for five minutes.
+    pub fn set<'a, const N: usize>(&self, values: impl IntoIterator<Item = ([&'a str; N], f64)>) {
+        let mut series = self.series.lock();
+        series.values_mut().for_each(|value| *value = 0.0);
+        for (labels, value) in values {
+            *series.entry(labels.map(String::from).into()).or_default() += value;
+        }
+    }
+
+    /// Ends all series, because a measurement failed.
+    pub fn clear(&self) {
+        self.series.lock().clear();
     }
 }
 

@@ -26,7 +26,7 @@ pub enum Collector {
     /// Nowhere.
     #[default]
     None,
-    /// To this URL, by gRPC.
+    /// To this URL. Over HTTP, each signal appends its path, such as `/v1/metrics`.
     At(String),
     /// To the endpoint in the `OTEL_EXPORTER_OTLP_*` variables.
     FromEnvironment,
@@ -41,6 +41,26 @@ pub enum Signal {
     Traces,
     /// The lines of the log.
     Logs,
+}
+
+impl Signal {
+    /// Its name in the configuration and in URLs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Metrics => "metrics",
+            Self::Traces => "traces",
+            Self::Logs => "logs",
+        }
+    }
+}
+
+/// How a signal is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// OTLP/gRPC, usually to port 4317.
+    Grpc,
+    /// OTLP/HTTP with protobuf, usually to port 4318.
+    Http,
 }
 
 /// Describes this process to the collector. `OTEL_RESOURCE_ATTRIBUTES` adds attributes.
@@ -79,9 +99,22 @@ impl Exporters {
         })
     }
 
-    fn with_endpoint<B: WithExportConfig>(&self, builder: B) -> B {
+    fn over_grpc<B: WithExportConfig>(&self, builder: B) -> B {
         match &self.collector {
             Collector::At(url) => builder.with_endpoint(url),
+            Collector::FromEnvironment | Collector::None => builder,
+        }
+    }
+
+    /// The library appends the signal's path only to an address from the environment.
+    fn over_http<B: WithExportConfig>(&self, builder: B, signal: Signal) -> B {
+        let builder = builder.with_protocol(opentelemetry_otlp::Protocol::HttpBinary);
+        match &self.collector {
+            Collector::At(url) => builder.with_endpoint(format!(
+                "{}/v1/{}",
+                url.trim_end_matches('/'),
+                signal.name()
+            )),
             Collector::FromEnvironment | Collector::None => builder,
         }
     }
@@ -96,22 +129,42 @@ impl Exporters {
         Ok(Watched::new(exporter, &self.reach))
     }
 
-    pub(crate) fn metrics(&self) -> anyhow::Result<PeriodicReader<Watched<MetricExporter>>> {
-        let builder = self.with_endpoint(MetricExporter::builder().with_tonic());
-        let exporter = self.build(|| builder.build())?;
+    pub(crate) fn metrics(
+        &self,
+        protocol: Protocol,
+    ) -> anyhow::Result<PeriodicReader<Watched<MetricExporter>>> {
+        let builder = MetricExporter::builder();
+        let exporter = self.build(|| match protocol {
+            Protocol::Grpc => self.over_grpc(builder.with_tonic()).build(),
+            Protocol::Http => self.over_http(builder.with_http(), Signal::Metrics).build(),
+        })?;
         Ok(PeriodicReader::builder(exporter).build())
     }
 
-    pub(crate) fn traces(&self, resource: Resource) -> anyhow::Result<SdkTracerProvider> {
-        let builder = self.with_endpoint(SpanExporter::builder().with_tonic());
-        let exporter = self.build(|| builder.build())?;
+    pub(crate) fn traces(
+        &self,
+        protocol: Protocol,
+        resource: Resource,
+    ) -> anyhow::Result<SdkTracerProvider> {
+        let builder = SpanExporter::builder();
+        let exporter = self.build(|| match protocol {
+            Protocol::Grpc => self.over_grpc(builder.with_tonic()).build(),
+            Protocol::Http => self.over_http(builder.with_http(), Signal::Traces).build(),
+        })?;
         let provider = SdkTracerProvider::builder().with_resource(resource);
         Ok(provider.with_batch_exporter(exporter).build())
     }
 
-    pub(crate) fn logs(&self, resource: Resource) -> anyhow::Result<SdkLoggerProvider> {
-        let builder = self.with_endpoint(LogExporter::builder().with_tonic());
-        let exporter = self.build(|| builder.build())?;
+    pub(crate) fn logs(
+        &self,
+        protocol: Protocol,
+        resource: Resource,
+    ) -> anyhow::Result<SdkLoggerProvider> {
+        let builder = LogExporter::builder();
+        let exporter = self.build(|| match protocol {
+            Protocol::Grpc => self.over_grpc(builder.with_tonic()).build(),
+            Protocol::Http => self.over_http(builder.with_http(), Signal::Logs).build(),
+        })?;
         let provider = SdkLoggerProvider::builder().with_resource(resource);
         Ok(provider.with_batch_exporter(exporter).build())
     }
@@ -161,7 +214,11 @@ mod tests {
         let hanging = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let telemetry = Telemetry::start(Settings {
             collector: Collector::At(format!("http://{}", hanging.local_addr().unwrap())),
-            signals: vec![Signal::Metrics, Signal::Traces, Signal::Logs],
+            signals: vec![
+                (Signal::Metrics, Protocol::Grpc),
+                (Signal::Traces, Protocol::Http),
+                (Signal::Logs, Protocol::Grpc),
+            ],
             traced_share: 1.0,
             ..Settings::default()
         });
@@ -181,7 +238,7 @@ mod tests {
         let hanging = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let telemetry = Telemetry::start(Settings {
             collector: Collector::At(format!("http://{}", hanging.local_addr().unwrap())),
-            signals: vec![Signal::Traces],
+            signals: vec![(Signal::Traces, Protocol::Grpc)],
             traced_share: 1.0,
             ..Settings::default()
         });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::join3;
 use model::{DirectoryRecord, Order};
-use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue, Untaken};
+use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue};
 use runtime::{Shutdown, Tasks};
 
 use crate::settle::QUEUE_FLUSH_TIMEOUT;
@@ -26,8 +26,6 @@ pub(crate) struct QueueState {
     pub(crate) cancellations: Cancellations,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) orders: Directory<Order>,
-    /// Counts the jobs in this worker's shared lanes that are not yet pulled.
-    pub(crate) untaken: Untaken,
     /// Records the events of jobs. Its task ends when the last clone is dropped.
     pub(crate) events: EventRecorder,
 }
@@ -59,7 +57,6 @@ impl Background {
             cancellations,
             directory,
             orders,
-            untaken: leases.untaken(),
             events,
         };
         let this = Self {

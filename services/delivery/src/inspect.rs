@@ -1,8 +1,9 @@
 //! Answers ingest's questions about the mail of this worker: what waits, what was sent in the last minute, and what
 //! limits it.
 //!
-//! Changes nothing, and costs nothing if there are no questions.
+//! Changes no job. Each ingest process asks every ten seconds for its metrics, and more often for `postrider top`.
 
+pub(crate) mod runnable;
 pub(crate) mod site_counts;
 mod survey;
 
@@ -14,13 +15,14 @@ use api::internal::{HeldJob, WorkerQuestion};
 use api::v1::Limit;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use model::{Domain, JobId, Tenant};
+use model::{Domain, JobId};
 use prost::Message as _;
 use queue::{Members, Queue};
 use routing::Routing;
 use runtime::Shutdown;
 use throttle::Reason;
 
+use self::runnable::Runnable;
 use self::survey::Survey;
 use crate::job::duplicates::Duplicates;
 use crate::pull::intake::Intake;
@@ -41,16 +43,18 @@ pub(crate) struct Inspection {
     duplicates: Duplicates,
     routing: Arc<Routing>,
     traffic: Arc<Traffic>,
+    runnable: Runnable,
 }
 
 impl Inspection {
     /// Inspects the jobs that pass through `intake`.
-    pub(crate) fn of(intake: &Intake) -> Self {
+    pub(crate) fn of(intake: &Intake, runnable: Runnable) -> Self {
         Self {
             sites: intake.sites.clone(),
             duplicates: intake.duplicates.clone(),
             routing: Arc::clone(&intake.routing),
             traffic: Arc::clone(&intake.settler.traffic),
+            runnable,
         }
     }
 
@@ -72,6 +76,9 @@ impl Inspection {
 
     async fn answer_one(&self, question: Bytes) -> Vec<Bytes> {
         let question = WorkerQuestion::decode(question).unwrap_or_default();
+        if let Some(jobs) = question.runnable {
+            self.runnable.set(jobs);
+        }
         let names = question.domains.iter();
         let asked: Vec<Domain> = names.filter_map(|name| name.parse().ok()).collect();
         self.look_up(&asked).await;
@@ -79,13 +86,10 @@ impl Inspection {
         for site in self.sites.all() {
             survey.add_site(&site, limit(&self.sites, &site));
         }
-        let add = |mail: &(Tenant, Domain), accepted_at| survey.add_job(mail, accepted_at);
-        self.duplicates.inspect(add);
+        self.duplicates
+            .inspect(|mail, class, since| survey.add_job(mail, class, since));
         for (key, counts) in self.traffic.last_minute() {
             survey.add_counts(key, counts);
-        }
-        for (key, jobs) in self.traffic.scheduled() {
-            survey.add_scheduled(key, jobs);
         }
         if !question.traffic {
             survey.keep(&asked.iter().cloned().collect());
@@ -93,7 +97,7 @@ impl Inspection {
         for domain in asked.into_iter().chain(survey.domains()) {
             self.add_domain(&mut survey, domain).await;
         }
-        survey.into_parts(self.active_jobs(&question.job_ids))
+        survey.into_parts(self.active_jobs(&question.job_ids), self.sites.tally())
     }
 
     /// Resolves the providers of `domains`, within `LOOKUP_TIMEOUT`. A new worker has no route for

@@ -1,7 +1,6 @@
 //! The metrics of a worker. docs/metrics.md, the dashboards and the alerts are generated from this list.
 
 use model::{BounceClass, Class, Event, EventKind, Provider, Source};
-use queue::Untaken;
 use routing::Providers;
 use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, OTHER, Unit};
 use throttle::{Mode, Throttle};
@@ -17,7 +16,6 @@ pub const METRICS: &[&Metric] = &[
     &TENANT_OUTCOMES,
     &LATENCY,
     &ATTEMPT_DURATION,
-    &WAITING,
     &RUNNABLE,
     &CONNECTIONS,
     &ACTIVE_JOBS,
@@ -66,7 +64,9 @@ pub const TENANT_OUTCOMES: Metric = Metric {
 pub const LATENCY: Metric = Metric {
     name: "postrider.delivery.latency",
     kind: Kind::Histogram(&[
-        0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3600.0, 14400.0, 86400.0,
+        0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0, 90.0, 120.0, 150.0,
+        210.0, 300.0, 420.0, 600.0, 900.0, 1200.0, 1800.0, 2700.0, 3600.0, 7200.0, 14400.0,
+        28800.0, 86400.0,
     ]),
     unit: Unit::Seconds,
     labels: &["class"],
@@ -84,23 +84,14 @@ pub const ATTEMPT_DURATION: Metric = Metric {
     about: "Duration of one SMTP transaction, from MAIL to the last reply.",
     question: "Is a provider slow to answer?",
 };
-/// How much mail waits in workers, and for what.
-pub const WAITING: Metric = Metric {
-    name: "postrider.delivery.waiting",
-    kind: Kind::Gauge,
-    unit: Unit::Things("job"),
-    labels: &["provider", "limit"],
-    about: "Jobs that wait in the worker's memory, by the limit that holds them back: `rate`, `connections`, \
-         `circuit_breaker` (the provider refuses connections), or `none` (they wait for the worker itself).",
-    question: "What does mail wait for?",
-};
 /// Jobs that wait for a worker.
 pub const RUNNABLE: Metric = Metric {
     name: "postrider.delivery.runnable",
     kind: Kind::Gauge,
     unit: Unit::Things("job"),
     labels: &[],
-    about: "Jobs in the worker's part of the queue that no worker has pulled yet, about. They wait for a worker, not for a provider's limit.",
+    about: "The worker's even share of the ready jobs that no worker has pulled, as ingest last counted them. They wait \
+         for a worker, not for a provider's limit.",
     question: "Would more workers help?",
 };
 /// How many connections there are.
@@ -149,19 +140,11 @@ const KINDS: [EventKind; 7] = [
 const BLOCKED: &str = "blocked";
 
 /// Registers the gauges of the worker's current state.
-pub(crate) fn observe(
-    metrics: &Metrics,
-    throttle: &Throttle,
-    duplicates: &Duplicates,
-    untaken: Untaken,
-) {
+pub(crate) fn observe(metrics: &Metrics, throttle: &Throttle, duplicates: &Duplicates) {
     let mode = throttle.watch_mode();
     metrics.observe(&LOCAL_LIMITS, move |local| {
         let is_local = *mode.borrow() == Mode::Local;
         local.set(f64::from(u8::from(is_local)), &[]);
-    });
-    metrics.observe(&RUNNABLE, move |jobs| {
-        jobs.set(untaken.count() as f64, &[]);
     });
     let active = duplicates.clone();
     metrics.observe(&ACTIVE_JOBS, move |jobs| {

@@ -21,6 +21,7 @@ use crate::background::{Background, QueueState};
 use crate::config::Config;
 use crate::connect::Connector;
 use crate::connect::setup::connector;
+use crate::inspect::runnable::Runnable;
 use crate::inspect::{Inspection, site_counts};
 use crate::job::duplicates::Duplicates;
 use crate::job::orders::Orders;
@@ -109,7 +110,7 @@ impl Delivery {
             "postpone",
             maintain_sites(sites.clone(), tasks.shutdown().clone()),
         );
-        serve_inspection(&queue, &intake, members, &tasks);
+        serve_inspection(&queue, &intake, members, &measured, &tasks);
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
@@ -131,8 +132,15 @@ impl Delivery {
 }
 
 /// Answers ingest's requests about this worker's jobs, until shutdown.
-fn serve_inspection(queue: &Queue, intake: &Intake, members: &Arc<Members>, tasks: &Tasks) {
-    let (inspection, queue) = (Inspection::of(intake), queue.clone());
+fn serve_inspection(
+    queue: &Queue,
+    intake: &Intake,
+    members: &Arc<Members>,
+    metrics: &Metrics,
+    tasks: &Tasks,
+) {
+    let runnable = Runnable::observed_by(metrics, members);
+    let (inspection, queue) = (Inspection::of(intake, runnable), queue.clone());
     let (members, until) = (Arc::clone(members), tasks.shutdown().clone());
     tasks.spawn("serve inspection", async move {
         inspection.answer(queue, members, until).await;
@@ -212,7 +220,7 @@ async fn assemble(
     let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());
     signatures.check_secret();
     let (routing, duplicates) = (Arc::clone(&connector.routing), Duplicates::default());
-    metrics::observe(&metrics, &throttle, &duplicates, queue_state.untaken);
+    metrics::observe(&metrics, &throttle, &duplicates);
     let sender = Arc::new(Sender {
         connector,
         throttle,

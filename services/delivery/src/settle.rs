@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use history::History;
 use model::{Body, Class, Clock, Event, EventKind, Job, JobId, Timestamp};
-use queue::{Batching, Blobs, EventRecorder, JobLease, Publisher, QueueError, Stage};
+use queue::{Batching, Blobs, EventRecorder, JobLease, Publisher, QueueError};
 use rand::RngExt as _;
 use runtime::Shutdown;
 use telemetry::Traces;
@@ -113,10 +113,6 @@ impl Settler {
         self.tally.settled(&active, event);
         trace::record(&self.traces, &active, event);
         self.traffic.record_attempt(event);
-        if event.kind == EventKind::Cancelled && active.stage == Stage::Deferred {
-            self.traffic
-                .record_cancelled(&active.job, event.occurred_at);
-        }
         let settled = match event.next_attempt_at {
             Some(at) => {
                 drop(signal);
@@ -276,11 +272,7 @@ impl Settler {
             let (publisher, class, to) = (&self.publisher, job.class, job.destination());
             let stored = publisher.schedule(class, to, job.id, at, payload, batching);
             let error = match stored.await {
-                Ok(()) => {
-                    let left = Duration::try_from(at.duration_since(self.clock.now()));
-                    self.traffic.record_scheduled(job, left.unwrap_or_default());
-                    return true;
-                }
+                Ok(()) => return true,
                 // The job may be scheduled already. Its redelivery counts as a possible duplicate.
                 Err(QueueError::NotKnown) => {
                     tracing::info!(job = %job.id, "not known whether the job is scheduled, leaving it to redelivery");

@@ -251,6 +251,9 @@ impl Acceptor {
     ) -> Result<Vec<SubmittedRecipient>, Refusal> {
         let copies = self.copy_memory.for_message();
         let storing = self.traces.part("store", SpanKind::Producer);
+        storing
+            .iter()
+            .for_each(|span| span.set("messaging.system", "nats"));
         let jobs = self.jobs(draft, screened.to_queue(), content).await?;
         let published: Vec<Published> = stream::iter(traced(jobs, storing.as_ref()))
             .map(|job| async {

@@ -1,17 +1,20 @@
 //! The metrics of ingest. docs/metrics.md, the dashboards and the alerts are generated from this list.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+mod capacity;
+mod waiting;
 
 use api::v1::{SubmitError, SubmitRequest, SubmitResponse};
 use model::{Class, Tenant};
-use parking_lot::Mutex;
-use queue::{Depth, Publisher};
-use runtime::Shutdown;
 use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, Unit};
 use tokio::time::Instant;
 
+pub(crate) use self::capacity::measure_capacity;
+pub use self::capacity::{
+    CERTIFICATE_VALIDITY, DEGRADED_DOMAINS, EVENT_RETENTION, MISSING_COPIES, QUEUE_USAGE,
+    READER_LAG, READER_LOSING, REDIS_MEMORY, REDIS_USAGE, STREAM_SIZE, STREAM_USAGE,
+};
+pub use self::waiting::{WAITING, WAITING_ESTIMATED, WAITING_OLDEST};
+pub(crate) use self::waiting::{WaitingGauges, WaitingSeries};
 use crate::refusal::{Reason, Refusal};
 
 /// Every metric of ingest.
@@ -20,11 +23,20 @@ pub const METRICS: &[&Metric] = &[
     &REFUSALS,
     &TENANT_RECIPIENTS,
     &ACCEPT_DURATION,
-    &QUEUE_JOBS,
-    &QUEUE_SCHEDULES,
-    &QUEUE_OLDEST,
+    &WAITING,
+    &WAITING_OLDEST,
+    &WAITING_ESTIMATED,
     &QUEUE_USAGE,
+    &STREAM_SIZE,
+    &STREAM_USAGE,
     &MISSING_COPIES,
+    &EVENT_RETENTION,
+    &READER_LAG,
+    &READER_LOSING,
+    &REDIS_MEMORY,
+    &REDIS_USAGE,
+    &CERTIFICATE_VALIDITY,
+    &DEGRADED_DOMAINS,
 ];
 
 /// The outcomes of submissions.
@@ -65,58 +77,9 @@ pub const ACCEPT_DURATION: Metric = Metric {
     about: "Time from the arrival of a message to the answer. Accepted messages are stored durably by then.",
     question: "How long do callers wait?",
 };
-/// The number of ready jobs.
-pub const QUEUE_JOBS: Metric = Metric {
-    name: "postrider.queue.jobs",
-    kind: Kind::Gauge,
-    unit: Unit::Things("job"),
-    labels: &["class"],
-    about: "Approximate number of jobs that are ready or in progress. Every ingest process reports the same value.",
-    question: "How much mail waits?",
-};
-/// The number of schedules.
-pub const QUEUE_SCHEDULES: Metric = Metric {
-    name: "postrider.queue.schedules",
-    kind: Kind::Gauge,
-    unit: Unit::Things("schedule"),
-    labels: &["class"],
-    about: "Schedules of jobs that wait for their next attempt or for `send_at`. One schedule can hold many jobs. \
-         Every ingest process reports the same value.",
-    question: "Is more and more mail deferred?",
-};
-/// The age of the oldest ready job.
-pub const QUEUE_OLDEST: Metric = Metric {
-    name: "postrider.queue.oldest",
-    kind: Kind::Gauge,
-    unit: Unit::Seconds,
-    labels: &["class"],
-    about: "Age of the oldest ready job. Every ingest process reports the same value.",
-    question: "Does mail get stuck?",
-};
-/// The storage usage of the nats-servers.
-pub const QUEUE_USAGE: Metric = Metric {
-    name: "postrider.queue.usage",
-    kind: Kind::Gauge,
-    unit: Unit::Share,
-    labels: &[],
-    about: "Used share of the file storage of the fullest nats-server. Above 0.8, ingest refuses mail.",
-    question: "Will the queue run out of room?",
-};
-/// Whether mail would survive the loss of a server.
-pub const MISSING_COPIES: Metric = Metric {
-    name: "postrider.queue.missing_copies",
-    kind: Kind::Gauge,
-    unit: Unit::Things("copy"),
-    labels: &["class"],
-    about: "Copies of streams that are missing or lag behind; `nats.replicas` sets how many there should be. Every \
-         ingest process reports the same value.",
-    question: "Does mail survive the loss of a nats-server?",
-};
 
 /// The maximum number of tenants with their own label.
 const MAX_TENANT_LABELS: usize = 200;
-/// How often the streams are polled.
-const POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// Reasons whose series begin at zero.
 const REASONS: [Reason; 14] = [
     Reason::InvalidField,
@@ -207,6 +170,7 @@ impl Tally {
             recipients,
             begun,
         } = submission;
+        telemetry::note("postrider.class", *class);
         let tenant = self.tenants.label(tenant.as_str());
         let count = |outcome, recipients: usize| {
             if recipients > 0 {
@@ -239,69 +203,5 @@ impl Tally {
         }
         let took = begun.elapsed().as_secs_f64();
         self.duration.record(took, &[class]);
-    }
-}
-
-/// The latest measurements of the queue.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct QueueState(Arc<Mutex<Known>>);
-
-#[derive(Debug, Default)]
-struct Known {
-    depths: BTreeMap<&'static str, Depth>,
-    usage: Option<f64>,
-}
-
-impl QueueState {
-    /// Registers the gauges. They have no values until the first poll.
-    pub(crate) fn observed_by(metrics: &Metrics) -> Self {
-        let state = Self::default();
-        let depth = |metric, value: fn(&Depth) -> f64| {
-            let state = state.clone();
-            metrics.observe(metric, move |readings| {
-                for (class, depth) in &state.lock().depths {
-                    readings.set(value(depth), &[class]);
-                }
-            });
-        };
-        depth(&QUEUE_JOBS, |depth| depth.ready as f64);
-        depth(&QUEUE_SCHEDULES, |depth| depth.schedules as f64);
-        depth(&QUEUE_OLDEST, |depth| depth.oldest.as_secs_f64());
-        depth(&MISSING_COPIES, |depth| depth.missing_replicas as f64);
-        let known = state.clone();
-        metrics.observe(&QUEUE_USAGE, move |usage| {
-            if let Some(fullest) = known.lock().usage {
-                usage.set(fullest, &[]);
-            }
-        });
-        state
-    }
-
-    /// Sets the storage usage of the fullest server, from 0 to 1.
-    pub(crate) fn set_usage(&self, usage: f64) {
-        self.lock().usage = Some(usage);
-    }
-
-    /// Polls the streams until shutdown. After a failed poll, the gauges have no value.
-    pub(crate) async fn follow(self, publisher: Publisher, shutdown: Shutdown) {
-        while !shutdown.is_requested() {
-            for class in Class::ALL {
-                match publisher.depth(class).await {
-                    Ok(depth) => self.lock().depths.insert(class.as_str(), depth),
-                    Err(error) => {
-                        tracing::debug!(%error, "queue depth not read");
-                        self.lock().depths.remove(class.as_str())
-                    }
-                };
-            }
-            tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-                () = shutdown.requested() => {}
-            }
-        }
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Known> {
-        self.0.lock()
     }
 }

@@ -43,7 +43,7 @@ use crate::control::{admin, suppressions};
 use crate::grpc::admission::{self, Admission};
 use crate::grpc::connections;
 use crate::grpc::submission::SubmissionService;
-use crate::metrics::{QueueState, Tally};
+use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -139,6 +139,7 @@ impl Ingest {
         });
         let tls = certificate.as_ref().map(|one| one.server(&["h2"]));
         if let Some(certificate) = certificate {
+            certificate.observe(&deps.metrics);
             let following = tasks.shutdown().token();
             let following = following.run_until_cancelled_owned(certificate.follow());
             tasks.spawn("follow the certificate", following);
@@ -190,7 +191,7 @@ async fn start_services(
         clock: Arc::clone(&deps.clock),
     };
     let (reporter, health) = tonic_health::server::health_reporter();
-    let readiness = readiness(deps, reporter, tasks);
+    let readiness = readiness(deps, reporter, directory.clone(), tasks);
     let (list, clock) = (deps.suppressions.clone(), Arc::clone(&deps.clock));
     let suppressions = suppressions::start(
         list,
@@ -233,20 +234,27 @@ async fn start_services(
 }
 
 /// Whether ingest accepts mail, and the tasks that watch the queue.
-fn readiness(deps: &Deps, reporter: HealthReporter, tasks: &Tasks) -> Readiness {
+fn readiness(
+    deps: &Deps,
+    reporter: HealthReporter,
+    directory: Directory<DirectoryRecord>,
+    tasks: &Tasks,
+) -> Readiness {
     let readiness = Readiness::ready();
-    let queue_state = QueueState::observed_by(&deps.metrics);
-    let following = queue_state
-        .clone()
-        .follow(deps.queue.publisher(), tasks.shutdown().clone());
-    tasks.spawn("measure the queue", following);
+    let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
+    let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "measure capacity",
+        until.run_until_cancelled_owned(measuring),
+    );
     let watch = readiness::watch(
         deps.queue.clone(),
         readiness.clone(),
         Reporter {
             callers: reporter,
             operators: deps.health.clone(),
-            queue: queue_state,
+            storage_usage: deps.metrics.gauge(&QUEUE_USAGE),
         },
         tasks.shutdown().clone(),
     );
@@ -312,7 +320,14 @@ async fn operations(
         () = tasks.shutdown().requested() => {}
     }
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
-    let (overview, taking) = Overview::follow(&deps.queue, Arc::clone(&deps.clock));
+    let orders = Orders {
+        known,
+        publisher: deps.queue.publisher(),
+        clock: Arc::clone(&deps.clock),
+        longest_stay: config.longest_stay(),
+        tasks: tasks.clone(),
+    };
+    let (overview, taking) = Overview::follow(&deps.queue, &orders, &deps.metrics);
     let until = tasks.shutdown().token();
     tasks.spawn(
         "count waiting mail",
@@ -320,13 +335,7 @@ async fn operations(
     );
     Ok(OperationsService {
         overview,
-        orders: Orders {
-            known,
-            publisher: deps.queue.publisher(),
-            clock: Arc::clone(&deps.clock),
-            longest_stay: config.longest_stay(),
-            tasks: tasks.clone(),
-        },
+        orders,
         jobs: Jobs {
             queue: deps.queue.clone(),
             publisher: deps.queue.publisher(),

@@ -9,7 +9,6 @@ mod acks;
 pub(crate) mod consumer;
 pub(crate) mod job_lease;
 pub(crate) mod job_leases;
-pub(crate) mod untaken;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -113,8 +112,6 @@ pub struct Puller {
     last_delivery: AtomicU64,
     /// Sizes the pulls. Starts at the maximum, so that the first pulls do not overfill the window.
     jobs_per_message: JobsPerMessage,
-    /// Estimates the untaken jobs. Starts at one, so that the first estimates are not too high.
-    jobs_per_untaken_message: JobsPerMessage,
 }
 
 impl Puller {
@@ -139,7 +136,6 @@ impl Puller {
             leases,
             last_delivery: AtomicU64::default(),
             jobs_per_message: JobsPerMessage::of(ready_batch::MAX_JOBS),
-            jobs_per_untaken_message: JobsPerMessage::of(1),
         }
     }
 
@@ -193,12 +189,7 @@ impl Puller {
             let mut batch = batch?;
             match batch.next(is_cut_off).await {
                 Ok(Some(message)) => Some((Ok(message), Some(batch))),
-                Ok(None) => {
-                    if batch.received == 0 {
-                        self.set_untaken(0);
-                    }
-                    None
-                }
+                Ok(None) => None,
                 Err(error) => {
                     if batch.consumer_is_gone {
                         self.record_consumer_deleted();
@@ -244,21 +235,6 @@ impl Puller {
         self.stream.record_reset();
     }
 
-    /// Records the number of jobs in a pulled message.
-    fn record_jobs(&self, jobs: usize) {
-        self.jobs_per_message.record(jobs);
-        self.jobs_per_untaken_message.record(jobs);
-    }
-
-    /// Records how many messages are left. Skips a provider's own lanes: their jobs wait for the
-    /// provider's limit, not for a worker.
-    fn set_untaken(&self, messages: u64) {
-        if self.lane.owner().is_none() {
-            self.stream
-                .set_untaken(self.jobs_per_untaken_message.jobs(messages));
-        }
-    }
-
     fn lease(
         &self,
         message: async_nats::Message,
@@ -270,7 +246,6 @@ impl Puller {
         let info = message.info().map_err(QueueError::from_request)?;
         let (sequence, delivered) = (info.stream_sequence, info.delivered);
         self.record_delivery(info.consumer_sequence);
-        self.set_untaken(info.pending);
         let stored_at = timestamp(info.published)?;
         let (message, acker) = message.split();
         let delivery = Delivery {
@@ -306,7 +281,7 @@ impl Puller {
             subject: message.subject.to_string(),
         };
         if let Some((index_subject, jobs)) = scheduled_batch::jobs(headers, payload) {
-            self.record_jobs(jobs.len());
+            self.jobs_per_message.record(jobs.len());
             return PulledMessage::ScheduledBatch(ScheduledBatch {
                 index_subject,
                 lane: self.lane.clone(),
@@ -317,18 +292,11 @@ impl Puller {
             });
         }
         let Some(jobs) = ready_batch::jobs(headers, payload) else {
-            self.record_jobs(1);
+            self.jobs_per_message.record(1);
             return PulledMessage::Job(pulled);
         };
-        self.record_jobs(jobs.len());
+        self.jobs_per_message.record(jobs.len());
         PulledMessage::ReadyBatch(pulled.share(&jobs, requeuer()))
-    }
-}
-
-impl Drop for Puller {
-    fn drop(&mut self) {
-        // The lane's next owner reports the untaken jobs.
-        self.stream.set_untaken(0);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::LaneName;
 
 /// The subject prefixes of ready jobs, schedules, batch indexes and due jobs.
 const READY: &str = "q";
-const SCHEDULED: &str = "ds";
+pub(crate) const SCHEDULED: &str = "ds";
 pub(crate) const INDEX: &str = "dl";
 const DUE: &str = "dr";
 

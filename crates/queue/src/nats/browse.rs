@@ -29,6 +29,19 @@ pub(crate) async fn browse(
     from: u64,
     page_size: PageSize,
 ) -> Result<(Vec<StreamMessage>, Option<u64>), QueueError> {
+    let (read, remaining) = read_page(jetstream, stream, subjects, from, page_size).await?;
+    let last = read.last().map(|message| message.sequence);
+    Ok((read, last.filter(|_| remaining > 0).map(|last| last + 1)))
+}
+
+/// Like [`browse`], but returns how many matching messages follow the page.
+pub(crate) async fn read_page(
+    jetstream: &jetstream::Context,
+    stream: &str,
+    subjects: &str,
+    from: u64,
+    page_size: PageSize,
+) -> Result<(Vec<StreamMessage>, u64), QueueError> {
     let client = jetstream.client();
     let inbox = client.new_inbox();
     let answers = client.subscribe(inbox.clone()).await;
@@ -40,7 +53,7 @@ pub(crate) async fn browse(
     let to = format!("$JS.API.DIRECT.GET.{stream}");
     let asked = client.publish_with_reply(to, inbox, request.into()).await;
     asked.map_err(QueueError::from_request)?;
-    let (mut read, mut has_more) = (Vec::new(), false);
+    let (mut read, mut remaining) = (Vec::new(), 0);
     loop {
         let answer = tokio::time::timeout(READ_TIMEOUT, answers.next()).await;
         let answer =
@@ -56,11 +69,10 @@ pub(crate) async fn browse(
                 return Err(QueueError::from_request(format!("{status}: {reason}")));
             }
         }
-        has_more = header(&answer, "Nats-Num-Pending").is_some_and(|pending: u64| pending > 0);
+        remaining = header(&answer, "Nats-Num-Pending").unwrap_or_default();
         read.extend(stored(answer));
     }
-    let last = read.last().map(|message| message.sequence);
-    Ok((read, last.filter(|_| has_more).map(|last| last + 1)))
+    Ok((read, remaining))
 }
 
 /// Extracts the stored message from an answer. Its `time` is not filled in.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_nats::jetstream::consumer::pull::OrderedConfig;
-use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
+use async_nats::jetstream::consumer::{self, AckPolicy, DeliverPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::Info;
 use async_nats::jetstream::{self, AckKind};
 use bytes::Bytes;
@@ -354,11 +354,25 @@ impl EventReader {
             deliver_policy: DeliverPolicy::All,
             ..pull::Config::default()
         };
+        let events = self.stream_info().await?;
         let created = self.jetstream.create_consumer_on_stream(config, EVENTS);
         let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
+        if let batches @ 1.. = lost_batches(&events, consumer.cached_info()) {
+            tracing::error!(
+                reader = name,
+                batches,
+                "events were removed before this reader got them; raise nats.event_bytes or nats.event_age"
+            );
+        }
         let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         messages.messages().await.map_err(QueueError::from_request)
     }
+}
+
+/// How many batches were removed from `events` after the last one that `reader` got.
+pub(crate) fn lost_batches(events: &Info, reader: &consumer::Info) -> u64 {
+    let next = reader.delivered.stream_sequence + 1;
+    events.state.first_sequence.saturating_sub(next)
 }
 
 /// Acknowledges applied batches. Unapplied batches are redelivered, to any reader.

@@ -2,12 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::internal::{HeldJob, ProviderTraffic, Traffic, WorkerAnswer};
+use api::internal::{HeldJob, HeldMail, ProviderTraffic, Traffic, WorkerAnswer};
 use api::v1::Limit;
 use bytes::Bytes;
-use model::{Domain, Provider, Tenant, Timestamp};
+use model::{Class, Domain, Provider, Tenant, Timestamp};
 use prost::Message as _;
 
+use crate::metrics::Tally;
 use crate::settle::traffic::{Counts, LastAttempts};
 use crate::site::Site;
 
@@ -24,10 +25,9 @@ pub(super) struct Survey {
 
 #[derive(Default)]
 struct Row {
-    waiting: u64,
-    oldest: Option<Timestamp>,
+    /// The number of jobs in progress, and since when the oldest waits.
+    held: HashMap<Class, (u64, Timestamp)>,
     counts: Counts,
-    scheduled: u64,
 }
 
 /// Totals over a provider's sites. `limit` comes from the site with the most waiting jobs.
@@ -61,18 +61,14 @@ impl Survey {
     }
 
     /// Counts a job in progress as waiting, even if it is being sent: a server may hang for long.
-    pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), accepted_at: Timestamp) {
+    pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), class: Class, since: Timestamp) {
         let row = self.rows.entry(mail.clone()).or_default();
-        row.waiting += 1;
-        row.oldest = row.oldest.into_iter().chain([accepted_at]).min();
+        let (jobs, oldest) = row.held.entry(class).or_insert((0, since));
+        (*jobs, *oldest) = (*jobs + 1, since.min(*oldest));
     }
 
     pub(super) fn add_counts(&mut self, key: (Tenant, Domain), counts: Counts) {
         self.rows.entry(key).or_default().counts = counts;
-    }
-
-    pub(super) fn add_scheduled(&mut self, key: (Tenant, Domain), jobs: u64) {
-        self.rows.entry(key).or_default().scheduled = jobs;
     }
 
     /// Drops the rows of all other domains.
@@ -102,7 +98,7 @@ impl Survey {
     }
 
     /// The answer, in parts that each fit into a message.
-    pub(super) fn into_parts(self, jobs: Vec<HeldJob>) -> Vec<Bytes> {
+    pub(super) fn into_parts(self, jobs: Vec<HeldJob>, tally: &Tally) -> Vec<Bytes> {
         let with_rows = self.domains().into_iter().collect::<HashSet<Domain>>();
         let others = self
             .domain_providers
@@ -119,7 +115,11 @@ impl Survey {
             .map(|row| self.row(row))
             .chain(others)
             .collect();
-        let providers: Vec<ProviderTraffic> = self.providers.iter().map(provider_row).collect();
+        let providers: Vec<ProviderTraffic> = self
+            .providers
+            .iter()
+            .map(|row| provider_row(row, tally))
+            .collect();
         let traffic = traffic.chunks(ROWS).map(|rows| WorkerAnswer {
             traffic: rows.to_vec(),
             ..WorkerAnswer::default()
@@ -138,24 +138,28 @@ impl Survey {
 
     fn row(&self, ((tenant, domain), row): (&(Tenant, Domain), &Row)) -> Traffic {
         let provider = self.domain_providers.get(domain);
+        let held = row.held.iter().map(|(class, (jobs, oldest))| HeldMail {
+            class: api::class_to_wire(*class).into(),
+            jobs: *jobs,
+            oldest: Some(api::timestamp_to_wire(*oldest)),
+        });
         Traffic {
             tenant: tenant.to_string(),
             domain: domain.to_string(),
             provider: provider.map(ToString::to_string).unwrap_or_default(),
-            waiting: row.waiting,
-            oldest: row.oldest.map(api::timestamp_to_wire),
             sent: row.counts.sent,
             deferred: row.counts.deferred,
-            scheduled: row.scheduled,
+            held: held.collect(),
         }
     }
 }
 
-fn provider_row((provider, row): (&Provider, &ProviderRow)) -> ProviderTraffic {
+fn provider_row((provider, row): (&Provider, &ProviderRow), tally: &Tally) -> ProviderTraffic {
     let failure = row.last.failure.as_ref();
     let (limit, detail) = row.limit.clone();
     ProviderTraffic {
         provider: provider.to_string(),
+        label: tally.label(provider).to_owned(),
         waiting: row.waiting,
         connections: row.connections,
         limit: limit.into(),

@@ -10,7 +10,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use model::{Domain, Job, JobId, Tenant, Timestamp};
+use model::{Class, Domain, Job, JobId, Tenant, Timestamp};
 use parking_lot::Mutex;
 use queue::LeaseHandle;
 
@@ -24,7 +24,9 @@ struct JobState {
     lease: LeaseHandle,
     /// The tenant and the destination.
     mail: (Tenant, Domain),
-    accepted_at: Timestamp,
+    class: Class,
+    /// When it was accepted, or its `send_at` if that is later.
+    since: Timestamp,
     /// Whether the job was prepared for sending. After the final dot it may be delivered even if
     /// its lease is lost.
     is_sending: AtomicBool,
@@ -52,7 +54,8 @@ impl Duplicates {
         let state = Arc::new(JobState {
             lease,
             mail: (job.tenant.clone(), job.destination().clone()),
-            accepted_at: job.accepted_at,
+            class: job.class,
+            since: job.send_at.unwrap_or(job.accepted_at).max(job.accepted_at),
             is_sending: AtomicBool::new(false),
         });
         match self.lock().entry(job.id) {
@@ -74,10 +77,10 @@ impl Duplicates {
         Some(state.is_sending.load(Ordering::Relaxed))
     }
 
-    /// Calls `visit` with the tenant, destination and acceptance time of every job in progress.
-    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Timestamp)) {
+    /// Calls `visit` with the tenant, destination and class of every job in progress, and since when it waits.
+    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Class, Timestamp)) {
         for state in self.lock().values() {
-            visit(&state.mail, state.accepted_at);
+            visit(&state.mail, state.class, state.since);
         }
     }
 

@@ -1,10 +1,9 @@
 //! Recent results for operators: the numbers of the last minute, and the last attempt for each domain.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{BounceClass, Domain, Event, EventKind, Job, Provider, Tenant, Timestamp};
+use model::{BounceClass, Domain, Event, EventKind, Provider, Tenant, Timestamp};
 use moka::sync::Cache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -24,11 +23,7 @@ pub(crate) struct Traffic {
     since: Instant,
     minutes: Cache<(Tenant, Domain), Arc<Mutex<Minute>>>,
     attempts: Cache<Domain, Arc<Mutex<LastAttempts>>>,
-    scheduled: Cache<(Tenant, Domain), Arc<Mutex<DueCounts>>>,
 }
-
-/// The number of scheduled jobs, by the bucket in which they are due.
-type DueCounts = BTreeMap<u64, u64>;
 
 impl Default for Traffic {
     fn default() -> Self {
@@ -38,14 +33,10 @@ impl Default for Traffic {
         let attempts = Cache::builder()
             .max_capacity(MAX_ENTRIES)
             .time_to_idle(RETENTION);
-        let scheduled = Cache::builder()
-            .max_capacity(MAX_ENTRIES)
-            .time_to_idle(RETENTION);
         Self {
             since: Instant::now(),
             minutes: minutes.build(),
             attempts: attempts.build(),
-            scheduled: scheduled.build(),
         }
     }
 }
@@ -112,45 +103,6 @@ impl Traffic {
             .collect()
     }
 
-    /// Records a job that was deferred or postponed for `time`.
-    pub(crate) fn record_scheduled(&self, job: &Job, time: Duration) {
-        let key = (job.tenant.clone(), job.destination().clone());
-        let due = self.scheduled.get_with(key, Arc::default);
-        let mut due = lock(&due);
-        remove_returned(&mut due, self.bucket());
-        *due.entry(self.bucket_in(time)).or_default() += 1;
-    }
-
-    /// Stops counting a scheduled job that was cancelled at `now`, before it was due. A job that
-    /// its sender planned for later was never counted.
-    pub(crate) fn record_cancelled(&self, job: &Job, now: Timestamp) {
-        if job.send_at.is_some_and(|send_at| send_at > now) {
-            return;
-        }
-        let key = (job.tenant.clone(), job.destination().clone());
-        let Some(due) = self.scheduled.get(&key) else {
-            return;
-        };
-        let mut due = lock(&due);
-        if let Some(mut last) = due.last_entry() {
-            *last.get_mut() -= 1;
-            if *last.get() == 0 {
-                last.remove();
-            }
-        }
-    }
-
-    /// How many deferred or postponed jobs are not due yet, by tenant and domain.
-    pub(crate) fn scheduled(&self) -> Vec<((Tenant, Domain), u64)> {
-        let bucket = self.bucket();
-        let all = self.scheduled.iter().map(|(key, due)| {
-            let mut due = lock(&due);
-            remove_returned(&mut due, bucket);
-            ((*key).clone(), due.values().sum::<u64>())
-        });
-        all.filter(|(_, jobs)| *jobs > 0).collect()
-    }
-
     /// How the last attempts for `domain` ended.
     pub(crate) fn last_attempts(&self, domain: &Domain) -> Option<LastAttempts> {
         let last = self.attempts.get(domain)?;
@@ -159,11 +111,7 @@ impl Traffic {
 
     /// The number of the current bucket, counted from the worker's start.
     fn bucket(&self) -> u64 {
-        self.bucket_in(Duration::ZERO)
-    }
-
-    fn bucket_in(&self, time: Duration) -> u64 {
-        (self.since.elapsed() + time).as_secs() / BUCKET.as_secs()
+        self.since.elapsed().as_secs() / BUCKET.as_secs()
     }
 }
 
@@ -181,15 +129,6 @@ impl Failure {
             text: reply.unwrap_or_else(|| event.detail.clone()),
             is_unreachable,
         }
-    }
-}
-
-/// Removes the jobs that were due before `bucket`.
-fn remove_returned(due: &mut DueCounts, bucket: u64) {
-    while let Some(first) = due.first_entry()
-        && *first.key() < bucket
-    {
-        first.remove();
     }
 }
 
@@ -235,51 +174,6 @@ impl Minute {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_scheduled_job_counts_until_it_returns() {
-        let (traffic, job) = (Traffic::default(), crate::judge::tests::job());
-        for seconds in [60, 60, 3600] {
-            traffic.record_scheduled(&job, Duration::from_secs(seconds));
-        }
-        let key = (job.tenant.clone(), job.destination().clone());
-        assert_eq!(traffic.scheduled(), [(key.clone(), 3)]);
-        tokio::time::advance(MINUTE + BUCKET).await;
-        assert_eq!(traffic.scheduled(), [(key.clone(), 1)]);
-        tokio::time::advance(60 * MINUTE).await;
-        assert!(traffic.scheduled().is_empty());
-        for _ in 0..2 {
-            traffic.record_scheduled(&job, MINUTE);
-        }
-        let now = job.accepted_at;
-        let planned = Job {
-            send_at: now.checked_add(MINUTE).ok(),
-            ..job.clone()
-        };
-        traffic.record_cancelled(&planned, now);
-        assert_eq!(
-            traffic.scheduled(),
-            [(key.clone(), 2)],
-            "it was never counted"
-        );
-        traffic.record_cancelled(&job, now);
-        assert_eq!(traffic.scheduled(), [(key, 1)]);
-        traffic.record_cancelled(&job, now);
-        traffic.record_cancelled(&job, now);
-        assert!(traffic.scheduled().is_empty());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn returned_jobs_are_removed_without_a_query() {
-        let (traffic, job) = (Traffic::default(), crate::judge::tests::job());
-        for _ in 0..100 {
-            traffic.record_scheduled(&job, MINUTE);
-            tokio::time::advance(MINUTE).await;
-        }
-        let key = (job.tenant.clone(), job.destination().clone());
-        let due = traffic.scheduled.get(&key).unwrap();
-        assert!(lock(&due).len() <= 2);
-    }
 
     #[test]
     fn traffic_counts_the_last_minute() {

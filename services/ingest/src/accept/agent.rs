@@ -39,6 +39,10 @@ impl SubmissionAgent {
         let (acceptor, tenant) = (Arc::clone(&self.acceptor), tenant.clone());
         let tally = Arc::clone(&self.tally);
         let span = self.traces.begin("submit", self.traceparent.as_deref());
+        if let Some(span) = &span {
+            span.set("postrider.tenant", tenant.to_string());
+            span.set("postrider.recipients", request.recipients.len() as i64);
+        }
         let accepting = async move {
             let _permit = memory;
             let mut submission = tally.begin(&request);

@@ -7,10 +7,10 @@ use futures_util::future::join;
 use parking_lot::RwLock;
 use queue::{ClusterStatus, Publisher, Queue, SetupError};
 use runtime::{ServiceHealth, Shutdown};
+use telemetry::Gauge;
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
 
-use crate::metrics::QueueState;
 use crate::refusal::{Reason, Refusal};
 
 /// How often the nats-servers are checked. A reconnect also triggers a check.
@@ -174,7 +174,7 @@ pub(crate) async fn watch(
             changed = connections.changed() => if changed.is_err() { break },
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        check_queue(&queue, &readiness, &reporter.queue).await;
+        check_queue(&queue, &readiness, &reporter.storage_usage).await;
         reporter.report(readiness.get()).await;
     }
     reporter.report(State::Disconnected).await;
@@ -186,7 +186,7 @@ pub(crate) async fn watch(
 }
 
 /// Checks the nats-servers once, and recreates missing streams.
-async fn check_queue(queue: &Queue, readiness: &Readiness, state: &QueueState) {
+async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge) {
     if !queue.is_connected() {
         return readiness.disconnected();
     }
@@ -208,7 +208,7 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, state: &QueueState) {
         Err(error) => tracing::debug!(%error, "streams not listed"),
     }
     if let Ok(condition) = &checked {
-        state.set_usage(condition.fullness);
+        storage_usage.set([([], condition.fullness)]);
     }
     readiness.update(&checked);
 }
@@ -257,7 +257,7 @@ pub(crate) struct Reporter {
     /// The readiness check on the health port.
     pub(crate) operators: ServiceHealth,
     /// The metrics.
-    pub(crate) queue: QueueState,
+    pub(crate) storage_usage: Gauge,
 }
 
 impl Reporter {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use model::{Clock as _, SystemClock};
 use parking_lot::RwLock;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
@@ -13,8 +14,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, ServerConfig};
+use telemetry::Metrics;
 
 use crate::config::{Config, Tls};
+use crate::metrics::CERTIFICATE_VALIDITY;
 
 /// How often the files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -59,6 +62,24 @@ impl Certificate {
             .map(|name| name.as_bytes().to_vec())
             .collect();
         Ok(Arc::new(config))
+    }
+
+    /// Registers the gauge of the time until the first certificate of the current chain expires.
+    pub(crate) fn observe(self: &Arc<Self>, metrics: &Metrics) {
+        let this = Arc::clone(self);
+        metrics.observe(&CERTIFICATE_VALIDITY, move |validity| {
+            let current = this.current.read();
+            let chain = current
+                .cert
+                .iter()
+                .filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+            if let Some(end) = chain
+                .map(|(_, one)| one.validity().not_after.timestamp())
+                .min()
+            {
+                validity.set((end - SystemClock.now().as_second()) as f64, &[]);
+            }
+        });
     }
 
     /// Reloads the files whenever they change, forever. An unusable pair is ignored.

@@ -9,6 +9,7 @@ mod orders;
 mod overview;
 mod selection;
 mod top;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +72,7 @@ impl Operations for OperationsService {
             tenant,
         };
         let mut answer = query.answer(&found);
-        if self.may_count_removed_tenant(&caller, found.as_of) {
+        if self.may_count_removed_tenant(&caller, found.as_of, answer.total.as_ref()) {
             (answer.rows, answer.more_rows) = (Vec::new(), 0);
             answer.total = Some(TopRow::default());
         }
@@ -143,21 +144,26 @@ impl Operations for OperationsService {
         let caller = Caller::of(&request);
         let selected = request.into_inner().selection.unwrap_or_default();
         let selection = selection(&caller, selected)?;
-        let found = self.overview.current().await;
+        let found = self.overview.next().await;
         let found = found.map_err(|error| not_counted(&error))?;
         let resumed = self
             .orders
             .resume(&selection, caller.issuer(), found.providers())
             .await?;
-        let Some((order, due)) = resumed else {
+        let Some(order) = resumed else {
             let problem = "selection: there is no suspension of exactly this mail; `postrider suspend list` shows all \
                  suspensions";
             return Err(status(Code::NotFound, "NOT_SUSPENDED", problem));
         };
+        let mut others = self.orders.suspensions();
+        others.retain(|other| other.selection != order.selection);
+        let (due, still_suspended) = found.released(&order, &others);
         tracing::info!(by = order.by, selection = ?order.selection, due, "suspended mail resumed");
         Ok(Response::new(ResumeResponse {
             suspension: visible(order, &caller).map(|order| suspension(&order)),
             due,
+            still_suspended,
+            estimated: found.count.is_estimated,
         }))
     }
 
@@ -201,9 +207,16 @@ impl OperationsService {
         tenants.iter().all(|known| known.name == tenant.as_str())
     }
 
-    /// Whether the workers' numbers at `time` may include mail of a removed tenant that had the caller's name.
-    fn may_count_removed_tenant(&self, caller: &Caller, time: Timestamp) -> bool {
+    /// Whether the `total` at `time` may include mail of a removed tenant that had the caller's name.
+    fn may_count_removed_tenant(
+        &self,
+        caller: &Caller,
+        time: Timestamp,
+        total: Option<&TopRow>,
+    ) -> bool {
         let since = time.saturating_sub(TRAFFIC_AGE).unwrap_or(Timestamp::MIN);
+        let oldest = total.and_then(|total| api::timestamp_from_wire(total.oldest.as_ref()?));
+        let since = oldest.map_or(since, |oldest| oldest.min(since));
         let directory = &self.jobs.tenants.directory;
         matches!(caller, Caller::Tenant(own) if directory.was_removed_since(own, since))
     }

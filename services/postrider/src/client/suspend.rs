@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use api::json::to_json;
-use api::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest};
+use api::v1::{ListSuspensionsRequest, ResumeRequest, ResumeResponse, SuspendRequest};
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
 
@@ -134,10 +134,17 @@ pub async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
     };
     print(match args.output {
         Output::Json => to_json(&resumed)?.to_string(),
-        Output::Text => format!(
-            "resumed; {} can be sent now",
-            plural(resumed.due, "waiting message")
-        ),
+        Output::Text => resumed_line(&resumed),
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn resumed_line(resumed: &ResumeResponse) -> String {
+    let about = if resumed.estimated { "about " } else { "" };
+    let due = plural(resumed.due, "waiting message");
+    let line = format!("resumed; {about}{due} can be sent now");
+    match resumed.still_suspended {
+        0 => line,
+        held => format!("{line}; another suspension still holds back {about}{held}"),
+    }
 }

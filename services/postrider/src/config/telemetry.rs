@@ -3,7 +3,7 @@
 use runtime::{ConfigError, Faults, environment};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use telemetry::{Collector, Settings, Signal};
+use telemetry::{Collector, Protocol, Settings, Signal};
 
 use crate::serve::deps::process_name;
 
@@ -11,9 +11,12 @@ use crate::serve::deps::process_name;
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawTelemetry {
-    /// The address of the telemetry collector (OTLP over gRPC): "http://collector:4317". Empty: the value of
+    /// The address of the telemetry collector (OTLP): "http://collector:4317". Empty: the value of
     /// `OTEL_EXPORTER_OTLP_ENDPOINT`. If both are empty, nothing is sent. `/metrics` always works.
     pub otlp_endpoint: String,
+    /// "grpc", usually to port 4317, or "http/protobuf", usually to port 4318. Empty: the value of
+    /// `OTEL_EXPORTER_OTLP_PROTOCOL`, or else "grpc".
+    pub otlp_protocol: String,
     /// The signals to send: "metrics", "traces", "logs".
     pub otlp_signals: Vec<String>,
     /// The fraction of messages that are traced from the call to the last reply, from 0 to 1.
@@ -27,6 +30,7 @@ impl Default for RawTelemetry {
     fn default() -> Self {
         Self {
             otlp_endpoint: String::new(),
+            otlp_protocol: String::new(),
             otlp_signals: ["metrics", "traces"].map(String::from).into(),
             traced_share: 0.01,
             traced_for_clients: 10,
@@ -39,8 +43,8 @@ impl Default for RawTelemetry {
 pub struct Telemetry {
     /// The destination of telemetry.
     pub collector: Collector,
-    /// The signals to send.
-    pub signals: Vec<Signal>,
+    /// The signals to send, each with its protocol.
+    pub signals: Vec<(Signal, Protocol)>,
     /// The share of messages that are traced.
     pub traced_share: f64,
     /// The additional messages per second that are traced at a client's request.
@@ -51,6 +55,18 @@ impl TryFrom<RawTelemetry> for Telemetry {
     type Error = ConfigError;
 
     fn try_from(raw: RawTelemetry) -> Result<Self, ConfigError> {
+        Self::check(raw, &|name| {
+            environment(name).filter(|value| !value.is_empty())
+        })
+    }
+}
+
+/// Returns the value of an environment variable, unless it is empty.
+type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+impl Telemetry {
+    /// The configuration overrides the standard `variables`.
+    fn check(raw: RawTelemetry, variables: Variables<'_>) -> Result<Self, ConfigError> {
         let mut faults = Faults::new("telemetry");
         let is_url = |url: &str| url.starts_with("http://") || url.starts_with("https://");
         if !raw.otlp_endpoint.is_empty() && !is_url(&raw.otlp_endpoint) {
@@ -69,18 +85,31 @@ impl TryFrom<RawTelemetry> for Telemetry {
                 ),
             }
         }
+        let has_endpoint = |signal: &Signal| {
+            !raw.otlp_endpoint.is_empty() || standard(variables, *signal, "ENDPOINT").is_some()
+        };
+        let disabled = variables("OTEL_SDK_DISABLED");
+        let is_disabled = disabled.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        signals.retain(|signal| has_endpoint(signal) && !is_disabled);
+        let signals =
+            with_protocols(signals, &raw.otlp_protocol, variables).unwrap_or_else(|problem| {
+                faults.add("otlp_protocol", problem);
+                Vec::new()
+            });
         let right = "must be from 0 to 1: 0.01 is one message in a hundred";
         let traced_share = faults.within("traced_share", Some(raw.traced_share), 0.0..=1.0, right);
         faults.finish(traced_share.map(|traced_share| Self {
-            collector: collector(raw.otlp_endpoint),
+            collector: match raw.otlp_endpoint {
+                _ if signals.is_empty() => Collector::None,
+                url if url.is_empty() => Collector::FromEnvironment,
+                url => Collector::At(url),
+            },
             signals,
             traced_share,
             traced_for_clients: raw.traced_for_clients,
         }))
     }
-}
 
-impl Telemetry {
     /// The telemetry settings for `service`. `OTEL_SERVICE_NAME` overrides the name.
     pub fn settings(&self, service: &str) -> Settings {
         let named = environment("OTEL_SERVICE_NAME").filter(|name| !name.is_empty());
@@ -95,18 +124,37 @@ impl Telemetry {
     }
 }
 
-/// Chooses the collector. The configuration overrides the environment.
-fn collector(configured: String) -> Collector {
-    let is_set = |name| environment(name).is_some_and(|value| !value.is_empty());
-    let disabled = environment("OTEL_SDK_DISABLED");
-    if disabled.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-        return Collector::None;
-    }
-    match configured.is_empty() {
-        false => Collector::At(configured),
-        true if is_set("OTEL_EXPORTER_OTLP_ENDPOINT") => Collector::FromEnvironment,
-        true => Collector::None,
-    }
+/// The name and value of the exporter's variable for `setting`: that of `signal`, or else the general one.
+fn standard(variables: Variables<'_>, signal: Signal, setting: &str) -> Option<(String, String)> {
+    let own = format!("{}_", signal.name().to_uppercase());
+    let names = [own.as_str(), ""].map(|signal| format!("OTEL_EXPORTER_OTLP_{signal}{setting}"));
+    names
+        .into_iter()
+        .find_map(|name| variables(&name).map(|value| (name, value)))
+}
+
+/// Gives each signal the `configured` protocol, or else that of its variable. The error says which value is wrong.
+fn with_protocols(
+    signals: Vec<Signal>,
+    configured: &str,
+    variables: Variables<'_>,
+) -> Result<Vec<(Signal, Protocol)>, String> {
+    let parse = |name: &str| match name {
+        "" | "grpc" => Ok(Protocol::Grpc),
+        "http/protobuf" => Ok(Protocol::Http),
+        other => Err(format!(
+            "{other:?} is not one of \"grpc\" and \"http/protobuf\""
+        )),
+    };
+    let protocol = parse(configured)?;
+    let choose = |signal| match standard(variables, signal, "PROTOCOL") {
+        Some((name, value)) if configured.is_empty() => {
+            let protocol = parse(&value).map_err(|problem| format!("in {name}, {problem}"))?;
+            Ok((signal, protocol))
+        }
+        Some(_) | None => Ok((signal, protocol)),
+    };
+    signals.into_iter().map(choose).collect()
 }
 
 #[cfg(test)]
@@ -118,12 +166,52 @@ mod tests {
         let raw = RawTelemetry {
             otlp_endpoint: "collector:4317".into(),
             otlp_signals: vec!["metrics".into(), "spans".into()],
+            otlp_protocol: "http".into(),
             traced_share: 1.5,
             ..RawTelemetry::default()
         };
         let faults = Telemetry::try_from(raw).unwrap_err().to_string();
-        for key in ["otlp_endpoint", "otlp_signals[1]", "traced_share"] {
+        for key in [
+            "otlp_endpoint",
+            "otlp_protocol",
+            "otlp_signals[1]",
+            "traced_share",
+        ] {
             assert!(faults.contains(&format!("telemetry.{key}: ")), "{faults}");
         }
+    }
+
+    #[test]
+    fn the_standard_variables_choose_signals_and_protocols() {
+        let signals = |configured: &str, set: &[(&str, &str)]| {
+            let raw = RawTelemetry {
+                otlp_protocol: configured.into(),
+                ..RawTelemetry::default()
+            };
+            let variables = |name: &str| {
+                let name = name.strip_prefix("OTEL_EXPORTER_OTLP_")?;
+                let found = set.iter().find(|(set, _)| *set == name);
+                found.map(|(_, value)| (*value).to_owned())
+            };
+            Telemetry::check(raw, &variables).map(|checked| checked.signals)
+        };
+        let (endpoint, http) = (("ENDPOINT", "http://c"), ("PROTOCOL", "http/protobuf"));
+        let both = |metrics, traces| [(Signal::Metrics, metrics), (Signal::Traces, traces)];
+        let (grpc, mixed) = (
+            Protocol::Grpc,
+            [endpoint, http, ("TRACES_PROTOCOL", "grpc")],
+        );
+        assert_eq!(signals("", &[endpoint]).unwrap(), both(grpc, grpc));
+        assert_eq!(signals("", &mixed).unwrap(), both(Protocol::Http, grpc));
+        assert_eq!(signals("grpc", &mixed).unwrap(), both(grpc, grpc));
+        let only_traces = signals("", &[("TRACES_ENDPOINT", "http://c"), http]);
+        assert_eq!(only_traces.unwrap(), [(Signal::Traces, Protocol::Http)]);
+        let json = ("PROTOCOL", "http/json");
+        let refused = signals("", &[endpoint, json]).unwrap_err().to_string();
+        assert!(
+            refused.contains("in OTEL_EXPORTER_OTLP_PROTOCOL"),
+            "{refused}"
+        );
+        assert_eq!(signals("", &[json]).unwrap(), [], "nothing is sent");
     }
 }

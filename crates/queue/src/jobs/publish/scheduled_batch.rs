@@ -234,17 +234,6 @@ impl BatchIndex {
         self.jobs.extend(jobs.map(|job| (job, position)));
     }
 
-    /// The subjects of all indexes.
-    pub(crate) fn subjects(&self) -> impl Iterator<Item = &str> {
-        self.subjects.iter().map(|subject| &**subject)
-    }
-
-    /// Every job, with the subject of its index.
-    pub(crate) fn jobs(&self) -> impl Iterator<Item = (&str, JobId)> {
-        let jobs = self.jobs.iter();
-        jobs.map(|(job, position)| (&*self.subjects[*position as usize], *job))
-    }
-
     /// The subject of the last index that contains `job`.
     fn find(&self, job: JobId) -> Option<Arc<str>> {
         let end = self.jobs.partition_point(|(id, _)| *id <= job);
@@ -280,7 +269,7 @@ impl IndexCache {
 }
 
 /// Reads all batch indexes of a stream, page by page.
-pub(crate) async fn read_all(
+async fn read_all(
     jetstream: &jetstream::Context,
     stream: &str,
     indexes: &str,

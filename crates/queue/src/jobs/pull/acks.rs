@@ -20,7 +20,6 @@ use model::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use crate::Untaken;
 use crate::nats::connection::{Connection, Connections};
 
 /// How often acknowledgements are sent.
@@ -55,8 +54,6 @@ pub(crate) struct PulledStream {
     /// The highest known delivery count of the consumer.
     deliveries: AtomicU64,
     resets: AtomicU32,
-    /// The estimated number of undelivered jobs at the last pull.
-    untaken: AtomicU64,
     settled: Mutex<Vec<PendingAck>>,
 }
 
@@ -74,7 +71,6 @@ impl PulledStream {
             name: name.into(),
             deliveries: AtomicU64::default(),
             resets: AtomicU32::default(),
-            untaken: AtomicU64::default(),
             settled: Mutex::default(),
         }
     }
@@ -101,15 +97,6 @@ impl PulledStream {
     /// The number of consumer resets that this process has seen.
     pub(crate) fn resets(&self) -> u32 {
         self.resets.load(Ordering::Relaxed)
-    }
-
-    /// Sets the number of jobs that no worker has taken.
-    pub(crate) fn set_untaken(&self, jobs: u64) {
-        self.untaken.store(jobs, Ordering::Relaxed);
-    }
-
-    pub(crate) fn untaken(&self) -> u64 {
-        self.untaken.load(Ordering::Relaxed)
     }
 
     fn take_settled(&self) -> Vec<PendingAck> {
@@ -145,11 +132,6 @@ impl Acks {
         let stream = Arc::new(PulledStream::new(name));
         streams.insert(Arc::clone(&stream.name), Arc::clone(&stream));
         stream
-    }
-
-    /// A counter of the jobs that no worker has taken from the pulled streams.
-    pub(crate) fn untaken(&self) -> Untaken {
-        Untaken(Arc::clone(&self.streams))
     }
 
     /// Queues the acknowledgement of a message. `confirmation` fires if nats-server confirms it.

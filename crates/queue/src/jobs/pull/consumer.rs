@@ -7,7 +7,7 @@ use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind};
 use async_nats::jetstream::{self, ErrorCode};
 
-use crate::{Settings, Stage};
+use crate::{QueueError, Settings, Stage};
 
 /// The consumer's name in every stream.
 pub(crate) const WORKERS: &str = "workers";
@@ -46,6 +46,22 @@ pub(crate) async fn get_or_create(
     }
     create_or_update(jetstream, config, stream).await?;
     jetstream.get_consumer_from_stream(WORKERS, stream).await
+}
+
+/// The highest sequence of `stream` that a worker has pulled, and how many messages are in progress.
+pub(crate) async fn progress(
+    jetstream: &jetstream::Context,
+    stream: &str,
+) -> Result<(u64, u64), QueueError> {
+    let found: Result<PullConsumer, _> = jetstream.get_consumer_from_stream(WORKERS, stream).await;
+    match found {
+        Ok(consumer) => {
+            let info = consumer.cached_info();
+            Ok((info.delivered.stream_sequence, info.num_ack_pending as u64))
+        }
+        Err(error) if is_missing(&error) => Ok((0, 0)),
+        Err(error) => Err(QueueError::from_request(error)),
+    }
 }
 
 fn is_missing(error: &ConsumerError) -> bool {

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use super::acks::{Acks, Delivery, PulledStream};
 use super::job_lease::JobLease;
 use crate::nats::connection::{Connection, Connections, MAX_CLOCK_SKEW};
-use crate::{QueueError, Settings, Untaken};
+use crate::{QueueError, Settings};
 
 /// A lease is relied on only while more than 1/`MARGIN` of `ack_wait` is left.
 const MARGIN: u32 = 3;
@@ -140,11 +140,6 @@ impl JobLeases {
     /// The local state of the stream `name`.
     pub(crate) fn stream(&self, name: &str) -> Arc<PulledStream> {
         self.acks.stream(name)
-    }
-
-    /// The jobs that no worker has taken yet, in the streams that this worker pulls.
-    pub fn untaken(&self) -> Untaken {
-        self.acks.untaken()
     }
 
     /// The current connection. Waits for one, but not forever.

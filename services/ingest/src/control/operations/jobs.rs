@@ -102,6 +102,7 @@ impl Jobs {
                 .iter()
                 .map(|status| status.job_id.clone())
                 .collect(),
+            runnable: None,
         };
         ask(&self.queue, &question).await
     }

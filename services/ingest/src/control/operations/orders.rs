@@ -75,14 +75,13 @@ impl Orders {
         matches!(found, Ok(Ok(false)))
     }
 
-    /// Ends a suspension. Returns it with the number of messages that are now due, or `None` if
-    /// there is no such suspension.
+    /// Ends a suspension. Returns it, or `None` if there is no such suspension.
     pub(super) async fn resume(
         &self,
         selection: &Selection,
         caller: Issuer,
         providers: Providers,
-    ) -> Result<Option<(Arc<Order>, u64)>, Status> {
+    ) -> Result<Option<Arc<Order>>, Status> {
         let key = order_key(Action::Suspend, selection);
         let record = self.known.get(&key);
         let Some((revision, Ok(order))) = record.map(|record| (record.revision, record.value))
@@ -95,8 +94,8 @@ impl Orders {
         let removed = self.known.remove(&key, revision).await;
         removed.map_err(|error| not_changed(&error))?;
         let filter = JobFilter::all(selection, providers);
-        let due = self.hasten(filter, self.soon()).await?;
-        Ok(Some((order, due)))
+        self.hasten(filter, self.soon()).await?;
+        Ok(Some(order))
     }
 
     /// Cancels mail that was accepted before `order`, and returns the number of messages. One that

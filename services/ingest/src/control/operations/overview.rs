@@ -1,8 +1,7 @@
 //! Collects the waiting mail in the queue and the state of the workers.
 //!
-//! One task takes snapshots on demand, and all callers share the latest. A snapshot that took long,
-//! as with millions of schedules, stays fresh for longer. So watching uses at most a fifth of the
-//! queue's time.
+//! One task takes snapshots: regularly for the metrics, and on demand for callers, who share the latest. A snapshot
+//! that took long stays fresh for longer. So watching uses at most a fifth of the queue's time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,18 +9,23 @@ use std::time::Duration;
 
 use api::internal::{HeldJob, ProviderTraffic, Traffic, WorkerAnswer, WorkerQuestion};
 use api::v1::Limit;
-use model::{Clock, Domain, Provider, Selection, Timestamp};
+use model::{Domain, Provider, Selection, Timestamp};
 use prost::Message as _;
-use queue::{Publisher, Queue, QueueError, WaitingMail};
+use queue::{Census, Queue, QueueError, Scope};
+use telemetry::Metrics;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::orders::Providers;
+use super::orders::{Orders, Providers};
+use super::waiting::{Count, Group, Waiting, summarise};
+use crate::metrics::WaitingGauges;
 
 /// The minimum time for which a snapshot is fresh.
 const MIN_FRESH_TIME: Duration = Duration::from_secs(1);
 /// A snapshot stays fresh for this many times as long as it took to collect.
 const FRESH_FACTOR: u32 = 4;
+/// The time between snapshots while no caller needs one.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a caller waits for a new snapshot before it uses the last one.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum bytes of domain names in one query. A NATS message is limited to 1 MB.
@@ -42,8 +46,11 @@ pub(crate) struct Overview {
 /// Collects snapshots.
 struct Collector {
     queue: Queue,
-    publisher: Publisher,
-    clock: Arc<dyn Clock>,
+    census: Census<Group>,
+    /// [`Scope::All`] while no worker answers.
+    scope: Scope,
+    orders: Orders,
+    gauges: WaitingGauges,
 }
 
 /// The waiting mail and the state of the workers at one moment.
@@ -53,8 +60,7 @@ pub(super) struct Snapshot {
     /// `taken_at` as wall time.
     pub(super) as_of: Timestamp,
     pub(super) took: Duration,
-    /// The jobs in the queue by domain, including those that workers have pulled.
-    pub(super) waiting: HashMap<String, WaitingMail>,
+    pub(super) count: Count,
     pub(super) reports: WorkerReports,
 }
 
@@ -92,17 +98,20 @@ pub(super) async fn ask(
 }
 
 impl Overview {
-    /// Returns an empty overview, and the task that takes its snapshots on demand.
+    /// Returns an empty overview, and the task that takes its snapshots and updates `metrics`.
     pub(crate) fn follow(
         queue: &Queue,
-        clock: Arc<dyn Clock>,
+        orders: &Orders,
+        metrics: &Metrics,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (snapshots, last) = watch::channel(None);
         let wanted = Arc::new(Notify::new());
         let collector = Collector {
             queue: queue.clone(),
-            publisher: queue.publisher(),
-            clock,
+            census: queue.census(summarise),
+            scope: Scope::Unpulled,
+            orders: orders.clone(),
+            gauges: WaitingGauges::new(metrics),
         };
         let taking = take_snapshots(collector, Arc::clone(&wanted), snapshots);
         (Self { last, wanted }, taking)
@@ -129,61 +138,122 @@ impl Overview {
         };
         new.or(last.map(Ok)).unwrap_or_else(ending)
     }
+
+    /// Returns a snapshot that was begun after this call.
+    pub(super) async fn next(&self) -> Taken {
+        let asked = Instant::now();
+        loop {
+            let snapshot = self.current().await?;
+            let is_shutting_down = self.last.has_changed().is_err();
+            if snapshot.taken_at >= asked + snapshot.took || is_shutting_down {
+                return Ok(snapshot);
+            }
+            sleep(
+                snapshot
+                    .fresh_time()
+                    .saturating_sub(snapshot.taken_at.elapsed()),
+            )
+            .await;
+        }
+    }
 }
 
-/// Takes a snapshot whenever one is `wanted` and the last is too old.
+/// Takes a snapshot whenever one is `wanted` and the last is too old, and when the metrics are due.
 async fn take_snapshots(
-    collector: Collector,
+    mut collector: Collector,
     wanted: Arc<Notify>,
     snapshots: watch::Sender<Option<Taken>>,
 ) {
+    let mut metrics_due = Instant::now();
     loop {
-        wanted.notified().await;
+        let is_wanted = tokio::select! {
+            () = wanted.notified() => true,
+            () = sleep_until(metrics_due) => false,
+        };
         let is_fresh = |last: &Taken| last.as_ref().is_ok_and(|last| last.is_fresh());
-        if !snapshots.borrow().as_ref().is_some_and(is_fresh) {
-            let taken = collector.collect().await;
+        if is_wanted && snapshots.borrow().as_ref().is_some_and(is_fresh) {
+            continue;
+        }
+        let taken = collector.collect().await;
+        collector.publish(taken.as_ref().ok());
+        let fresh_time = taken.as_ref().map_or(Duration::ZERO, Snapshot::fresh_time);
+        metrics_due = Instant::now() + IDLE_INTERVAL.max(fresh_time);
+        // A caller must not get numbers from before its last submission, unless it is watching.
+        if is_wanted {
             snapshots.send_replace(Some(taken.map(Arc::new).map_err(Arc::new)));
         }
     }
 }
 
 impl Collector {
-    async fn collect(&self) -> Result<Snapshot, QueueError> {
+    /// Counts again if the first worker has appeared or the last has gone.
+    async fn collect(&mut self) -> Result<Snapshot, QueueError> {
+        let snapshot = self.collect_once().await?;
+        let scope = match snapshot.reports.workers {
+            0 => Scope::All,
+            _ => Scope::Unpulled,
+        };
+        match std::mem::replace(&mut self.scope, scope) == scope {
+            true => Ok(snapshot),
+            false => self.collect_once().await,
+        }
+    }
+
+    async fn collect_once(&mut self) -> Result<Snapshot, QueueError> {
         let began = Instant::now();
-        let waiting = self.publisher.waiting_by_domain().await?;
+        self.census.count(self.scope).await?;
+        let as_of = self.orders.clock.now();
+        let mut count = Count::of(&self.census, as_of);
         let question = WorkerQuestion {
             traffic: true,
-            domains: most_waited_for(&waiting),
+            domains: most_waited_for(&count.waiting),
             job_ids: Vec::new(),
+            runnable: Some(count.runnable),
         };
         let reports = ask(&self.queue, &question).await?;
-        let waiting = waiting.into_iter();
+        if self.scope == Scope::Unpulled {
+            count.add_held(&reports.traffic, as_of);
+            count.is_estimated |= reports.silent > 0;
+        }
         Ok(Snapshot {
             taken_at: Instant::now(),
-            as_of: self.clock.now(),
+            as_of,
             took: began.elapsed(),
-            waiting: waiting
-                .map(|(domain, waiting)| (domain.to_string(), waiting))
-                .collect(),
+            count,
             reports,
         })
+    }
+
+    fn publish(&self, snapshot: Option<&Snapshot>) {
+        let suspensions = self.orders.suspensions();
+        let count = |found: &Snapshot| (found.series(&suspensions), found.count.is_estimated);
+        self.gauges.set(snapshot.map(count));
     }
 }
 
 impl Snapshot {
     fn is_fresh(&self) -> bool {
-        self.taken_at.elapsed() < MIN_FRESH_TIME.max(self.took * FRESH_FACTOR)
+        self.taken_at.elapsed() < self.fresh_time()
+    }
+
+    fn fresh_time(&self) -> Duration {
+        MIN_FRESH_TIME.max(self.took * FRESH_FACTOR)
     }
 
     /// The provider of each domain, as far as the workers know.
     pub(super) fn providers(&self) -> Providers {
-        let known = self.reports.traffic.iter();
-        let known = known.filter(|row| !row.provider.is_empty());
-        let known = known.filter_map(|row| {
-            let domain: Domain = row.domain.parse().ok()?;
-            Some((domain, Provider::new(&row.provider)))
+        let known = self.provider_names().into_iter();
+        let known = known.filter_map(|(domain, provider)| {
+            Some((domain.parse::<Domain>().ok()?, Provider::new(provider)))
         });
         Providers(known.collect())
+    }
+
+    /// Like [`Self::providers`], as text.
+    pub(super) fn provider_names(&self) -> HashMap<&str, &str> {
+        let known = self.reports.traffic.iter();
+        let known = known.filter(|row| !row.provider.is_empty());
+        known.map(|row| (&*row.domain, &*row.provider)).collect()
     }
 
     /// A warning if `selection` names an unknown provider, or a domain without waiting mail.
@@ -197,17 +267,19 @@ impl Snapshot {
             ));
         }
         let domain = selection.domain.as_ref()?;
-        let is_waited_for = self.waiting.contains_key(domain.as_str());
-        (!is_waited_for).then(|| NO_MAIL.to_owned())
+        let mut waiting = self.count.waiting.iter();
+        let is_waited_for = waiting.any(|waiting| waiting.mail.domain == domain.as_str());
+        (!is_waited_for && !self.count.is_estimated).then(|| NO_MAIL.to_owned())
     }
 }
 
 /// The domains with the most waiting mail, as many as fit in one query.
-fn most_waited_for(waiting: &HashMap<Domain, WaitingMail>) -> Vec<String> {
-    let mut domains: Vec<(&Domain, u64)> = waiting
-        .iter()
-        .map(|(domain, waiting)| (domain, waiting.jobs))
-        .collect();
+fn most_waited_for(waiting: &[Waiting]) -> Vec<String> {
+    let mut domains: HashMap<&str, u64> = HashMap::new();
+    for Waiting { mail, jobs, .. } in waiting {
+        *domains.entry(&mail.domain).or_default() += jobs;
+    }
+    let mut domains: Vec<(&str, u64)> = domains.into_iter().collect();
     domains.sort_by_key(|(_, jobs)| std::cmp::Reverse(*jobs));
     let mut bytes = 0;
     let names = domains.into_iter().map(|(domain, _)| domain.to_string());
@@ -267,7 +339,7 @@ impl Snapshot {
             taken_at: Instant::now(),
             as_of: Timestamp::UNIX_EPOCH,
             took: Duration::ZERO,
-            waiting: HashMap::new(),
+            count: Count::default(),
             reports: WorkerReports {
                 workers,
                 ..WorkerReports::default()

@@ -1,14 +1,17 @@
 //! Computes the rows of `Top`. Has no I/O.
 
+mod series;
+
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::internal::{ProviderTraffic, Traffic};
 use api::v1::{Grouping, Limit, TopOrder, TopResponse, TopRow};
-use model::{Order, Selection, Tenant, Timestamp};
+use model::{Order, Tenant, Timestamp};
 
 use super::overview::{Snapshot, has_failed_last, refusal};
+use super::waiting::{State, Suspensions, Waiting};
 
 /// The parameters of a `Top` request.
 pub(super) struct TopQuery {
@@ -26,36 +29,49 @@ pub(super) struct TopQuery {
 #[derive(Clone, Copy, Default)]
 struct Sum<'a> {
     waiting: u64,
-    /// The scheduled part of `waiting`, as far as is known.
+    /// The part of `waiting` that waits for its `send_at` or for a retry.
     scheduled: u64,
+    /// The part of `waiting` that is suspended.
+    suspended: u64,
     oldest: Option<Timestamp>,
     sent: u64,
     deferred: u64,
     /// The provider with the most waiting mail, and its count.
     provider: Option<(&'a str, u64)>,
-    /// An order that may hold some of it back. If there are several, the first to end.
+    /// An order that holds some of it back. If there are several, the first to end.
     suspension: Option<&'a Arc<Order>>,
 }
 
 impl<'a> Sum<'a> {
-    /// The totals for a worker's `traffic`, with `scheduled` more jobs in the queue.
-    fn of(traffic: &'a Traffic, scheduled: u64, suspension: Option<&'a Arc<Order>>) -> Self {
-        let waiting = traffic.waiting + scheduled;
+    /// The totals of a worker's attempts.
+    fn of_traffic(traffic: &Traffic) -> Self {
         Self {
-            waiting,
-            scheduled,
-            oldest: traffic.oldest.as_ref().and_then(api::timestamp_from_wire),
             sent: traffic.sent,
             deferred: traffic.deferred,
-            provider: Some((traffic.provider.as_str(), waiting))
-                .filter(|(provider, _)| !provider.is_empty()),
+            ..Self::default()
+        }
+    }
+
+    /// The totals of `waiting`, which `suspension` holds back.
+    fn of_waiting(waiting: &Waiting, suspension: Option<&'a Arc<Order>>) -> Self {
+        Self {
+            waiting: waiting.jobs,
+            scheduled: if waiting.state == State::InLine {
+                0
+            } else {
+                waiting.jobs
+            },
+            suspended: suspension.map_or(0, |_| waiting.jobs),
+            oldest: Some(waiting.oldest),
             suspension,
+            ..Self::default()
         }
     }
 
     fn add(&mut self, other: &Sum<'a>) {
         self.waiting += other.waiting;
         self.scheduled += other.scheduled;
+        self.suspended += other.suspended;
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
         self.sent += other.sent;
         self.deferred += other.deferred;
@@ -69,20 +85,7 @@ impl<'a> Sum<'a> {
 
 impl TopQuery {
     pub(super) fn answer(&self, snapshot: &Snapshot) -> TopResponse {
-        let sums = match self.by {
-            Grouping::Tenant => self.by_tenant(snapshot),
-            Grouping::Domain => self.by_domain(snapshot),
-            Grouping::Unspecified | Grouping::Provider => {
-                let mut providers = HashMap::new();
-                for (domain, sum) in self.by_domain(snapshot) {
-                    let name = sum.provider.map_or(domain, |(provider, _)| provider);
-                    let provider: &mut Sum<'_> = providers.entry(name).or_default();
-                    provider.add(&sum);
-                }
-                providers
-            }
-        };
-        let rows = sums.into_iter();
+        let rows = self.sums(snapshot).into_iter();
         let rows = rows.filter(|(name, _)| name.contains(&self.filter));
         let mut rows: Vec<TopRow> = rows
             .map(|(name, sum)| self.row(snapshot, name, &sum))
@@ -99,70 +102,55 @@ impl TopQuery {
             silent_workers: snapshot.reports.silent as u32,
             suspensions: Vec::new(),
             as_of: Some(api::timestamp_to_wire(snapshot.as_of)),
-            // The queue counts only by domain, not by tenant.
-            only_seen: self.tenant.is_some() || self.by == Grouping::Tenant,
+            only_seen: false,
+            estimated: snapshot.count.is_estimated,
         }
     }
 
-    fn by_domain<'a>(&'a self, snapshot: &'a Snapshot) -> HashMap<&'a str, Sum<'a>> {
-        let mut domains: HashMap<&str, Sum<'_>> = HashMap::new();
-        let rescheduled = rescheduled(snapshot);
-        for traffic in &snapshot.reports.traffic {
+    /// The totals of each row, by its name.
+    fn sums<'a>(&'a self, snapshot: &'a Snapshot) -> HashMap<&'a str, Sum<'a>> {
+        let providers = snapshot.provider_names();
+        let provider_of = |domain: &str| providers.get(domain).copied().unwrap_or_default();
+        let suspensions = Suspensions::new(&self.suspensions);
+        let traffic = snapshot.reports.traffic.iter();
+        let traffic = traffic.map(|row| (&*row.tenant, &*row.domain, Sum::of_traffic(row)));
+        let waiting = snapshot.count.waiting.iter().map(|waiting| {
+            let mail = &waiting.mail;
+            let suspension = suspensions.of(mail, provider_of(&mail.domain));
+            (
+                &*mail.tenant,
+                &*mail.domain,
+                Sum::of_waiting(waiting, suspension),
+            )
+        });
+        let mut parts: HashMap<(&str, &str), Sum<'_>> = HashMap::new();
+        for (tenant, domain, sum) in traffic.chain(waiting) {
+            let provider = provider_of(domain);
+            let name = match self.by {
+                Grouping::Tenant => tenant,
+                Grouping::Unspecified | Grouping::Provider if !provider.is_empty() => provider,
+                Grouping::Unspecified | Grouping::Provider | Grouping::Domain => domain,
+            };
             let is_wanted = self
                 .tenant
                 .as_ref()
-                .is_none_or(|own| own.as_str() == traffic.tenant);
-            // A row without a tenant only names the domain's provider.
-            if !is_wanted && !traffic.tenant.is_empty() {
-                continue;
-            }
-            let scheduled = match self.tenant {
-                Some(_) => scheduled(snapshot, &rescheduled, traffic),
-                // The queue's own count is added below.
-                None => 0,
-            };
-            let sum = domains.entry(&traffic.domain).or_default();
-            sum.add(&Sum::of(traffic, scheduled, self.may_suspend(traffic)));
-        }
-        if self.tenant.is_none() {
-            for (domain, waiting) in &snapshot.waiting {
-                let sum = domains.entry(domain).or_default();
-                sum.waiting = sum.waiting.max(waiting.jobs);
-                sum.scheduled = waiting.scheduled;
-                sum.oldest = sum.oldest.into_iter().chain(waiting.oldest).min();
+                .is_none_or(|own| own.as_str() == tenant);
+            if is_wanted && sum.waiting + sum.sent + sum.deferred > 0 {
+                parts.entry((name, provider)).or_default().add(&sum);
             }
         }
-        for sum in domains.values_mut() {
-            if let Some((_, waiting)) = &mut sum.provider {
-                *waiting = sum.waiting;
-            }
+        let mut rows: HashMap<&str, Sum<'_>> = HashMap::new();
+        for ((name, provider), mut part) in parts {
+            part.provider = Some((provider, part.waiting)).filter(|_| !provider.is_empty());
+            rows.entry(name).or_default().add(&part);
         }
-        domains.retain(|_, sum| sum.waiting + sum.sent + sum.deferred > 0);
-        domains
-    }
-
-    fn by_tenant<'a>(&'a self, snapshot: &'a Snapshot) -> HashMap<&'a str, Sum<'a>> {
-        let mut tenants: HashMap<&str, Sum<'_>> = HashMap::new();
-        let rescheduled = rescheduled(snapshot);
-        let traffic = snapshot
-            .reports
-            .traffic
-            .iter()
-            .filter(|traffic| !traffic.tenant.is_empty());
-        let is_wanted = |name: &str| self.tenant.as_ref().is_none_or(|own| own.as_str() == name);
-        for traffic in traffic.filter(|traffic| is_wanted(&traffic.tenant)) {
-            let sum = tenants.entry(&traffic.tenant).or_default();
-            let scheduled = scheduled(snapshot, &rescheduled, traffic);
-            sum.add(&Sum::of(traffic, scheduled, self.may_suspend(traffic)));
-        }
-        tenants
+        rows
     }
 
     fn row(&self, snapshot: &Snapshot, name: &str, sum: &Sum<'_>) -> TopRow {
         let provider = sum
             .provider
             .and_then(|(name, _)| snapshot.reports.providers.get(name));
-        let provider_name = sum.provider.map(|(provider, _)| provider);
         let judged = match self.by {
             // A tenant's totals include other providers, so they say nothing about this one.
             Grouping::Tenant => Sum {
@@ -172,8 +160,8 @@ impl TopQuery {
             },
             Grouping::Domain | Grouping::Provider | Grouping::Unspecified => *sum,
         };
-        let (limit, detail) = match self.suspended(name, provider_name) {
-            Some(order) if sum.waiting > 0 => (Limit::Suspended, order.reason.clone()),
+        let (limit, detail) = match sum.suspension {
+            Some(order) if sum.suspended > sum.waiting / 2 => (Limit::Suspended, reason(order)),
             Some(_) | None => limit(snapshot, &judged, provider),
         };
         let is_own = self.tenant.is_some();
@@ -201,40 +189,6 @@ impl TopQuery {
         }
     }
 
-    /// The order that suspends all mail of the row `name`, whose provider is `provider`.
-    fn suspended(&self, name: &str, provider: Option<&str>) -> Option<&Arc<Order>> {
-        let nothing = Selection::default();
-        let of_provider = provider.map(|provider| Selection {
-            provider: Some(model::Provider::new(provider)),
-            ..nothing.clone()
-        });
-        let of_row = match self.by {
-            Grouping::Tenant => Selection {
-                tenant: name.parse().ok(),
-                ..nothing
-            },
-            Grouping::Domain | Grouping::Provider | Grouping::Unspecified => Selection {
-                domain: name.parse().ok(),
-                ..nothing
-            },
-        };
-        let is_whole = |order: &&Arc<Order>| {
-            let selection = Some(&order.selection);
-            selection == Some(&of_row)
-                || self.by != Grouping::Tenant && selection == of_provider.as_ref()
-        };
-        self.suspensions.iter().find(is_whole)
-    }
-
-    /// The order that may suspend some of `traffic`. If there are several, the first to end.
-    fn may_suspend(&self, traffic: &Traffic) -> Option<&Arc<Order>> {
-        if traffic.waiting + traffic.scheduled == 0 {
-            return None;
-        }
-        let mut suspensions = self.suspensions.iter();
-        suspensions.find(|order| may_select(&order.selection, traffic))
-    }
-
     fn sort(&self, rows: &mut [TopRow]) {
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         match self.order {
@@ -253,36 +207,6 @@ impl TopQuery {
     }
 }
 
-/// Whether `selection` may match some of `traffic`. Workers do not report campaigns.
-fn may_select(selection: &Selection, traffic: &Traffic) -> bool {
-    let (tenant, domain) = (selection.tenant.as_ref(), selection.domain.as_ref());
-    let provider = selection.provider.as_ref();
-    tenant.is_none_or(|tenant| tenant.as_str() == traffic.tenant)
-        && domain.is_none_or(|domain| domain.as_str() == traffic.domain)
-        && provider.is_none_or(|provider| provider.as_str() == traffic.provider)
-}
-
-/// The number of messages that workers have scheduled, by domain.
-fn rescheduled(snapshot: &Snapshot) -> HashMap<&str, u64> {
-    let mut domains: HashMap<&str, u64> = HashMap::new();
-    for traffic in &snapshot.reports.traffic {
-        *domains.entry(&traffic.domain).or_default() += traffic.scheduled;
-    }
-    domains
-}
-
-/// Estimates how much of `traffic` is still scheduled. Jobs that an operator made due early have
-/// left the queue, and their tenant is unknown. So the rest is divided among the tenants, rounded
-/// up.
-fn scheduled(snapshot: &Snapshot, rescheduled: &HashMap<&str, u64>, traffic: &Traffic) -> u64 {
-    let in_queue = snapshot.waiting.get(&traffic.domain);
-    let in_queue = in_queue.map_or(0, |waiting| waiting.scheduled);
-    match rescheduled.get(traffic.domain.as_str()) {
-        Some(of_all) if *of_all > in_queue => (traffic.scheduled * in_queue).div_ceil(*of_all),
-        Some(_) | None => traffic.scheduled,
-    }
-}
-
 /// The limit on the mail of a row, most of which goes to `provider`.
 fn limit(
     snapshot: &Snapshot,
@@ -292,11 +216,9 @@ fn limit(
     if sum.waiting == 0 {
         return (Limit::Unspecified, String::new());
     }
-    let nothing = match (sum.scheduled > sum.waiting / 2, sum.suspension) {
-        // Suspended mail is scheduled too, for the end of its suspension.
-        (true, Some(order)) => (Limit::Suspended, reason(order)),
-        (true, None) => (Limit::Time, String::new()),
-        (false, _) => (Limit::Unspecified, String::new()),
+    let nothing = match sum.scheduled > sum.waiting / 2 {
+        true => (Limit::Time, String::new()),
+        false => (Limit::Unspecified, String::new()),
     };
     if snapshot.reports.workers + snapshot.reports.silent == 0 {
         return (Limit::NoWorker, String::new());

@@ -22,16 +22,17 @@ pub(super) fn text(
     if answer.more_rows > 0 {
         page.text(&format!("and {} more", answer.more_rows));
     }
-    if answer.only_seen {
-        page.text("WAITING counts the mail that workers have seen since they started. More may be in the queue.");
+    if answer.estimated {
+        page.text("WAITING and OLDEST are estimates. Rows with little mail may be missing.");
     }
     page
 }
 
 fn headline(page: &mut Page, answer: &TopResponse, now: Timestamp) {
     let total = answer.total.clone().unwrap_or_default();
+    let about = if answer.estimated { "about " } else { "" };
     page.text(&format!(
-        "{} waiting, {} sent and {} deferred in the last minute, workers: {}",
+        "{about}{} waiting, {} sent and {} deferred in the last minute, workers: {}",
         total.waiting, total.sent, total.deferred, answer.workers
     ));
     let counted_at = answer.as_of.as_ref().and_then(api::timestamp_from_wire);

@@ -1,27 +1,68 @@
 //! The numbers and the limit of each row.
 
-use queue::WaitingMail;
+use model::{Class, Selection};
 
 use super::*;
 use crate::control::operations::overview::WorkerReports;
+use crate::control::operations::waiting::{Count, Mail};
 
-fn traffic(tenant: &str, domain: &str, provider: &str, numbers: [u64; 3]) -> Traffic {
-    let [waiting, sent, deferred] = numbers;
+fn traffic(tenant: &str, domain: &str, provider: &str, [sent, deferred]: [u64; 2]) -> Traffic {
     Traffic {
         tenant: tenant.into(),
         domain: domain.into(),
         provider: provider.into(),
-        waiting,
         sent,
         deferred,
         ..Traffic::default()
     }
 }
 
+fn waiting(tenant: &str, domain: &str, campaign: &str, state: State, jobs: u64) -> Waiting {
+    Waiting {
+        mail: Mail {
+            tenant: tenant.into(),
+            domain: domain.into(),
+            campaign: campaign.into(),
+            class: Class::Bulk,
+        },
+        state,
+        jobs,
+        oldest: Timestamp::from_second(-(jobs as i64)).unwrap(),
+    }
+}
+
+fn suspension(selection: Selection) -> Arc<Order> {
+    Arc::new(Order {
+        action: model::Action::Suspend,
+        selection,
+        at: Timestamp::UNIX_EPOCH,
+        until: Timestamp::MAX,
+        issuer: model::Issuer::Administrator,
+        by: "ann".into(),
+        reason: "TSS04".into(),
+    })
+}
+
+fn of_campaign(tenant: &str, campaign: &str) -> Arc<Order> {
+    suspension(Selection {
+        tenant: tenant.parse().ok(),
+        campaign: Some(campaign.into()),
+        ..Selection::default()
+    })
+}
+
+fn of_google() -> Arc<Order> {
+    suspension(Selection {
+        provider: Some(model::Provider::new("google")),
+        ..Selection::default()
+    })
+}
+
 fn provider(name: &str, limit: Limit, failed_at: i64, failure: &str) -> ProviderTraffic {
     let at = |seconds| (seconds > 0).then_some(prost_types::Timestamp { seconds, nanos: 0 });
     ProviderTraffic {
         provider: name.into(),
+        label: name.into(),
         limit: limit.into(),
         detail: "detail".into(),
         delivered_at: at(10),
@@ -34,20 +75,13 @@ fn provider(name: &str, limit: Limit, failed_at: i64, failure: &str) -> Provider
 
 /// gmail is at its rate, outlook refuses, and nothing is known of a.example.
 fn snapshot() -> Snapshot {
-    let waiting = [
-        ("gmail.com", 900),
-        ("googlemail.com", 50),
-        ("outlook.com", 7),
-        ("a.example", 1),
+    let waiting = vec![
+        waiting("acme", "gmail.com", "spring", State::InLine, 880),
+        waiting("globex", "gmail.com", "spring", State::InLine, 20),
+        waiting("acme", "googlemail.com", "", State::InLine, 50),
+        waiting("acme", "outlook.com", "spring", State::Deferred, 7),
+        waiting("acme", "a.example", "spring", State::Scheduled, 1),
     ];
-    let waiting = waiting.map(|(domain, jobs)| {
-        let waiting = WaitingMail {
-            jobs,
-            scheduled: jobs,
-            oldest: None,
-        };
-        (domain.to_owned(), waiting)
-    });
     let providers = [
         provider("google", Limit::Rate, 0, ""),
         provider(
@@ -58,13 +92,16 @@ fn snapshot() -> Snapshot {
         ),
     ];
     Snapshot {
-        waiting: waiting.into(),
+        count: Count {
+            waiting,
+            ..Count::default()
+        },
         reports: WorkerReports {
             traffic: vec![
-                traffic("acme", "gmail.com", "google", [100, 60, 1]),
-                traffic("globex", "gmail.com", "google", [20, 3, 0]),
-                traffic("", "googlemail.com", "google", [0; 3]),
-                traffic("acme", "outlook.com", "microsoft", [0, 1, 9]),
+                traffic("acme", "gmail.com", "google", [60, 1]),
+                traffic("globex", "gmail.com", "google", [3, 0]),
+                traffic("", "googlemail.com", "google", [0; 2]),
+                traffic("acme", "outlook.com", "microsoft", [1, 9]),
             ],
             providers: providers
                 .map(|provider| (provider.provider.clone(), provider))
@@ -97,10 +134,10 @@ fn rows(found: &Snapshot, by: Grouping, tenant: Option<&str>) -> Vec<String> {
 #[test]
 fn a_tenants_row_names_the_limit_of_the_provider_that_most_of_it_waits_for() {
     let mut found = snapshot();
-    let refused = traffic("acme", "outlook.com", "microsoft", [1, 0, 500]);
+    let refused = traffic("acme", "outlook.com", "microsoft", [0, 500]);
     found.reports.traffic.push(refused);
     let expected = [
-        "acme [101, 61, 510] RATE detail",
+        "acme [938, 61, 510] RATE detail",
         "globex [20, 3, 0] RATE detail",
     ];
     assert_eq!(rows(&found, Grouping::Tenant, None), expected);
@@ -120,37 +157,14 @@ fn a_providers_row_has_all_its_domains_and_its_limit() {
 fn a_tenant_sees_only_its_own_mail() {
     let found = snapshot();
     let of_acme = [
-        "gmail.com [100, 60, 1] RATE detail",
-        "outlook.com [0, 1, 9] UNSPECIFIED ",
+        "gmail.com [880, 60, 1] RATE detail",
+        "googlemail.com [50, 0, 0] RATE detail",
+        "outlook.com [7, 1, 9] PROVIDER ",
+        "a.example [1, 0, 0] TIME ",
     ];
     assert_eq!(rows(&found, Grouping::Domain, Some("acme")), of_acme);
     let of_globex = ["globex [20, 3, 0] RATE detail"];
     assert_eq!(rows(&found, Grouping::Tenant, Some("globex")), of_globex);
-}
-
-#[test]
-fn a_tenants_waiting_count_excludes_other_tenants_mail() {
-    let mut found = snapshot();
-    let rescheduled = |tenant, scheduled| Traffic {
-        scheduled,
-        ..traffic(tenant, "a.example", "", [0; 3])
-    };
-    let reports = [rescheduled("acme", 30), rescheduled("globex", 10)];
-    found.reports.traffic.extend(reports);
-    let mut waits = |scheduled| {
-        let waiting = WaitingMail {
-            jobs: scheduled,
-            scheduled,
-            oldest: None,
-        };
-        found.waiting.insert("a.example".into(), waiting);
-        let rows = rows(&found, Grouping::Domain, Some("globex"));
-        rows.into_iter().find(|row| row.starts_with("a.example"))
-    };
-    assert_eq!(waits(40).unwrap(), "a.example [10, 0, 0] TIME ");
-    assert_eq!(waits(20).unwrap(), "a.example [5, 0, 0] TIME ");
-    assert_eq!(waits(1).unwrap(), "a.example [1, 0, 0] TIME ");
-    assert_eq!(waits(0), None);
 }
 
 #[test]
@@ -164,7 +178,7 @@ fn refusals_are_named_before_our_own_limits() {
         "google [950, 63, 1] CIRCUIT_BREAKER connect to mx: refused"
     );
     let nobody = Snapshot {
-        waiting: found.waiting,
+        count: found.count,
         ..Snapshot::of_workers(0)
     };
     assert_eq!(
@@ -174,62 +188,54 @@ fn refusals_are_named_before_our_own_limits() {
 }
 
 #[test]
-fn a_row_is_suspended_where_all_of_its_mail_is() {
-    let order = |selection| Order {
-        action: model::Action::Suspend,
-        selection,
-        at: Timestamp::UNIX_EPOCH,
-        until: Timestamp::MAX,
-        issuer: model::Issuer::Administrator,
-        by: "ann".into(),
-        reason: "TSS04".into(),
-    };
-    let of_google = Selection {
-        provider: Some(model::Provider::new("google")),
-        ..Selection::default()
-    };
-    let of_acme = Selection {
-        tenant: "acme".parse().ok(),
-        ..of_google.clone()
-    };
-    let first_row = |found: &Snapshot, filter: &str, selection, by| {
+fn a_row_is_suspended_if_most_of_its_mail_is() {
+    let first_row = |order, by| {
         let wanted = TopQuery {
             by,
             order: TopOrder::Waiting,
             tenant: None,
-            filter: filter.to_owned(),
+            filter: String::new(),
             rows: 1,
-            suspensions: vec![Arc::new(order(selection))],
+            suspensions: vec![order],
         };
-        wanted.answer(found).rows.swap_remove(0)
-    };
-    let limits = |selection, by| first_row(&snapshot(), "", selection, by).limit();
-    assert_eq!(
-        limits(of_google.clone(), Grouping::Provider),
-        Limit::Suspended
-    );
-    assert_eq!(limits(of_google, Grouping::Domain), Limit::Suspended);
-    assert_eq!(
-        limits(of_acme, Grouping::Provider),
-        Limit::Rate,
-        "a part of it"
-    );
-
-    let mut found = snapshot();
-    found.reports.traffic.push(Traffic {
-        scheduled: 1,
-        ..traffic("acme", "a.example", "", [0; 3])
-    });
-    let campaign_of = |tenant: &str| Selection {
-        tenant: tenant.parse().ok(),
-        campaign: Some("spring".into()),
-        ..Selection::default()
-    };
-    let planned = |tenant| {
-        let row = first_row(&found, "a.example", campaign_of(tenant), Grouping::Domain);
+        let row = wanted.answer(&snapshot()).rows.swap_remove(0);
         (row.limit(), row.detail)
     };
-    let perhaps = (Limit::Suspended, "campaign spring: TSS04".to_owned());
-    assert_eq!(planned("acme"), perhaps);
-    assert_eq!(planned("globex").0, Limit::Time, "it has no mail there");
+    for by in [Grouping::Provider, Grouping::Domain, Grouping::Tenant] {
+        assert_eq!(
+            first_row(of_google(), by),
+            (Limit::Suspended, "TSS04".into())
+        );
+    }
+    let limit = |tenant, campaign| first_row(of_campaign(tenant, campaign), Grouping::Provider);
+    assert_eq!(
+        limit("acme", "spring"),
+        (Limit::Suspended, "campaign spring: TSS04".into())
+    );
+    assert_eq!(limit("globex", "spring").0, Limit::Rate, "a small part");
+    assert_eq!(limit("acme", "autumn").0, Limit::Rate, "another campaign");
+}
+
+#[test]
+fn each_job_has_one_reason_in_the_metrics() {
+    let series = snapshot().series(&[of_campaign("globex", "spring")]);
+    let lines = series
+        .iter()
+        .map(|(labels, (jobs, oldest))| format!("{} {jobs} {oldest:?}", labels.join(" ")));
+    let expected = [
+        "google bulk rate 930 880s",
+        "google bulk suspended 20 20s",
+        "microsoft bulk deferred 7 7s",
+        "other bulk queued 0 0ns",
+        "other transactional queued 0 0ns",
+        "unknown bulk scheduled 1 1s",
+    ];
+    assert_eq!(lines.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn resuming_releases_only_mail_that_nothing_else_holds_back() {
+    let spring = of_campaign("acme", "spring");
+    assert_eq!(snapshot().released(&spring, &[]), (887, 0));
+    assert_eq!(snapshot().released(&spring, &[of_google()]), (7, 880));
 }

@@ -1,0 +1,186 @@
+//! The census of one stream of jobs.
+
+use std::collections::HashMap;
+
+use async_nats::jetstream::stream::State;
+use model::Class;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::sample::Sample;
+use super::{Place, Reader, Scope, Summary, is_schedule};
+use crate::jobs::pull::consumer;
+use crate::nats::browse::{PageSize, browse};
+use crate::nats::recreated::creation_time;
+use crate::{Lane, QueueError, Stage};
+
+/// A stream with more messages is sampled. nats-server lists up to 100,000 subjects in one answer.
+const MAX_MESSAGES: u64 = 80_000;
+/// A stream with more bytes is sampled.
+const MAX_BYTES: u64 = 256 << 20;
+/// Small, because submissions use the same connection.
+const PAGE_SIZE: PageSize = PageSize {
+    messages: 500,
+    bytes: 1 << 20,
+};
+
+/// What is known about the jobs of a stream.
+#[derive(Debug)]
+pub(super) struct JobStream<G> {
+    name: String,
+    stage: Stage,
+    /// The place of its jobs that are ready and not pulled.
+    ready: Place,
+    created_at: i64,
+    /// The highest sequence that a worker has pulled.
+    pulled: u64,
+    /// Ready and due jobs up to this sequence are not counted.
+    floor: u64,
+    /// `summaries` covers the messages up to this sequence.
+    read_to: u64,
+    /// In the order of their sequences.
+    summaries: Vec<Summary<G>>,
+    /// Stands in for `summaries` while they do not cover the stream.
+    sample: Option<Sample<G>>,
+}
+
+impl<G> JobStream<G> {
+    pub(super) fn new(lane: &Lane, class: Class, stage: Stage) -> Self {
+        Self {
+            name: lane.stream(class, stage),
+            stage,
+            ready: lane.owner().map_or(Place::SharedLane, |_| Place::OwnLane),
+            created_at: 0,
+            pulled: 0,
+            floor: 0,
+            read_to: 0,
+            summaries: Vec::new(),
+            sample: None,
+        }
+    }
+
+    pub(super) async fn count(
+        &mut self,
+        reader: &Reader<G>,
+        scope: Scope,
+    ) -> Result<(), QueueError> {
+        let stream = reader.jetstream.get_stream(&self.name).await;
+        let stream = stream.map_err(QueueError::from_request)?;
+        let (info, mut state) = (stream.cached_info(), stream.cached_info().state.clone());
+        if state.messages == 0 {
+            self.forget();
+            return Ok(());
+        }
+        let (pulled, in_progress) = consumer::progress(&reader.jetstream, &self.name).await?;
+        let floor = if scope == Scope::All { 0 } else { pulled };
+        if floor < self.floor || creation_time(info) != self.created_at {
+            self.forget();
+        }
+        (self.created_at, self.pulled, self.floor) = (creation_time(info), pulled, floor);
+        if self.stage == Stage::Ready && floor > 0 {
+            // Workers keep up with a healthy stream, so nothing of it is read.
+            if floor >= state.last_sequence {
+                self.forget();
+                return Ok(());
+            }
+            state.first_sequence = state.first_sequence.max(floor + 1);
+            state.messages = state.messages.saturating_sub(in_progress).max(1);
+        }
+        if state.messages > MAX_MESSAGES || state.bytes > MAX_BYTES {
+            (self.read_to, self.summaries) = (0, Vec::new());
+        } else if self.catch_up(reader, &state).await? {
+            self.sample = None;
+            return Ok(());
+        }
+        if !self.sample.as_mut().is_some_and(|old| old.rescale(&state)) {
+            self.sample = Some(Sample::take(reader, &self.name, &state, floor).await?);
+        }
+        Ok(())
+    }
+
+    /// Reads the new messages, and drops those that have left. Returns `false` if the budget ends first.
+    async fn catch_up(&mut self, reader: &Reader<G>, state: &State) -> Result<bool, QueueError> {
+        let listing = Listing::of(reader, &self.name).await?;
+        self.read_to = self.read_to.max(state.first_sequence.saturating_sub(1));
+        while self.read_to < listing.last_seq && reader.has_budget() {
+            let from = self.read_to + 1;
+            let (page, next) = browse(&reader.jetstream, &self.name, ">", from, PAGE_SIZE).await?;
+            // A later message is not in the listing, and belongs to the next count.
+            for message in page.iter().filter(|one| one.sequence <= listing.last_seq) {
+                let summary = reader.summary(message, self.floor);
+                let groups = summary.as_ref().map_or(0, |summary| summary.groups.len());
+                reader.spend(message.payload.len(), groups);
+                self.summaries.extend(summary);
+            }
+            self.read_to = listing.last_seq.min(next.unwrap_or(u64::MAX) - 1);
+        }
+        self.drop_departed(listing.subjects);
+        Ok(self.read_to >= listing.last_seq)
+    }
+
+    /// Keeps the newest messages of each subject, as many as `listed`. A schedule has its own subject, and the other
+    /// messages leave in order.
+    fn drop_departed(&mut self, mut listed: HashMap<String, u64>) {
+        self.summaries.reverse();
+        self.summaries.retain(|summary| {
+            let is_counted = is_schedule(&summary.subject) || summary.sequence > self.floor;
+            let left = listed.get_mut(&summary.subject);
+            let left = left.filter(|left| is_counted && **left > 0);
+            left.map(|left| *left -= 1).is_some()
+        });
+        self.summaries.reverse();
+    }
+
+    fn forget(&mut self) {
+        (self.read_to, self.summaries, self.sample) = (0, Vec::new(), None);
+    }
+
+    pub(super) fn groups(&self) -> impl Iterator<Item = (&G, Place, f64)> {
+        let (summaries, scale) = match &self.sample {
+            Some(sample) => (&sample.summaries, sample.scale),
+            None => (&self.summaries, 1.0),
+        };
+        summaries.iter().flat_map(move |summary| {
+            let place = if is_schedule(&summary.subject) {
+                Place::Schedule
+            } else if summary.sequence <= self.pulled && self.floor == 0 {
+                Place::Pulled
+            } else {
+                self.ready
+            };
+            let groups = summary.groups.iter();
+            groups.map(move |group| (group, place, summary.weight * scale))
+        })
+    }
+
+    /// The number of groups that it remembers, besides a sample.
+    pub(super) fn remembered(&self) -> usize {
+        self.summaries.iter().map(|one| one.groups.len()).sum()
+    }
+
+    pub(super) fn is_sampled(&self) -> bool {
+        self.sample.is_some()
+    }
+}
+
+/// The number of messages on each subject, and the last sequence at that moment.
+#[derive(Deserialize)]
+struct Listing {
+    last_seq: u64,
+    #[serde(default)]
+    subjects: HashMap<String, u64>,
+}
+
+impl Listing {
+    /// The client library would request a second page, and nats-server would sort all subjects again.
+    async fn of<G>(reader: &Reader<G>, stream: &str) -> Result<Self, QueueError> {
+        #[derive(Deserialize)]
+        struct Info {
+            state: Listing,
+        }
+        let request = json!({ "subjects_filter": ">" });
+        let to = format!("STREAM.INFO.{stream}");
+        let info: Result<Info, _> = reader.jetstream.request(to, &request).await;
+        Ok(info.map_err(QueueError::from_request)?.state)
+    }
+}

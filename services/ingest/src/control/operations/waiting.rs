@@ -1,0 +1,205 @@
+//! The one count of waiting mail, for `top`, `resume`, the metrics and the autoscaler (ADR 55).
+//!
+//! The queue's census has the jobs that no worker has pulled, and the workers report the others. Has no I/O.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use api::internal::{Job, Traffic};
+use bytes::Bytes;
+use model::{Class, Order, Timestamp};
+use prost::Message as _;
+use queue::{Census, Place};
+
+/// All waiting mail at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Count {
+    pub(super) waiting: Vec<Waiting>,
+    /// The ready jobs that any free worker could pull.
+    pub(super) runnable: u64,
+    pub(super) is_estimated: bool,
+}
+
+/// Jobs that wait in the same way.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    pub(super) mail: Mail,
+    pub(super) state: State,
+    pub(super) jobs: u64,
+    /// When the oldest was accepted, or its `send_at` if that has passed.
+    pub(super) oldest: Timestamp,
+}
+
+/// What operators select mail by.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Mail {
+    pub(super) tenant: String,
+    pub(super) domain: String,
+    /// Empty for jobs in a worker: a suspended one returns to the queue within seconds.
+    pub(super) campaign: String,
+    pub(super) class: Class,
+}
+
+/// What a job waits for, apart from suspensions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum State {
+    /// Its `send_at`.
+    Scheduled,
+    /// Its next attempt, after one that failed.
+    Deferred,
+    /// Its turn: in a lane, in a worker, or postponed because the provider cannot take it yet.
+    InLine,
+}
+
+/// Jobs of one NATS message that are alike.
+#[derive(Debug)]
+pub(super) struct Group {
+    mail: Mail,
+    was_attempted: bool,
+    send_at: Option<Timestamp>,
+    jobs: u32,
+    accepted_at: Timestamp,
+}
+
+/// Groups the encoded jobs of one message. Also counts a job that only a newer build can send.
+pub(super) fn summarise(jobs: Vec<Bytes>) -> Vec<Group> {
+    let mut groups: Vec<Group> = Vec::new();
+    for job in jobs.into_iter().filter_map(|job| Job::decode(job).ok()) {
+        let new = Group {
+            was_attempted: job.attempt > 0,
+            send_at: time(job.send_at),
+            jobs: 1,
+            accepted_at: time(job.accepted_at).unwrap_or(Timestamp::MAX),
+            mail: Mail {
+                class: class(job.class),
+                tenant: job.tenant,
+                domain: job.destination,
+                campaign: job.campaign,
+            },
+        };
+        match groups.iter_mut().find(|group| group.is_like(&new)) {
+            Some(group) => {
+                group.jobs += 1;
+                group.accepted_at = group.accepted_at.min(new.accepted_at);
+            }
+            None => groups.push(new),
+        }
+    }
+    groups
+}
+
+impl Group {
+    fn is_like(&self, other: &Self) -> bool {
+        (&self.mail, self.was_attempted, self.send_at)
+            == (&other.mail, other.was_attempted, other.send_at)
+    }
+
+    /// Its state, and since when it waits.
+    fn state(&self, place: Place, now: Timestamp) -> (State, Timestamp) {
+        let since = self
+            .send_at
+            .unwrap_or(self.accepted_at)
+            .max(self.accepted_at);
+        if self.send_at.is_some_and(|send_at| send_at > now) {
+            (State::Scheduled, self.accepted_at)
+        } else if self.was_attempted && place == Place::Schedule {
+            (State::Deferred, since)
+        } else {
+            (State::InLine, since)
+        }
+    }
+}
+
+impl Count {
+    /// The jobs in `census`.
+    pub(super) fn of(census: &Census<Group>, now: Timestamp) -> Self {
+        let mut sums: HashMap<(&Mail, State), (f64, Timestamp)> = HashMap::new();
+        let (mut runnable, mut is_estimated) = (0.0, census.is_estimated());
+        for (group, place, weight) in census.groups() {
+            let (jobs, (state, since)) = (f64::from(group.jobs) * weight, group.state(place, now));
+            let (sum, oldest) = sums.entry((&group.mail, state)).or_insert((0.0, since));
+            (*sum, *oldest) = (*sum + jobs, since.min(*oldest));
+            match place {
+                Place::SharedLane => runnable += jobs,
+                // Some jobs of the message may have ended.
+                Place::Pulled => is_estimated |= group.jobs > 1,
+                Place::Schedule | Place::OwnLane => {}
+            }
+        }
+        let waiting = sums
+            .into_iter()
+            .map(|((mail, state), (jobs, oldest))| Waiting {
+                mail: mail.clone(),
+                state,
+                jobs: jobs.round() as u64,
+                oldest,
+            });
+        Self {
+            waiting: waiting.collect(),
+            runnable: runnable.round() as u64,
+            is_estimated,
+        }
+    }
+
+    /// Adds the jobs that workers have in progress.
+    pub(super) fn add_held(&mut self, traffic: &[Traffic], now: Timestamp) {
+        for row in traffic {
+            self.waiting.extend(row.held.iter().map(|held| Waiting {
+                mail: Mail {
+                    tenant: row.tenant.clone(),
+                    domain: row.domain.clone(),
+                    campaign: String::new(),
+                    class: class(held.class),
+                },
+                state: State::InLine,
+                jobs: held.jobs,
+                oldest: time(held.oldest).unwrap_or(now),
+            }));
+        }
+    }
+}
+
+/// Suspensions by tenant, campaign, domain and provider. An empty part selects all mail.
+///
+/// Each tenant may have a thousand, so mail is looked up and not compared with each.
+pub(super) struct Suspensions<'a>(HashMap<[&'a str; 4], &'a Arc<Order>>);
+
+impl<'a> Suspensions<'a> {
+    pub(super) fn new(orders: &'a [Arc<Order>]) -> Self {
+        let index = orders.iter().map(|order| {
+            let of = &order.selection;
+            let parts = [
+                of.tenant.as_ref().map(|tenant| tenant.as_str()),
+                of.campaign.as_deref(),
+                of.domain.as_ref().map(|domain| domain.as_str()),
+                of.provider.as_ref().map(|provider| provider.as_str()),
+            ];
+            (parts.map(Option::unwrap_or_default), order)
+        });
+        Self(index.collect())
+    }
+
+    /// The suspension that holds `mail` back longest. `provider` is empty if it is not known.
+    pub(super) fn of(&self, mail: &'a Mail, provider: &'a str) -> Option<&'a Arc<Order>> {
+        let parts = [&*mail.tenant, &*mail.campaign, &*mail.domain, provider];
+        let subsets = (1..16).map(|set: u8| {
+            std::array::from_fn(|part| {
+                if set >> part & 1 == 1 {
+                    parts[part]
+                } else {
+                    ""
+                }
+            })
+        });
+        let selecting = subsets.filter_map(|parts: [&str; 4]| self.0.get(&parts).copied());
+        selecting.max_by_key(|order| order.until)
+    }
+}
+
+fn class(wire: i32) -> Class {
+    api::class_from_wire(wire).unwrap_or(Class::Transactional)
+}
+
+fn time(wire: Option<prost_types::Timestamp>) -> Option<Timestamp> {
+    api::timestamp_from_wire(&wire?)
+}
