@@ -110,6 +110,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   limits/other_mail_overtakes_a_queued_campaign \
   limits/postponed_jobs_return_in_time \
   operate/top_answers_at_once \
+  operate/waiting_mail_is_counted \
   send/outbound_smtp_smuggling_fails \
   smtp_in/a_slow_smtp_client_delays_no_other \
   smtp_in/inbound_smtp_smuggling_fails \
@@ -138,11 +139,12 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
 
-observe-test: tools ## Run every dashboard query and alert against a real Prometheus
+observe-test: tools ## Compare the dashboards with the ledger, and test the alerts, in a real Prometheus
 	@deploy/tools.sh observe
 	cargo test --locked --package tests --features observe --test observe -- --nocapture
 
-collector-test: tools ## Send a trace through a real OpenTelemetry Collector (needs Go)
+collector-test: tools ## Send metrics and traces through a real OpenTelemetry Collector, by gRPC and HTTP (needs Go)
+	@deploy/tools.sh observe
 	@deploy/tools.sh collector
 	cargo test --locked --package tests --features observe --test observe -- --ignored --nocapture a_real_collector
 

@@ -94,7 +94,7 @@ fuzz() {
 }
 
 collector() {
-    if [ -x "$tools/otelcol" ]; then return; fi
+    if [ "$tools/otelcol" -nt deploy/collector.yaml ]; then return; fi
     has go || fail "install Go: it is needed to build the collector"
     GOBIN=$PWD/$tools go install "go.opentelemetry.io/collector/cmd/builder@$COLLECTOR_VERSION"
     "$tools/builder" --config deploy/collector.yaml

@@ -155,6 +155,7 @@ gateway:
 # For the Prometheus Operator, and for Grafana with its sidecar.
 monitoring:
   otlpEndpoint: ""       # an OpenTelemetry Collector for metrics and traces, such as http://collector.monitoring:4317. It needs no operator
+  otlpProtocol: ""       # grpc, the default, or http/protobuf, usually to port 4318
   podMonitor: false
   rules: false           # alerts, each with a page in docs/runbooks
   dashboards: false

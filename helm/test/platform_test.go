@@ -178,6 +178,16 @@ func TestNotesGiveTheCapacityOfRedis(t *testing.T) {
 	}
 }
 
+func TestOTLPOverHTTP(t *testing.T) {
+	result := mustRender(t, trial+"monitoring: { otlpEndpoint: 'http://collector:4318', otlpProtocol: http/protobuf }")
+	for _, deployment := range all[*apps.Deployment](result) {
+		environment, err := (&pod{name: "one"}).environment(deployment.Spec.Template.Spec.Containers[0])
+		if !slices.Contains(environment, "OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf") {
+			t.Errorf("%s has no protocol: %v, %v", deployment.Name, environment, err)
+		}
+	}
+}
+
 func TestOneValueTurnsOnOTLP(t *testing.T) {
 	result := mustRender(t, trial+"monitoring: { otlpEndpoint: 'http://collector:4317' }")
 	for _, deployment := range all[*apps.Deployment](result) {

@@ -6,15 +6,12 @@ use anyhow::ensure;
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
 use delivery::config::{RawProvider, RawProviderLimits};
-use mailsim::config::RawDownWindow;
 use postrider::local::Service;
 use tests::{Cluster, PATIENCE, Setup, bulk, letter, limited, provider, submit_all};
 use tokio::time::{Instant, interval};
 
 /// The services that Prometheus scrapes.
 pub(crate) const SERVICES: [&str; 4] = ["ingest", "worker-1", "worker-2", "feedback"];
-/// Between two of the rounds in which mail is submitted.
-const ROUND: Duration = Duration::from_millis(500);
 const PROVIDERS: [&str; 5] = ["gmail", "outlook", "yahoo", "limited", "strict"];
 /// Special recipients, each with the number of rounds between its messages.
 const MAILBOXES: [(&str, usize); 7] = [
@@ -27,28 +24,21 @@ const MAILBOXES: [(&str, usize); 7] = [
     ("latebounce", 13),
 ];
 
-/// Starts two tenants, two workers with their own addresses, and providers of which one is down for
-/// a while, one has a low limit, one is held to a limit of ours, and one distrusts us.
+/// Starts two tenants, two workers with their own addresses, and providers of which one has a low limit, one is held to a limit of ours, and one distrusts us.
 pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
-    let down = RawDownWindow {
-        from: "30s".into(),
-        until: "60s".into(),
-    };
     let setup = Setup::new(program).tenant("globex").configured(|config| {
         config.delivery.providers = vec![
             named("gmail"),
             named("outlook"),
             named("yahoo"),
-            limited("limited", 2),
+            limited("limited", 1),
         ];
+        config.delivery.retry_delays = vec!["5s".into(), "1h".into()];
         config.mailsim.providers = vec![
             provider("gmail"),
+            provider("outlook"),
             mailsim::config::RawProvider {
-                down: vec![down],
-                ..provider("outlook")
-            },
-            mailsim::config::RawProvider {
-                rate_limit: Some("2/s".into()),
+                rate_limit: Some("1/s".into()),
                 ..provider("yahoo")
             },
             provider("limited"),
@@ -79,17 +69,25 @@ fn named(name: &str) -> RawProvider {
     }
 }
 
-/// Submits mail of all kinds for `time`.
-pub(crate) async fn send_for(cluster: &Cluster, time: Duration) -> anyhow::Result<()> {
+/// Submits mail of all kinds for `time`, with `pause` between rounds. Returns the recipients that were accepted.
+pub(crate) async fn send_for(
+    cluster: &Cluster,
+    time: Duration,
+    pause: Duration,
+) -> anyhow::Result<Vec<String>> {
+    let mut accepted = Vec::new();
     let tenants = [cluster.api(0)?, cluster.api(1)?];
-    let (until, mut rounds) = (Instant::now() + time, interval(ROUND));
+    let (until, mut rounds) = (Instant::now() + time, interval(pause));
     for round in 0.. {
         rounds.tick().await;
         if Instant::now() >= until {
             break;
         }
         for (api, from) in tenants.iter().zip(["acme.example", "globex.example"]) {
-            submit_all(api, letters(from, round), drop).await?;
+            submit_all(api, letters(from, round), |answer| {
+                accepted.extend(answer.recipients.into_iter().map(|one| one.recipient))
+            })
+            .await?;
             let empty = SubmitRequest {
                 content: None,
                 ..letter("ann@gmail.example")
@@ -98,7 +96,7 @@ pub(crate) async fn send_for(cluster: &Cluster, time: Duration) -> anyhow::Resul
             ensure!(refused.is_err(), "a message without content was accepted");
         }
     }
-    Ok(())
+    Ok(accepted)
 }
 
 /// A tenant's mail of one round.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use serde_json::Value;
-use xtask::observe::{Dashboard, PAGE, Panel, Place};
+use xtask::observe::{Dashboard, Form, PAGE, Panel, Place};
 
 use crate::prometheus::Series;
 
@@ -72,7 +72,7 @@ fn panel(shown: &Shown<'_>, place: Place, range: (f64, f64)) -> String {
             drawn,
             "<text x=\"{x}\" y=\"{y}\" text-anchor=\"middle\" fill=\"#888\">No data</text>"
         );
-    } else if shown.panel.is_number {
+    } else if shown.panel.form == Form::Number {
         let value = lines[0].points.last().map_or(0.0, |(_, value)| *value);
         let (x, y) = (width / 2.0, height / 2.0 + 20.0);
         let _ = writeln!(

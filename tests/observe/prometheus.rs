@@ -1,15 +1,19 @@
-//! A real Prometheus, which scrapes the services of a cluster every second.
+//! A real Prometheus, which is scraped and queried at the intervals that Grafana assumes.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use postrider::local::{Child, free_port};
+use postrider::local::Child;
 use serde_json::{Value, json};
 use tests::{Cluster, PATIENCE, eventually, get};
 use tokio::process::Command;
+use xtask::observe::MIN_STEP;
 
-/// The range over which panels count.
-const RANGE: &str = "15s";
+use crate::demo::SERVICES;
+
+/// The scrape interval of a data source in Grafana, unless somebody changes it.
+const SCRAPE_INTERVAL: &str = "15s";
 const STOP: Duration = Duration::from_secs(10);
 
 pub(crate) struct Prometheus {
@@ -25,25 +29,33 @@ pub(crate) struct Series {
 }
 
 impl Prometheus {
-    pub(crate) async fn start(cluster: &Cluster, services: &[&str]) -> anyhow::Result<Self> {
-        let targets = services
-            .iter()
-            .map(|service| cluster.health_address(service));
-        let targets: Vec<String> = targets.collect::<anyhow::Result<_>>()?;
-        let config = json!({
-            "global": {"scrape_interval": "1s"},
-            "scrape_configs": [{"job_name": "postrider", "static_configs": [{"targets": targets}]}],
-        });
-        let file = cluster.file("prometheus.yaml");
+    /// Starts it at `listen`. It scrapes each cluster as the job of that name, and accepts remote writes.
+    pub(crate) async fn start(
+        dir: &Path,
+        listen: String,
+        clusters: &[(&str, &Cluster)],
+    ) -> anyhow::Result<Self> {
+        let mut jobs = Vec::new();
+        for (job, cluster) in clusters {
+            let targets = SERVICES.iter().map(|name| cluster.health_address(name));
+            let targets: Vec<String> = targets.collect::<anyhow::Result<_>>()?;
+            jobs.push(json!({"job_name": job, "static_configs": [{"targets": targets}]}));
+        }
+        let config =
+            json!({"global": {"scrape_interval": SCRAPE_INTERVAL}, "scrape_configs": jobs});
+        let file = dir.join("prometheus.yaml");
         // JSON is YAML.
         std::fs::write(&file, config.to_string()).context("write its configuration")?;
-        let (listen, data) = (free_port()?.to_string(), cluster.file("prometheus"));
         let mut command = Command::new("prometheus");
         command
             .arg(format!("--config.file={}", file.display()))
-            .arg(format!("--storage.tsdb.path={}", data.display()))
-            .arg(format!("--web.listen-address={listen}"));
-        let child = Child::start("prometheus", &mut command, &cluster.file("prometheus.txt"))?;
+            .arg(format!(
+                "--storage.tsdb.path={}",
+                dir.join("data").display()
+            ))
+            .arg(format!("--web.listen-address={listen}"))
+            .arg("--web.enable-remote-write-receiver");
+        let child = Child::start("prometheus", &mut command, &dir.join("prometheus.txt"))?;
         eventually("prometheus is ready", PATIENCE, async || {
             let asked = get(&listen, "/-/ready").await;
             Ok(asked.ok().filter(|(status, _)| *status == 200).map(drop))
@@ -52,9 +64,10 @@ impl Prometheus {
         Ok(Self { listen, child })
     }
 
-    /// The result of a dashboard's query between two times, at one-second steps.
+    /// The result of a dashboard's query for the installation `job` between two times, at five-second steps.
     pub(crate) async fn between(
         &self,
+        job: &str,
         query: &str,
         (from, until): (f64, f64),
     ) -> anyhow::Result<Vec<Series>> {
@@ -63,8 +76,8 @@ impl Prometheus {
         let question = question
             .append_pair("start", &from)
             .append_pair("end", &until)
-            .append_pair("step", "1")
-            .append_pair("query", &filled_in(query))
+            .append_pair("step", "5")
+            .append_pair("query", &filled_in(query, job))
             .finish();
         let (status, answer) =
             get(&self.listen, &format!("/api/v1/query_range?{question}")).await?;
@@ -79,12 +92,11 @@ impl Prometheus {
     }
 }
 
-/// The query for this installation, with "all" selected in the other menus.
-fn filled_in(query: &str) -> String {
-    let query = query.replace("$__rate_interval", RANGE);
-    let query = query
-        .replace("$__range", "1h")
-        .replace("${job}", "postrider");
+/// The query for the installation `job`, with "all" selected in the other menus.
+fn filled_in(query: &str, job: &str) -> String {
+    // Grafana takes four times a query's minimum step.
+    let query = query.replace("$__rate_interval", &MIN_STEP.replace('1', "4"));
+    let query = query.replace("$__range", "3h").replace("${job}", job);
     let variables = ["$provider", "$source", "$tenant"];
     variables
         .iter()

@@ -16,7 +16,7 @@ use telemetry::Metric;
 
 pub use self::dashboards::dashboards;
 pub use self::grafana::{Dashboard, PAGE, Place};
-pub use self::panel::Panel;
+pub use self::panel::{Form, MIN_STEP, Panel};
 
 /// The alert rules for Prometheus.
 pub const RULES: &str = "deploy/prometheus/postrider.rules.yaml";

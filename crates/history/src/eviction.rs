@@ -13,9 +13,11 @@ impl History {
     /// The bytes that Redis uses, and its limit: `maxmemory`, or else the memory of its machine. The limit is `None`
     /// if Redis reports neither.
     pub async fn memory(&self) -> Result<(u64, Option<u64>), HistoryError> {
-        let mut ask = redis::pipe();
-        ask.cmd("INFO").arg("memory");
-        let (memory,): (InfoDict,) = self.inner.link.run(&ask).await?;
+        let memory: InfoDict = self
+            .inner
+            .link
+            .probe(redis::cmd("INFO").arg("memory"))
+            .await?;
         let bytes = |field| memory.get::<u64>(field).filter(|bytes| *bytes > 0);
         let limit = bytes("maxmemory").or(bytes("total_system_memory"));
         Ok((bytes("used_memory").unwrap_or_default(), limit))

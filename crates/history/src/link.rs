@@ -87,6 +87,18 @@ impl Link {
         }
     }
 
+    /// Sends `command` over a connection of its own. A failure is not logged, and does not affect other calls.
+    pub(crate) async fn probe<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, HistoryError> {
+        let dialled = self
+            .client
+            .get_multiplexed_async_connection_with_config(&self.config);
+        let mut redis = dialled.await.map_err(HistoryError::Failed)?;
+        command
+            .query_async(&mut redis)
+            .await
+            .map_err(HistoryError::Failed)
+    }
+
     /// Queues `command` until Redis answers again. Its reply is ignored.
     pub(crate) fn write_later(&self, command: Cmd) {
         self.pending_writes.keep(command);

@@ -18,12 +18,13 @@ use tracing_subscriber::{Layer, Registry};
 use crate::log_escaping::{EscapedFields, EscapedJson};
 
 /// Libraries that log passwords, API keys or mail below the level INFO, or might do so after an update.
-const SENSITIVE_TARGETS: [&str; 7] = [
+const SENSITIVE_TARGETS: [&str; 8] = [
     "async_nats",
     "h2",
     "hyper",
     "hyper_util",
     "redis",
+    "reqwest",
     "tonic",
     "tower",
 ];

@@ -202,6 +202,7 @@ pub(crate) async fn flush(
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt as _;
     use tokio::time::Instant;
 
     use super::*;
@@ -250,6 +251,21 @@ mod tests {
         }
         let grown = resident().saturating_sub(before);
         assert!(grown < MAX_GROWTH, "{grown} octets for {SPANS} spans");
+    }
+
+    #[tokio::test]
+    async fn over_http_a_signal_has_its_own_path() {
+        let collector = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let telemetry = Telemetry::start(Settings {
+            collector: Collector::At(format!("http://{}/otlp/", collector.local_addr().unwrap())),
+            signals: vec![(Signal::Metrics, Protocol::Http)],
+            ..Settings::default()
+        });
+        telemetry.unwrap().end().await;
+        let (mut exporter, _) = collector.accept().await.unwrap();
+        let mut request = *b"POST /otlp/v1/metrics ";
+        exporter.read_exact(&mut request).await.unwrap();
+        assert_eq!(&request, b"POST /otlp/v1/metrics ");
     }
 
     /// The resident memory of this process, in bytes.

@@ -175,4 +175,8 @@ volumeMounts:
 - name: OTEL_EXPORTER_OTLP_ENDPOINT
   value: {{ quote . }}
 {{- end }}
+{{- with .Values.monitoring.otlpProtocol }}
+- name: OTEL_EXPORTER_OTLP_PROTOCOL
+  value: {{ quote . }}
+{{- end }}
 {{- end -}}

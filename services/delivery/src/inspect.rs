@@ -87,7 +87,7 @@ impl Inspection {
             survey.add_site(&site, limit(&self.sites, &site));
         }
         self.duplicates
-            .inspect(|mail, class, since| survey.add_job(mail, class, since));
+            .inspect(|mail, wait| survey.add_job(mail, wait));
         for (key, counts) in self.traffic.last_minute() {
             survey.add_counts(key, counts);
         }

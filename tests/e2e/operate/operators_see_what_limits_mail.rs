@@ -91,13 +91,15 @@ async fn unpulled_mail_is_shown_separately() -> anyhow::Result<()> {
     let letters = (0..10 * WINDOW).map(|number| bulk(&format!("customer{number}@slow.example")));
     submit_all(&cluster.api(0)?, letters, drop).await?;
     eventually("a worker would help", PATIENCE, async || {
+        // This makes ingest count at once.
+        row(&cluster.verbs()?, "slow").await?;
         Ok((runnable(&cluster).await? > 0).then_some(()))
     })
     .await?;
     cluster.finish().await
 }
 
-/// The number of jobs in the worker's lanes that it has not pulled.
+/// The number of ready jobs that the worker has not pulled.
 async fn runnable(cluster: &Cluster) -> anyhow::Result<u64> {
     let (_, metrics) = cluster.ask_health("worker-1", "/metrics").await?;
     let line = metrics.lines().find_map(|line| line.strip_prefix(RUNNABLE));

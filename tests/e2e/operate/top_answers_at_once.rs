@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::v1::{Grouping, TopRequest, TopResponse};
 use rustix::process::Signal;
-use tests::{Api, Cluster, PATIENCE, Setup, sized};
+use tests::{Api, Cluster, PATIENCE, Setup, eventually, sized};
 use tokio::time::{Instant, sleep};
 
 use crate::PROGRAM;
@@ -30,6 +30,13 @@ async fn top_answers_at_once() -> anyhow::Result<()> {
     plan(&cluster, mails, domains).await?;
 
     let (api, mut longest) = (cluster.admin()?, Duration::ZERO);
+    // A large backlog is estimated until ingest has read it.
+    eventually("the count is exact", PATIENCE, async || {
+        let (answer, took) = top(&api, Grouping::Domain).await?;
+        longest = longest.max(took);
+        Ok((!answer.estimated).then_some(()))
+    })
+    .await?;
     for round in 0..ROUNDS {
         for by in [Grouping::Domain, Grouping::Provider, Grouping::Tenant] {
             let (answer, took) = top(&api, by).await?;

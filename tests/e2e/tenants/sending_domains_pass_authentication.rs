@@ -149,6 +149,11 @@ async fn a_lost_record_is_reported(
     let checked = domain(acme, "verify", "json").await?;
     assert_eq!(checked.code, Some(1), "{checked:?}");
     assert_eq!(checked.json()?["state"], "degraded");
+    eventually("the metric shows the domain", PATIENCE, async || {
+        let degraded = cluster.metric("ingest", "postrider_ingest_domains_degraded", &["acme"]);
+        Ok(degraded.await?.filter(|domains| *domains == 1.0))
+    })
+    .await?;
     let results = judged(cluster, acme, "later@gmail.example").await?;
     assert_eq!([&results.dkim, &results.spf], ["pass"; 2], "{results:?}");
     let sender = arrived(cluster, "later@gmail.example").await?.sender;

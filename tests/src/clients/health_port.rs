@@ -22,6 +22,23 @@ impl Cluster {
     pub async fn ask_health(&self, name: &str, path: &str) -> anyhow::Result<(u16, String)> {
         get(&self.health_address(name)?, path).await
     }
+
+    /// The sum of the series of `metric` in the service `name` that have all `labels`, such as `class="bulk"`. `None`
+    /// if there is no such series.
+    pub async fn metric(
+        &self,
+        name: &str,
+        metric: &str,
+        labels: &[&str],
+    ) -> anyhow::Result<Option<f64>> {
+        let (_, text) = self.ask_health(name, "/metrics").await?;
+        let series = text.lines().filter_map(|line| line.strip_prefix(metric));
+        let series = series.filter(|rest| {
+            rest.starts_with(['{', ' ']) && labels.iter().all(|label| rest.contains(label))
+        });
+        let values = series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok());
+        Ok(values.reduce(|sum, value| sum + value))
+    }
 }
 
 /// What an HTTP server answers at `path`: status and text.

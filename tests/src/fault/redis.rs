@@ -14,6 +14,11 @@ pub async fn flush_all(url: &str) -> anyhow::Result<()> {
     order(url, "FLUSHALL").await
 }
 
+/// Limits the memory of the redis-server at `url` to `max` bytes.
+pub async fn limit_memory(url: &str, max: u64) -> anyhow::Result<()> {
+    order(url, &format!("CONFIG SET maxmemory {max}")).await
+}
+
 /// Makes the redis-server at `url` drop keys once it holds more than `most`.
 pub async fn evict_above(url: &str, most: &str) -> anyhow::Result<()> {
     order(url, &format!("CONFIG SET maxmemory {most}")).await?;

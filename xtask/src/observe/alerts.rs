@@ -1,13 +1,14 @@
 //! The alerts, with the text of their runbooks.
 
+mod capacity;
 mod processes;
 
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, SOURCE_OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
-use ingest::metrics::{MISSING_COPIES, QUEUE_OLDEST, QUEUE_USAGE, RECIPIENTS};
+use ingest::metrics::{MISSING_COPIES, QUEUE_USAGE, RECIPIENTS, WAITING_OLDEST};
 use telemetry::Metric;
 
-use super::query::{ENDED, of};
+use super::query::{ENDED, ON_REQUEST, of};
 use super::rules::{Alert, Severity};
 
 /// Every alert, the most urgent first.
@@ -18,7 +19,13 @@ pub(crate) fn alerts() -> Vec<Alert> {
         processes::no_metrics(),
         nothing_delivered(),
         mail_is_stuck(),
+        capacity::events_are_lost(),
         storage_fills(),
+        capacity::stream_fills(),
+        capacity::redis_fills(),
+        capacity::reader_lags(),
+        capacity::certificate_expires(),
+        capacity::domain_is_degraded(),
         processes::process_is_down(),
         processes::no_feedback(),
         provider_defers(),
@@ -80,30 +87,32 @@ fn nothing_delivered() -> Alert {
 }
 
 fn mail_is_stuck() -> Alert {
-    let urgent = of(&QUEUE_OLDEST).only("class", "transactional");
+    let urgent = of(&WAITING_OLDEST)
+        .only("class", "transactional")
+        .except("reason", ON_REQUEST);
+    let labels = "provider=\"google\",class=\"transactional\",reason=\"rate\"";
     Alert {
         name: "PostriderMailIsStuck",
-        query: format!("{} > 600", urgent.max(&[])),
-        after: "5m",
+        query: format!("{} > 600", urgent.max(&["provider", "reason"])),
+        after: "2m",
         severity: Severity::Critical,
-        summary: "Transactional mail has been ready for over 10 minutes, but is not sent",
-        meaning: "Urgent mail is late, such as receipts and password resets. This alert sees only jobs that are ready \
-             to be sent. It does not fire for mail that is deferred, suspended or postponed by a provider's limit: \
-             `postrider top` shows that mail.",
+        summary: "Transactional mail to {{ $labels.provider }} has waited for over 10 minutes: {{ $labels.reason }}",
+        meaning: "Urgent mail is late, such as receipts and password resets: it has not had its first attempt. The alert \
+             does not fire for mail that is scheduled, suspended, or deferred by the recipient's server.",
         look: &[
-            "`postrider top --sort oldest` names the provider whose mail waits longest, and what limits it.",
-            "Dashboard Queue and brokers: does the number of ready jobs grow? Then mail arrives faster than workers send it.",
-            "Dashboard Providers: does one provider defer mail, or answer slowly? Then look at its replies.",
+            "The label `reason` says what the mail waits for ([the reasons](../observe.md#what-waits-and-why)).",
+            "`postrider top --sort oldest` shows the value of the limit, or the provider's reply.",
+            "`postrider top --by tenant`: does one tenant send a campaign as transactional mail?",
         ],
         act: &[
-            "If mail for all providers waits, start more workers.",
-            "If mail for one provider waits, its limits may be too low (`delivery.providers`), or the provider defers \
-             our mail.",
+            "`rate`, `connections`: raise the provider's limit if it accepts more. Have campaigns submitted as bulk, so that \
+             transactional mail overtakes them.",
+            "`provider`, `circuit_breaker`: see [PostriderProviderDefers](PostriderProviderDefers.md).",
+            "`no_worker`: see [PostriderNoWorker](PostriderNoWorker.md).",
+            "`queued` for all providers: start more workers. For one provider: its server is slow or silent, which \
+             `postrider doctor --to DOMAIN` shows.",
         ],
-        faults: vec![vec![(
-            series(&QUEUE_OLDEST, "class=\"transactional\""),
-            "0+60x150",
-        )]],
+        faults: vec![vec![(series(&WAITING_OLDEST, labels), "0+60x150")]],
     }
 }
 
@@ -116,9 +125,7 @@ fn storage_fills() -> Alert {
         summary: "A nats-server's file storage is over 70 % full",
         meaning: "At 80 %, ingest refuses new mail, to keep room for the mail that it has accepted.",
         look: &[
-            "Dashboard Queue and brokers: are there many jobs or many schedules? Schedules hold mail that is \
-             deferred, scheduled or postponed by a limit.",
-            "`nats stream ls` shows which streams are large. `nats.event_bytes` limits `EVENTS`.",
+            "Dashboard Queue and brokers: which streams are large, and why does mail wait? `nats.event_bytes` limits `EVENTS`.",
             "`OBJ_bodies` holds the bodies of queued messages over 256 KiB, up to a quarter of the storage for each \
              tenant. `nats stream subjects LARGE_BODIES 'large.body.>'` lists them with tenant, message id and bytes.",
             "A large body is removed when its last recipient has an outcome. After a crash or an upgrade this can take \
@@ -310,7 +317,10 @@ fn copies_are_missing() -> Alert {
         act: &[
             "Start the server again. Do not restart another server before this one has caught up.",
         ],
-        faults: vec![vec![(series(&MISSING_COPIES, "class=\"bulk\""), "1x150")]],
+        faults: vec![vec![(
+            series(&MISSING_COPIES, "stream=\"EVENTS\""),
+            "1x150",
+        )]],
     }
 }
 

@@ -1,17 +1,13 @@
 //! The panels of each dashboard.
 
 mod overview;
+mod queue;
 
 use delivery::metrics::{
-    ACTIVE_JOBS, ATTEMPT_DURATION, CONNECTIONS, LOCAL_LIMITS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES,
-    TENANT_OUTCOMES, WAITING,
+    ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
 };
 use feedback::metrics::{DROPPED_CONNECTIONS, REPORTS, TENANT_EVENTS};
-use ingest::metrics::{
-    MISSING_COPIES, QUEUE_JOBS, QUEUE_OLDEST, QUEUE_SCHEDULES, QUEUE_USAGE, TENANT_RECIPIENTS,
-};
-use postrider::health_port::READY;
-use telemetry::process::{CPU_TIME, MEMORY};
+use ingest::metrics::{TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED};
 
 use super::grafana::Dashboard;
 use super::panel::Panel;
@@ -32,12 +28,15 @@ const BOUNCE_RATE: &[(f64, &str)] = &[(0.05, "orange"), (0.1, "red")];
 const DEFERRAL_RATE: &[(f64, &str)] = &[(0.2, "orange"), (0.6, "red")];
 const COMPLAINT_RATE: &[(f64, &str)] = &[(0.001, "orange"), (0.003, "red")];
 const STORAGE: &[(f64, &str)] = &[(0.7, "orange"), (0.8, "red")];
+const FULLNESS: &[(f64, &str)] = &[(0.8, "orange"), (0.95, "red")];
+const DELAY: &[(f64, &str)] = &[(60.0, "orange"), (600.0, "red")];
 
 /// Descriptions that several panels share.
-const READY_JOBS: &str = "Jobs that are ready to be sent or in progress. This is not all waiting mail: mail that is \
-     deferred, scheduled, suspended or postponed by a limit is missing. `postrider top` shows it.";
-const HELD_JOBS: &str = "Only the jobs in workers' memory, by the limit that holds them back. Far more mail may wait in \
-     the queue: `postrider top` shows it. `none`: the jobs wait for workers, and only then more workers help.";
+const WAITING_MAIL: &str = "Recipients without an outcome, as in `postrider top`. `queued`: no limit holds them back. \
+     `rate`, `connections`: our limits. `deferred`: an attempt failed. `provider`, `circuit_breaker`: not attempted yet, \
+     because the provider defers mail or cannot be reached.";
+const FAILED_ATTEMPTS: &str =
+    r#"{name = "attempt" && span.postrider.outcome =~ "deferred|bounced"}"#;
 const FAILURES: &str = "Deferred and bounced attempts, by reason. Empty while none fail.";
 const DEFERRALS: &str = "The share of attempts that were deferred. Each retry counts.";
 const BOUNCES: &str = "The share that bounced, of the mail that was delivered, bounced or expired. Above a few percent, a \
@@ -52,7 +51,7 @@ pub fn dashboards() -> Vec<Dashboard> {
         sources(),
         tenants(),
         feedback(),
-        queue(),
+        queue::queue(),
     ]
 }
 
@@ -70,6 +69,11 @@ fn outcome_share(outcomes: &Series, outcome: &str, among: &str, labels: &[&str])
 /// The rate of `outcome`, by `labels`.
 fn outcome_rate(outcomes: &Series, outcome: &str, labels: &[&str]) -> String {
     outcomes.clone().only("outcome", outcome).rate(labels)
+}
+
+/// The `jobs` that wait, by `labels`.
+fn waiting(jobs: &Series, labels: &[&str]) -> String {
+    jobs.of_one_process(&shown(&WAITING_ESTIMATED), "sum", labels)
 }
 
 /// Hides lines while they are zero.
@@ -117,13 +121,14 @@ fn providers() -> Dashboard {
                 nonzero(&of(&REFUSALS).rate(&["provider", "reason"])),
                 "{{provider}}: {{reason}}",
                 FAILURES,
-            ),
+            )
+            .traces(FAILED_ATTEMPTS),
             Panel::lines(
-                "Jobs held in workers, by limit",
+                "Waiting mail",
                 COUNT,
-                nonzero(&of(&WAITING).sum(&["provider", "limit"])),
-                "{{provider}}: {{limit}}",
-                HELD_JOBS,
+                nonzero(&waiting(&of(&WAITING), &["provider", "reason"])),
+                "{{provider}}: {{reason}}",
+                WAITING_MAIL,
             ),
             Panel::lines(
                 "Open connections",
@@ -271,88 +276,6 @@ fn feedback() -> Dashboard {
                  Tenants.",
             )
             .link("tenants"),
-        ],
-    }
-}
-
-fn queue() -> Dashboard {
-    let by_class = |metric| shown(metric).max(&["class"]);
-    // Other programs have process metrics of the same names.
-    let ours = |query: String| format!("{query} and on (instance) {}", shown(&READY).now());
-    let (by, name) = (&["instance"], "{{instance}}");
-    Dashboard {
-        name: "queue",
-        title: "Queue and brokers",
-        about: "Does mail pile up, and is there room for it?",
-        variables: vec![],
-        panels: vec![
-            Panel::lines(
-                "Jobs ready to send",
-                COUNT,
-                by_class(&QUEUE_JOBS),
-                "{{class}}",
-                READY_JOBS,
-            ),
-            Panel::lines(
-                "Age of the oldest ready job",
-                SECONDS,
-                by_class(&QUEUE_OLDEST),
-                "{{class}}",
-                "Mail that is deferred, suspended or postponed by a limit may be much older: \
-                 see `postrider top`.",
-            ),
-            Panel::lines(
-                "Schedules for later",
-                COUNT,
-                by_class(&QUEUE_SCHEDULES),
-                "{{class}}",
-                "Schedules hold mail that is deferred, scheduled or postponed by a limit. One \
-                 schedule may hold many jobs, so this is not a number of messages.",
-            ),
-            Panel::lines(
-                "Storage of the fullest nats-server",
-                SHARE,
-                shown(&QUEUE_USAGE).max(&[]),
-                "used",
-                "At 70 % an alert fires. At 80 % ingest refuses mail.",
-            )
-            .thresholds(STORAGE),
-            Panel::lines(
-                "Missing stream replicas",
-                COUNT,
-                by_class(&MISSING_COPIES),
-                "{{class}}",
-                "Above zero, the loss of another nats-server can lose mail.",
-            ),
-            Panel::lines(
-                "Workers without Redis",
-                COUNT,
-                shown(&LOCAL_LIMITS).sum(&[]),
-                "workers",
-                "These workers cannot reach Redis, and use their own share of the limits.",
-            ),
-            Panel::lines(
-                "Jobs in progress in workers",
-                COUNT,
-                shown(&ACTIVE_JOBS).sum(by),
-                name,
-                "Jobs that a worker has pulled and not yet settled. `delivery.window` limits \
-                 them.",
-            ),
-            Panel::lines(
-                "CPU",
-                COUNT,
-                ours(shown(&CPU_TIME).rate(by)),
-                name,
-                "Cores that each process uses.",
-            ),
-            Panel::lines(
-                "Memory",
-                BYTES,
-                ours(shown(&MEMORY).sum(by)),
-                name,
-                "Physical memory of each process.",
-            ),
         ],
     }
 }

@@ -3,7 +3,7 @@
 use postrider::health_port::READY;
 use serde_json::{Value, json};
 
-use super::panel::Panel;
+use super::panel::{Form, Panel};
 use super::query::{SERVICE_SUFFIX, Series};
 
 /// A page of panels.
@@ -37,14 +37,18 @@ pub struct Place {
 pub const PAGE: usize = 24;
 /// The width and height of graph panels and of number panels.
 const LINES: (usize, usize) = (12, 8);
-const NUMBER: (usize, usize) = (4, 4);
+const NUMBER: (usize, usize) = (4, 3);
 
 impl Dashboard {
     /// The position of each panel. The last panel of a row takes the remaining width.
     pub fn places(&self) -> Vec<Place> {
         let (mut x, mut y, mut last, mut places) = (0, 0, 0, Vec::new());
         for panel in &self.panels {
-            let (width, height) = if panel.is_number { NUMBER } else { LINES };
+            let (width, height) = if panel.form == Form::Number {
+                NUMBER
+            } else {
+                LINES
+            };
             if x + width > PAGE || height != last {
                 (x, y) = (0, y + last);
             }
@@ -82,6 +86,11 @@ impl Dashboard {
                 "sort": 1,
             }),
         ];
+        if self.panels.iter().any(Panel::links_to_traces) {
+            menus.push(
+                json!({"name": "traces", "label": "Tempo", "type": "datasource", "query": "tempo"}),
+            );
+        }
         menus.extend(self.variables.iter().map(|(name, series)| {
             json!({
                 "name": name,

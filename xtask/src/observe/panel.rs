@@ -1,12 +1,15 @@
 //! Writes a panel as Grafana reads it.
 
+mod links;
+mod table;
+
 use serde_json::{Value, json};
 
 use super::grafana::Place;
 
 /// The interval of OTLP exports. Grafana makes `$__rate_interval` at least four times a query's
 /// minimum step, and assumes 15 s without one.
-const MIN_STEP: &str = "1m";
+pub const MIN_STEP: &str = "1m";
 /// Outcomes have the same colour in every panel.
 const COLOURS: [(&str, &str); 11] = [
     ("accepted", "blue"),
@@ -22,7 +25,18 @@ const COLOURS: [(&str, &str); 11] = [
     ("cancelled", "#8e8e8e"),
 ];
 
-/// One graph or number.
+/// How a panel shows its queries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// Lines over time.
+    Lines,
+    /// One number, from an instant query.
+    Number,
+    /// A row for each set of labels, and a column for each instant query.
+    Table,
+}
+
+/// One graph, number or table.
 pub struct Panel {
     /// The panel's title.
     pub title: &'static str,
@@ -32,12 +46,14 @@ pub struct Panel {
     pub unit: &'static str,
     /// Queries, each with the name of its lines.
     pub queries: Vec<(String, &'static str)>,
-    /// Whether it shows one number, from an instant query, and no lines.
-    pub is_number: bool,
+    /// How it shows them.
+    pub form: Form,
     /// Colours, each with the value at which it begins, in rising order.
     thresholds: &'static [(f64, &'static str)],
     /// The name of the dashboard that tells more.
     link: Option<&'static str>,
+    /// A TraceQL query for the traces behind it.
+    traces: Option<&'static str>,
 }
 
 impl Panel {
@@ -54,9 +70,10 @@ impl Panel {
             about,
             unit,
             queries: vec![(query, legend)],
-            is_number: false,
+            form: Form::Lines,
             thresholds: &[],
             link: None,
+            traces: None,
         }
     }
 
@@ -68,9 +85,15 @@ impl Panel {
         about: &'static str,
     ) -> Self {
         Self {
-            is_number: true,
+            form: Form::Number,
             ..Self::lines(title, unit, query, "", about)
         }
+    }
+
+    /// Shows the text `legend` beside a number.
+    pub(crate) fn captioned(mut self, legend: &'static str) -> Self {
+        self.queries.iter_mut().for_each(|query| query.1 = legend);
+        self
     }
 
     /// Adds the lines of another query.
@@ -84,14 +107,6 @@ impl Panel {
         Self { thresholds, ..self }
     }
 
-    /// Links to `dashboard`, with the same time, data source and installation.
-    pub(crate) fn link(self, dashboard: &'static str) -> Self {
-        Self {
-            link: Some(dashboard),
-            ..self
-        }
-    }
-
     pub(super) fn json(&self, id: usize, place: Place) -> Value {
         let source = json!({"type": "prometheus", "uid": "${datasource}"});
         let target = |(name, (query, legend)): (char, &(String, &str))| {
@@ -99,61 +114,74 @@ impl Panel {
                 "datasource": source,
                 "editorMode": "code",
                 "expr": query,
-                "instant": self.is_number,
-                "range": !self.is_number,
+                "format": if self.form == Form::Table { "table" } else { "time_series" },
+                "instant": self.form != Form::Lines,
+                "range": self.form == Form::Lines,
                 "interval": MIN_STEP,
                 "legendFormat": legend,
                 "refId": name,
             })
         };
         let targets: Vec<Value> = ('A'..).zip(&self.queries).map(target).collect();
-        // Legends show no last value: a series that has ended would keep it.
-        let options = match self.is_number {
-            true => {
-                json!({"reduceOptions": {"calcs": ["last"]}, "colorMode": "value", "graphMode": "none"})
-            }
-            false => json!({
-                "legend": {
-                    "showLegend": true, "displayMode": "table", "placement": "right",
-                    "calcs": ["max"], "sortBy": "Max", "sortDesc": true,
-                },
-                "tooltip": {"mode": "multi", "sort": "desc"},
-            }),
-        };
-        let links = self.link.iter().map(|name| {
-            let kept = "${__url_time_range}&${datasource:queryparam}&${job:queryparam}";
-            json!({"title": format!("More on {name}"), "url": format!("/d/postrider-{name}?{kept}")})
-        });
-        json!({
+        let (kind, options) = self.options();
+        let mut panel = json!({
             "id": id,
-            "type": if self.is_number { "stat" } else { "timeseries" },
+            "type": kind,
             "title": self.title,
             "description": self.about,
             "datasource": source,
             "gridPos": {"x": place.x, "y": place.y, "w": place.width, "h": place.height},
             "fieldConfig": {"defaults": self.defaults(), "overrides": self.colours()},
-            "links": links.collect::<Vec<_>>(),
+            "links": self.links(),
             "options": options,
             "targets": targets,
-        })
+        });
+        if self.form == Form::Table {
+            panel["fieldConfig"]["overrides"] = table::overrides();
+            panel["transformations"] = table::transformations();
+        }
+        panel
+    }
+
+    /// Grafana's name of the form, and its options.
+    fn options(&self) -> (&'static str, Value) {
+        let has_caption = self.queries.iter().any(|(_, legend)| !legend.is_empty());
+        match self.form {
+            Form::Number => (
+                "stat",
+                json!({
+                    "reduceOptions": {"calcs": ["last"]}, "colorMode": "value", "graphMode": "none",
+                    "textMode": if has_caption { "value_and_name" } else { "value" },
+                }),
+            ),
+            // Legends show no last value: a series that has ended would keep it.
+            Form::Lines => (
+                "timeseries",
+                json!({
+                    "legend": {
+                        "showLegend": true, "displayMode": "table", "placement": "right",
+                        "calcs": ["max"], "sortBy": "Max", "sortDesc": true,
+                    },
+                    "tooltip": {"mode": "multi", "sort": "desc"},
+                }),
+            ),
+            Form::Table => ("table", table::options()),
+        }
     }
 
     fn defaults(&self) -> Value {
-        let base = if self.is_number {
-            "text"
-        } else {
-            "transparent"
-        };
+        let is_lines = self.form == Form::Lines;
+        let base = if !is_lines { "text" } else { "transparent" };
         let mut steps = vec![json!({"value": null, "color": base})];
         let thresholds = self.thresholds.iter();
         steps.extend(thresholds.map(|(value, colour)| json!({"value": value, "color": colour})));
         let mut defaults = json!({
             "unit": self.unit,
             "min": 0,
-            "color": {"mode": if self.is_number { "thresholds" } else { "palette-classic" }},
+            "color": {"mode": if is_lines { "palette-classic" } else { "thresholds" }},
             "thresholds": {"mode": "absolute", "steps": steps},
         });
-        if let (false, Some((first, _))) = (self.is_number, self.thresholds.first()) {
+        if let (true, Some((first, _))) = (is_lines, self.thresholds.first()) {
             // The axis reaches the first threshold, even while all values are far below it.
             defaults["custom"] =
                 json!({"thresholdsStyle": {"mode": "dashed"}, "axisSoftMax": first});

@@ -12,6 +12,10 @@ use telemetry::{Kind, Metric};
 pub(crate) const SERVICE_SUFFIX: &str = "-(?:ingest|delivery|feedback)";
 /// Outcomes of which delivery and bounce rates are shares. Deferred mail has no result yet.
 pub(crate) const ENDED: &str = "delivered|bounced|expired";
+/// Reasons to wait that somebody has asked for: the sender, an operator, or the recipient's server.
+pub(crate) const ON_REQUEST: &str = "scheduled|suspended|deferred";
+/// Streams that are full by design: they remove their oldest entries.
+pub(crate) const ROLLING_STREAMS: &str = "EVENTS|UNREAD_REPORTS";
 /// Allows for one lost export at OTLP's default interval of 60 s.
 const MAX_SAMPLE_AGE: &str = "150s";
 
@@ -58,6 +62,14 @@ impl Series {
         self
     }
 
+    /// Drops the series whose `label` matches `pattern`, a regular expression.
+    pub(crate) fn except(mut self, label: &str, pattern: &str) -> Self {
+        self.check(&[label]);
+        let comma = if self.matchers.is_empty() { "" } else { "," };
+        let _ = write!(self.matchers, "{comma}{label}!~\"{pattern}\"");
+        self
+    }
+
     /// Sets the range window.
     pub(crate) fn over(mut self, window: &'static str) -> Self {
         self.window = window;
@@ -82,6 +94,22 @@ impl Series {
     /// The current maximum, by `labels`. For values that every process reports.
     pub(crate) fn max(&self, labels: &[&str]) -> String {
         self.aggregate("max", labels, &self.now())
+    }
+
+    /// The current minimum, by `labels`.
+    pub(crate) fn min(&self, labels: &[&str]) -> String {
+        self.aggregate("min", labels, &self.now())
+    }
+
+    /// Aggregates with `how` the series of one process: the one that reported `marker` last. Processes count at
+    /// different moments, so a mix of their series would count mail twice when its labels change.
+    pub(crate) fn of_one_process(&self, marker: &Self, how: &str, labels: &[&str]) -> String {
+        let newest = format!("topk(1, timestamp({}))", marker.now());
+        self.aggregate(
+            how,
+            labels,
+            &format!("{} and on (instance) {newest}", self.now()),
+        )
     }
 
     /// Like `sum`, without processes that have stopped reporting. Prometheus keeps the last pushed

@@ -3,11 +3,16 @@
 //! Each fault happens in an installation of its own. All share one Prometheus with a healthy
 //! installation and another program, so a rule fails if it mixes them.
 
+mod incidents;
+
 use std::fmt::Write as _;
 
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
-use ingest::metrics::{MISSING_COPIES, QUEUE_OLDEST, QUEUE_USAGE, RECIPIENTS};
+use ingest::metrics::{
+    CERTIFICATE_VALIDITY, DEGRADED_DOMAINS, MISSING_COPIES, QUEUE_USAGE, READER_LAG, READER_LOSING,
+    RECIPIENTS, REDIS_USAGE, STREAM_USAGE, WAITING_OLDEST,
+};
 use postrider::health_port::READY;
 use telemetry::process::UPTIME;
 
@@ -20,6 +25,15 @@ enum Transport {
     Scrape,
     Otlp,
 }
+
+/// Parts of the names of ingest's series.
+const INGEST_WORDS: [&str; 5] = [
+    "ingest",
+    "_queue_",
+    "_stream_",
+    "_redis_",
+    "postrider_events_",
+];
 
 /// A query, and its value after two hours.
 type Check = (String, u8);
@@ -37,7 +51,11 @@ pub(crate) fn tests(alerts: &[Alert]) -> String {
         let (faulty, mut checks) = faults(alerts, transport);
         checks.push(never_fires(",job!~\"Postrider.*\""));
         let name = format!("{transport:?}, each fault fires its alert in its own installation");
-        add_test(&mut file, &name, &[quiet, faulty].concat(), &checks);
+        add_test(&mut file, &name, &[quiet.clone(), faulty].concat(), &checks);
+
+        let (troubled, checks) = incidents::all(transport);
+        let name = format!("{transport:?}, each incident fires its alerts and no others");
+        add_test(&mut file, &name, &[quiet, troubled].concat(), &checks);
     }
     let checks = [fires("alertname=\"PostriderNoMetrics\"")];
     add_test(&mut file, "no metrics arrive", &other_program(), &checks);
@@ -81,7 +99,7 @@ fn installed(recording: &Recording, namespace: &str, transport: Transport) -> Re
         let has = |word| series.contains(word);
         let suffix = match transport {
             Transport::Scrape => "",
-            Transport::Otlp if has("ingest") || has("postrider_queue") => "-ingest",
+            Transport::Otlp if INGEST_WORDS.into_iter().any(has) => "-ingest",
             Transport::Otlp if has("feedback") => "-feedback",
             Transport::Otlp => "-delivery",
         };
@@ -105,6 +123,10 @@ fn other_program() -> Recording {
 
 /// A healthy installation.
 fn healthy() -> Recording {
+    [healthy_traffic(), healthy_gauges()].concat()
+}
+
+fn healthy_traffic() -> Recording {
     let mail = "provider=\"google\",class=\"bulk\",outcome";
     let grey = "provider=\"other\",class=\"bulk\",outcome";
     vec![
@@ -134,9 +156,8 @@ fn healthy() -> Recording {
             series(&TENANT_EVENTS, "tenant=\"acme\",kind=\"complained\""),
             "0x140 1x10",
         ),
-        (series(&QUEUE_OLDEST, "class=\"transactional\""), "1x150"),
         (series(&QUEUE_USAGE, ""), "0.2x150"),
-        (series(&MISSING_COPIES, "class=\"bulk\""), "0x150"),
+        (series(&MISSING_COPIES, "stream=\"EVENTS\""), "0x150"),
         (series(&LOCAL_LIMITS, ""), "0x150"),
         (series(&UPTIME, ""), "0+60x150"),
         (series(&READY, "service=\"feedback\""), "1x150"),
@@ -159,6 +180,35 @@ fn healthy() -> Recording {
             "0+10x150",
         ),
     ]
+}
+
+/// The gauges of a healthy installation. Some are high without a fault.
+fn healthy_gauges() -> Recording {
+    vec![
+        (oldest("transactional", "queued"), "1x150"),
+        (oldest("transactional", "scheduled"), "0+60x150"),
+        (oldest("transactional", "deferred"), "0+60x150"),
+        (oldest("bulk", "rate"), "0+60x150"),
+        (series(&STREAM_USAGE, "stream=\"EVENTS\""), "1x150"),
+        (series(&STREAM_USAGE, "stream=\"B-default-h0\""), "0.1x150"),
+        (series(&REDIS_USAGE, ""), "0.5x150"),
+        (series(&READER_LAG, "reader=\"timelines\""), "1x150"),
+        (series(&READER_LOSING, "reader=\"timelines\""), "0x150"),
+        (series(&CERTIFICATE_VALIDITY, ""), "2592000-60x150"),
+        // A record that was wrong for a few minutes.
+        (
+            series(&DEGRADED_DOMAINS, "tenant=\"acme\""),
+            "0x50 1x10 0x90",
+        ),
+    ]
+}
+
+/// The series of the oldest waiting mail for one provider.
+fn oldest(class: &str, reason: &str) -> String {
+    series(
+        &WAITING_OLDEST,
+        &format!("provider=\"google\",class=\"{class}\",reason=\"{reason}\""),
+    )
 }
 
 fn add_test(file: &mut String, name: &str, input: &Recording, checks: &[Check]) {

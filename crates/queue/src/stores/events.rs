@@ -7,7 +7,7 @@ use async_nats::jetstream::consumer::{self, AckPolicy, DeliverPolicy, PullConsum
 use async_nats::jetstream::stream::Info;
 use async_nats::jetstream::{self, AckKind};
 use bytes::Bytes;
-use futures_util::{FutureExt as _, Stream, StreamExt as _, future, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, future, stream};
 use model::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 
@@ -303,7 +303,8 @@ impl EventReader {
         let is_early = move |batch: &Result<RecordedBatch, QueueError>| {
             future::ready(batch.as_ref().is_ok_and(|batch| batch.is_before(since)))
         };
-        let batches = batches.skip_while(is_early).take_until(Box::pin(recreated(
+        let batches = self.clone().without_gaps(batches.skip_while(is_early));
+        let batches = batches.take_until(Box::pin(recreated(
             self.jetstream.clone(),
             EVENTS.to_owned(),
             created_at,
@@ -314,6 +315,28 @@ impl EventReader {
             ))
         };
         Ok((batches.chain(stream::once(end)), pending))
+    }
+
+    /// Gives an error in place of a batch if the ones before it were removed before they were read.
+    fn without_gaps<S>(self, batches: S) -> impl Stream<Item = S::Item> + Send + use<S>
+    where
+        S: Stream<Item = Result<RecordedBatch, QueueError>> + Send,
+    {
+        let mut last: Option<Cursor> = None;
+        batches.and_then(move |batch| {
+            let previous = last.replace(batch.cursor);
+            let gap = previous.filter(|seen| seen.sequence + 1 < batch.cursor.sequence);
+            let reader = gap.map(|seen| (self.clone(), Since::Cursor(seen)));
+            Box::pin(async move {
+                match reader {
+                    // A single batch that an operator has erased is no loss.
+                    Some((reader, seen)) if !reader.reaches_back_to(seen).await? => Err(
+                        QueueError::from_request("events were removed before they were read"),
+                    ),
+                    Some(_) | None => Ok(batch),
+                }
+            })
+        })
     }
 
     /// Reads events together with all other processes that use the same `name`. Each batch goes to one of them, and

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use model::{Class, Domain, Provider, Tenant, Timestamp};
 use prost::Message as _;
 
+use crate::job::duplicates::Wait;
 use crate::metrics::Tally;
 use crate::settle::traffic::{Counts, LastAttempts};
 use crate::site::Site;
@@ -25,8 +26,8 @@ pub(super) struct Survey {
 
 #[derive(Default)]
 struct Row {
-    /// The number of jobs in progress, and since when the oldest waits.
-    held: HashMap<Class, (u64, Timestamp)>,
+    /// The number of jobs in progress, and since when the oldest waits, by class and whether they were attempted.
+    held: HashMap<(Class, bool), (u64, Timestamp)>,
     counts: Counts,
 }
 
@@ -61,9 +62,14 @@ impl Survey {
     }
 
     /// Counts a job in progress as waiting, even if it is being sent: a server may hang for long.
-    pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), class: Class, since: Timestamp) {
+    pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), wait: Wait) {
+        let Wait {
+            class,
+            was_attempted,
+            since,
+        } = wait;
         let row = self.rows.entry(mail.clone()).or_default();
-        let (jobs, oldest) = row.held.entry(class).or_insert((0, since));
+        let (jobs, oldest) = row.held.entry((class, was_attempted)).or_insert((0, since));
         (*jobs, *oldest) = (*jobs + 1, since.min(*oldest));
     }
 
@@ -138,11 +144,15 @@ impl Survey {
 
     fn row(&self, ((tenant, domain), row): (&(Tenant, Domain), &Row)) -> Traffic {
         let provider = self.domain_providers.get(domain);
-        let held = row.held.iter().map(|(class, (jobs, oldest))| HeldMail {
-            class: api::class_to_wire(*class).into(),
-            jobs: *jobs,
-            oldest: Some(api::timestamp_to_wire(*oldest)),
-        });
+        let held = row
+            .held
+            .iter()
+            .map(|((class, was_attempted), (jobs, oldest))| HeldMail {
+                was_attempted: *was_attempted,
+                class: api::class_to_wire(*class).into(),
+                jobs: *jobs,
+                oldest: Some(api::timestamp_to_wire(*oldest)),
+            });
         Traffic {
             tenant: tenant.to_string(),
             domain: domain.to_string(),

@@ -24,12 +24,19 @@ struct JobState {
     lease: LeaseHandle,
     /// The tenant and the destination.
     mail: (Tenant, Domain),
-    class: Class,
-    /// When it was accepted, or its `send_at` if that is later.
-    since: Timestamp,
+    wait: Wait,
     /// Whether the job was prepared for sending. After the final dot it may be delivered even if
     /// its lease is lost.
     is_sending: AtomicBool,
+}
+
+/// How a job waits.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wait {
+    pub(crate) class: Class,
+    pub(crate) was_attempted: bool,
+    /// When it was accepted, or its `send_at` if that is later.
+    pub(crate) since: Timestamp,
 }
 
 impl JobState {
@@ -54,8 +61,11 @@ impl Duplicates {
         let state = Arc::new(JobState {
             lease,
             mail: (job.tenant.clone(), job.destination().clone()),
-            class: job.class,
-            since: job.send_at.unwrap_or(job.accepted_at).max(job.accepted_at),
+            wait: Wait {
+                class: job.class,
+                was_attempted: job.attempt > 0,
+                since: job.send_at.unwrap_or(job.accepted_at).max(job.accepted_at),
+            },
             is_sending: AtomicBool::new(false),
         });
         match self.lock().entry(job.id) {
@@ -77,10 +87,10 @@ impl Duplicates {
         Some(state.is_sending.load(Ordering::Relaxed))
     }
 
-    /// Calls `visit` with the tenant, destination and class of every job in progress, and since when it waits.
-    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Class, Timestamp)) {
+    /// Calls `visit` with the tenant, the destination and the wait of every job in progress.
+    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Wait)) {
         for state in self.lock().values() {
-            visit(&state.mail, state.class, state.since);
+            visit(&state.mail, state.wait);
         }
     }
 

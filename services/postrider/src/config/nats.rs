@@ -46,7 +46,7 @@ pub struct RawNats {
     pub ready_bytes: String,
     /// The storage limit for events. The oldest are removed first.
     pub event_bytes: String,
-    /// How long events are kept.
+    /// How long events are kept, unless `event_bytes` is reached first.
     pub event_age: String,
     /// If a worker is unresponsive for this long, another worker gets its jobs. At least 3 seconds.
     pub ack_wait: String,

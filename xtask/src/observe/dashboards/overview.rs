@@ -1,17 +1,21 @@
-//! The dashboard Overview: the state now, totals for the chosen time, and graphs.
+//! The dashboard Overview: the state now, what waits, totals for the chosen time, and graphs.
 
-use delivery::metrics::{LATENCY, OUTCOMES, REFUSALS, WAITING};
+use delivery::metrics::{LATENCY, OUTCOMES, REFUSALS};
 use feedback::metrics::REPORTS;
-use ingest::metrics::{ACCEPT_DURATION, QUEUE_JOBS, RECIPIENTS};
+use ingest::metrics::{
+    ACCEPT_DURATION, QUEUE_USAGE, READER_LAG, RECIPIENTS, REDIS_USAGE, STREAM_USAGE, WAITING,
+    WAITING_ESTIMATED, WAITING_OLDEST,
+};
 use postrider::health_port::READY;
 
 use super::{
-    COUNT, DELIVERY_RATE, FAILURES, HELD_JOBS, PER_SECOND, READY_JOBS, RED_AT_ZERO, SECONDS, SHARE,
-    TOTAL, nonzero, outcome_rate, outcome_share,
+    COUNT, DEFERRAL_RATE, DEFERRALS, DELAY, DELIVERY_RATE, FAILED_ATTEMPTS, FAILURES, FULLNESS,
+    PER_SECOND, RED_AT_ZERO, SECONDS, SHARE, STORAGE, TOTAL, WAITING_MAIL, nonzero, outcome_rate,
+    outcome_share, share, waiting,
 };
 use crate::observe::grafana::Dashboard;
 use crate::observe::panel::Panel;
-use crate::observe::query::{ENDED, shown};
+use crate::observe::query::{ENDED, ON_REQUEST, ROLLING_STREAMS, shown};
 
 /// Shows zero when no process reports.
 fn or_zero(query: &str) -> String {
@@ -19,11 +23,17 @@ fn or_zero(query: &str) -> String {
 }
 
 pub(super) fn overview() -> Dashboard {
-    let rows = [overview_now(), overview_totals(), overview_lines()];
+    let rows = [
+        overview_now(),
+        overview_health(),
+        overview_waiting(),
+        overview_totals(),
+        overview_lines(),
+    ];
     Dashboard {
         name: "overview",
         title: "Overview",
-        about: "Is mail going out?",
+        about: "Is mail going out, what is stuck, and why?",
         variables: vec![],
         panels: rows.into_iter().flatten().collect(),
     }
@@ -31,7 +41,10 @@ pub(super) fn overview() -> Dashboard {
 
 fn overview_now() -> Vec<Panel> {
     let (recipients, outcomes) = (shown(&RECIPIENTS).over("3m"), shown(&OUTCOMES).over("3m"));
-    let ready = |service| or_zero(&shown(&READY).only("service", service).live_sum());
+    let deferred = outcomes.clone().only("outcome", "deferred");
+    let urgent = shown(&WAITING_OLDEST)
+        .only("class", "transactional")
+        .except("reason", ON_REQUEST);
     vec![
         Panel::number(
             "Accepted now",
@@ -58,13 +71,31 @@ fn overview_now() -> Vec<Panel> {
         )
         .thresholds(DELIVERY_RATE)
         .link("providers"),
-        Panel::number(
-            "Jobs ready to send",
-            COUNT,
-            format!("sum({})", shown(&QUEUE_JOBS).max(&["class"])),
-            READY_JOBS,
-        )
-        .link("queue"),
+        Panel::number("Deferral rate now", SHARE, share(&deferred, &outcomes, &[]), DEFERRALS).thresholds(DEFERRAL_RATE).link("providers"),
+        Panel::number("Waiting now", TOTAL, all_waiting(),
+            "Recipients without an outcome, including scheduled ones. Very large backlogs are estimated.").captioned("{{count}}").link("queue"),
+        Panel::number("Transactional delay", SECONDS, urgent.of_one_process(&shown(&WAITING_ESTIMATED), "max", &[]),
+            "How long the oldest transactional message has waited for its first attempt, unless it is scheduled or suspended.").thresholds(DELAY).link("queue"),
+    ]
+}
+
+/// The number of waiting jobs. Its label `count` says whether it is exact.
+fn all_waiting() -> String {
+    let (all, estimated) = (
+        waiting(&shown(&WAITING), &[]),
+        waiting(&shown(&WAITING_ESTIMATED), &[]),
+    );
+    let labelled =
+        |query: &str, count| format!(r#"label_replace({query}, "count", "{count}", "", "")"#);
+    let estimate = labelled(&format!("{all} and {estimated} > 0"), "estimated");
+    format!("{estimate} or on () {}", labelled(&all, "counted"))
+}
+
+fn overview_health() -> Vec<Panel> {
+    let ready = |service| or_zero(&shown(&READY).only("service", service).live_sum());
+    let bounded = shown(&STREAM_USAGE).except("stream", ROLLING_STREAMS);
+    let gauge = |title, unit, query, about| Panel::number(title, unit, query, about).link("queue");
+    vec![
         Panel::number(
             "Ingests ready",
             COUNT,
@@ -79,6 +110,59 @@ fn overview_now() -> Vec<Panel> {
             "Processes that can send mail.",
         )
         .thresholds(RED_AT_ZERO),
+        gauge(
+            "NATS storage",
+            SHARE,
+            shown(&QUEUE_USAGE).max(&[]),
+            "Of the fullest nats-server. At 80 % ingest refuses mail.",
+        )
+        .thresholds(STORAGE),
+        gauge(
+            "Fullest stream",
+            SHARE,
+            bounded.max(&[]),
+            "Of the streams that refuse mail or reports when they are full.",
+        )
+        .thresholds(FULLNESS),
+        gauge(
+            "Redis memory",
+            SHARE,
+            shown(&REDIS_USAGE).max(&[]),
+            "Of its limit. No data: Redis does not answer.",
+        )
+        .thresholds(FULLNESS),
+        gauge(
+            "Event lag",
+            SECONDS,
+            shown(&READER_LAG).max(&[]),
+            "How far the slowest reader of events is behind.",
+        )
+        .thresholds(DELAY),
+    ]
+}
+
+fn overview_waiting() -> Vec<Panel> {
+    let by = &["provider", "class", "reason"];
+    let jobs = nonzero(&waiting(&shown(&WAITING), by));
+    let oldest = shown(&WAITING_OLDEST).of_one_process(&shown(&WAITING_ESTIMATED), "max", by);
+    let failures = nonzero(&shown(&REFUSALS).rate(&["reason"]));
+    vec![
+        Panel::table(
+            "What waits, and why",
+            jobs.clone(),
+            format!("{oldest} and {jobs}"),
+            WAITING_MAIL,
+        )
+        .link("providers"),
+        Panel::lines(
+            "Why attempts fail",
+            PER_SECOND,
+            failures,
+            "{{reason}}",
+            FAILURES,
+        )
+        .link("providers")
+        .traces(FAILED_ATTEMPTS),
     ]
 }
 
@@ -136,26 +220,18 @@ fn overview_lines() -> Vec<Panel> {
             SECONDS,
             latency(0.5),
             "p50 {{class}}",
-            "Of delivered mail only: mail that still waits is not counted. Estimated from \
-                 coarse buckets.",
+            "Of delivered mail only: mail that still waits is not counted.",
         )
-        .and(latency(0.95), "p95 {{class}}"),
+        .and(latency(0.95), "p95 {{class}}")
+        .traces(r#"{name = "attempt" && traceDuration > 10s}"#),
         Panel::lines(
-            "Why attempts fail",
-            PER_SECOND,
-            nonzero(&shown(&REFUSALS).rate(&["reason"])),
-            "{{reason}}",
-            FAILURES,
-        )
-        .link("providers"),
-        Panel::lines(
-            "Jobs held in workers, by limit",
+            "Waiting mail",
             COUNT,
-            shown(&WAITING).sum(&["limit"]),
-            "{{limit}}",
-            HELD_JOBS,
+            nonzero(&waiting(&shown(&WAITING), &["reason"])),
+            "{{reason}}",
+            WAITING_MAIL,
         )
-        .link("providers"),
+        .link("queue"),
         Panel::lines(
             "API response time",
             SECONDS,
@@ -164,7 +240,8 @@ fn overview_lines() -> Vec<Panel> {
             "From the arrival of a message until it is stored and answered.",
         )
         .and(response(0.95), "p95")
-        .and(response(0.99), "p99"),
+        .and(response(0.99), "p99")
+        .traces(r#"{name = "submit" && duration > 100ms}"#),
         Panel::lines(
             "Refused at submission",
             PER_SECOND,

@@ -47,7 +47,7 @@ pub(super) enum State {
     Scheduled,
     /// Its next attempt, after one that failed.
     Deferred,
-    /// Its turn: in a lane, in a worker, or postponed because the provider cannot take it yet.
+    /// Its first attempt: in a lane, in a worker, or postponed because the provider cannot take it yet.
     InLine,
 }
 
@@ -95,14 +95,14 @@ impl Group {
     }
 
     /// Its state, and since when it waits.
-    fn state(&self, place: Place, now: Timestamp) -> (State, Timestamp) {
+    fn state(&self, now: Timestamp) -> (State, Timestamp) {
         let since = self
             .send_at
             .unwrap_or(self.accepted_at)
             .max(self.accepted_at);
         if self.send_at.is_some_and(|send_at| send_at > now) {
             (State::Scheduled, self.accepted_at)
-        } else if self.was_attempted && place == Place::Schedule {
+        } else if self.was_attempted {
             (State::Deferred, since)
         } else {
             (State::InLine, since)
@@ -116,7 +116,7 @@ impl Count {
         let mut sums: HashMap<(&Mail, State), (f64, Timestamp)> = HashMap::new();
         let (mut runnable, mut is_estimated) = (0.0, census.is_estimated());
         for (group, place, weight) in census.groups() {
-            let (jobs, (state, since)) = (f64::from(group.jobs) * weight, group.state(place, now));
+            let (jobs, (state, since)) = (f64::from(group.jobs) * weight, group.state(now));
             let (sum, oldest) = sums.entry((&group.mail, state)).or_insert((0.0, since));
             (*sum, *oldest) = (*sum + jobs, since.min(*oldest));
             match place {
@@ -151,7 +151,11 @@ impl Count {
                     campaign: String::new(),
                     class: class(held.class),
                 },
-                state: State::InLine,
+                state: if held.was_attempted {
+                    State::Deferred
+                } else {
+                    State::InLine
+                },
                 jobs: held.jobs,
                 oldest: time(held.oldest).unwrap_or(now),
             }));
