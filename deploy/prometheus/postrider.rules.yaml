@@ -35,13 +35,21 @@ groups:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}Mail is accepted, but none is delivered'
           runbook_url: docs/runbooks/PostriderNothingDelivered.md
       - alert: PostriderMailIsStuck
-        expr: 'max by (job) (label_replace(postrider_queue_oldest_seconds{class="transactional"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 600'
-        for: 5m
+        expr: 'max by (job, provider, reason) (label_replace(postrider_queue_waiting_oldest_seconds{class="transactional",reason!~"scheduled|suspended|deferred"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 600'
+        for: 2m
         labels:
           severity: critical
         annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Transactional mail has been ready for over 10 minutes, but is not sent'
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Transactional mail to {{ $labels.provider }} has waited for over 10 minutes: {{ $labels.reason }}'
           runbook_url: docs/runbooks/PostriderMailIsStuck.md
+      - alert: PostriderEventsLost
+        expr: 'max by (job, reader) (label_replace(max_over_time(postrider_events_reader_losing[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 0'
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The reader {{ $labels.reader }} loses events'
+          runbook_url: docs/runbooks/PostriderEventsLost.md
       - alert: PostriderStorageFills
         expr: 'max by (job) (label_replace(postrider_queue_usage_ratio, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 0.7'
         for: 5m
@@ -50,6 +58,46 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}A nats-server''s file storage is over 70 % full'
           runbook_url: docs/runbooks/PostriderStorageFills.md
+      - alert: PostriderStreamFills
+        expr: 'max by (job, stream) (label_replace(postrider_stream_usage_ratio{stream!~"EVENTS|UNREAD_REPORTS"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 0.8'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The stream {{ $labels.stream }} is over 80 % full'
+          runbook_url: docs/runbooks/PostriderStreamFills.md
+      - alert: PostriderRedisFills
+        expr: 'max by (job) (label_replace(postrider_redis_usage_ratio, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 0.8'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Redis uses over 80 % of its memory'
+          runbook_url: docs/runbooks/PostriderRedisFills.md
+      - alert: PostriderReaderLags
+        expr: 'max by (job, reader) (label_replace(postrider_events_reader_lag_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 600'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The reader {{ $labels.reader }} is over 10 minutes behind the events'
+          runbook_url: docs/runbooks/PostriderReaderLags.md
+      - alert: PostriderCertificateExpires
+        expr: 'min by (job, instance) (label_replace(postrider_ingest_certificate_validity_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) < 14 * 86400'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The TLS certificate of {{ $labels.instance }} expires within 14 days, or has expired'
+          runbook_url: docs/runbooks/PostriderCertificateExpires.md
+      - alert: PostriderDomainDegraded
+        expr: 'max by (job, tenant) (label_replace(postrider_ingest_domains_degraded, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback)")) > 0'
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A sending domain of {{ $labels.tenant }} has missing or wrong DNS records'
+          runbook_url: docs/runbooks/PostriderDomainDegraded.md
       - alert: PostriderProcessDown
         expr: 'up == 0 and on (job) last_over_time(postrider_service_ready[1d])'
         for: 5m

@@ -13,9 +13,8 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
-      - { series: 'postrider_queue_oldest_seconds{job="staging/postrider",class="transactional"}', values: '1x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider",}', values: '0.2x150' }
-      - { series: 'postrider_queue_missing_copies{job="staging/postrider",class="bulk"}', values: '0x150' }
+      - { series: 'postrider_queue_missing_copies{job="staging/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider",}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="staging/postrider",}', values: '0+60x150' }
       - { series: 'postrider_service_ready{job="staging/postrider",service="feedback"}', values: '1x150' }
@@ -23,6 +22,17 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="staging/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="staging/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
     promql_expr_test:
@@ -38,9 +48,8 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
-      - { series: 'postrider_queue_oldest_seconds{job="staging/postrider",class="transactional"}', values: '1x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider",}', values: '0.2x150' }
-      - { series: 'postrider_queue_missing_copies{job="staging/postrider",class="bulk"}', values: '0x150' }
+      - { series: 'postrider_queue_missing_copies{job="staging/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider",}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="staging/postrider",}', values: '0+60x150' }
       - { series: 'postrider_service_ready{job="staging/postrider",service="feedback"}', values: '1x150' }
@@ -48,6 +57,17 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="staging/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="staging/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderNoWorker-0/postrider",service="delivery",instance="a"}', values: '1x5 0x150' }
@@ -58,8 +78,14 @@ tests:
       - { series: 'postrider_service_ready{job="PostriderNoIngest-2/postrider",service="delivery",instance="a"}', values: '1x150' }
       - { series: 'postrider_ingest_recipients_total{job="PostriderNothingDelivered-0/postrider",class="bulk",outcome="accepted"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderNothingDelivered-0/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0x150' }
-      - { series: 'postrider_queue_oldest_seconds{job="PostriderMailIsStuck-0/postrider",class="transactional"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="PostriderMailIsStuck-0/postrider",provider="google",class="transactional",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_events_reader_losing{job="PostriderEventsLost-0/postrider",reader="suppressions"}', values: '0x110 1 0x40' }
       - { series: 'postrider_queue_usage_ratio{job="PostriderStorageFills-0/postrider",instance="a"}', values: '0.75x150' }
+      - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider",stream="B-default-h0"}', values: '0.9x150' }
+      - { series: 'postrider_redis_usage_ratio{job="PostriderRedisFills-0/postrider",}', values: '0.85x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="PostriderReaderLags-0/postrider",reader="timelines"}', values: '0+60x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="PostriderCertificateExpires-0/postrider",instance="a"}', values: '864000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="PostriderDomainDegraded-0/postrider",tenant="acme"}', values: '1x150' }
       - { series: 'up{job="PostriderProcessDown-0/postrider",instance="a"}', values: '1x5 0x150' }
       - { series: 'postrider_service_ready{job="PostriderProcessDown-0/postrider",service="feedback",instance="a"}', values: '1x5' }
       - { series: 'postrider_service_ready{job="PostriderNoFeedback-0/postrider",service="feedback",instance="a"}', values: '0x150' }
@@ -79,7 +105,7 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider",tenant="acme",outcome="deferred"}', values: '0+1000x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="PostriderComplaints-0/postrider",tenant="acme",kind="complained"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderComplaints-0/postrider",tenant="acme",outcome="delivered"}', values: '0+100x150' }
-      - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider",class="bulk"}', values: '1x150' }
+      - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider",stream="EVENTS"}', values: '1x150' }
       - { series: 'postrider_throttle_local{job="PostriderLimitsNotShared-0/postrider",instance="a"}', values: '1x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderJobQuarantined-0/postrider",provider="other",class="bulk",outcome="quarantined"}', values: '0x60 1x90' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -93,7 +119,13 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoIngest",job="PostriderNoIngest-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNothingDelivered",job="PostriderNothingDelivered-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderMailIsStuck",job="PostriderMailIsStuck-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderEventsLost",job="PostriderEventsLost-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStorageFills",job="PostriderStorageFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStreamFills",job="PostriderStreamFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRedisFills",job="PostriderRedisFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderReaderLags",job="PostriderReaderLags-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCertificateExpires",job="PostriderCertificateExpires-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainDegraded",job="PostriderDomainDegraded-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProcessDown",job="PostriderProcessDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -109,6 +141,465 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderJobQuarantined",job="PostriderJobQuarantined-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
+  - name: Scrape, each incident fires its alerts and no others
+    interval: 1m
+    input_series:
+      - { series: 'postrider_service_ready{job="staging/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="staging/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="staging/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="staging/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="staging/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="staging/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="staging/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="staging/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="staging/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="staging/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="staging/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'up{job="other",instance="a"}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider",service="delivery"}', values: '1x60 stale' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider",provider="google",class="transactional",reason="no_worker"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="no-worker/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="no-worker/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="no-worker/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="no-worker/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="no-worker/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="no-worker/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="no-worker/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="no-worker/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="no-worker/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="no-worker/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="no-worker/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider",service="delivery"}', values: '1x60 stale' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider",provider="google",class="transactional",reason="queued"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="frozen-worker/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="frozen-worker/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="frozen-worker/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="frozen-worker/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="frozen-worker/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="frozen-worker/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="frozen-worker/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="frozen-worker/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="frozen-worker/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="frozen-worker/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="frozen-worker/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="transactional",reason="rate"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="our-rate-limit/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="our-rate-limit/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="our-rate-limit/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="our-rate-limit/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="our-rate-limit/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="our-rate-limit/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="our-rate-limit/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="our-rate-limit/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="our-rate-limit/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="our-rate-limit/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="our-rate-limit/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="provider-rate-limit/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="provider-rate-limit/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="provider-rate-limit/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="provider-rate-limit/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="provider-rate-limit/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="provider-rate-limit/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="provider-rate-limit/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="provider-rate-limit/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="provider-rate-limit/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="provider-rate-limit/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="provider-rate-limit/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider",provider="google",class="transactional",reason="circuit_breaker"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="refused-connections/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="refused-connections/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="refused-connections/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="refused-connections/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="refused-connections/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="refused-connections/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="refused-connections/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="refused-connections/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="refused-connections/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="refused-connections/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="refused-connections/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="blocklist/postrider",source="mta-1",provider="google",outcome="blocked"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="blocklist/postrider",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="blocklist/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="blocklist/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="blocklist/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="blocklist/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="blocklist/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="blocklist/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="blocklist/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="blocklist/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="blocklist/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="blocklist/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="blocklist/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="port-25-blocked/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="port-25-blocked/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="port-25-blocked/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="port-25-blocked/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="port-25-blocked/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="port-25-blocked/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="port-25-blocked/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="port-25-blocked/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="port-25-blocked/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="port-25-blocked/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="port-25-blocked/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider",provider="google",class="transactional",reason="queued"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="silent-server/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="silent-server/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="silent-server/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="silent-server/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="silent-server/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="silent-server/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="silent-server/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="silent-server/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="silent-server/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="silent-server/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="silent-server/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider",tenant="acme",outcome="bounced"}', values: '0x60 0+98x90' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="half-bounces/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="half-bounces/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="half-bounces/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="half-bounces/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="half-bounces/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="half-bounces/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="half-bounces/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="half-bounces/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="half-bounces/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="half-bounces/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="half-bounces/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_throttle_local{job="redis-down/postrider",}', values: '0x60 1x90' }
+      - { series: 'postrider_redis_usage_ratio{job="redis-down/postrider",}', values: '0.5x60 stale' }
+      - { series: 'postrider_events_reader_lag_seconds{job="redis-down/postrider",reader="timelines"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="redis-down/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="redis-down/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="redis-down/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="redis-down/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="redis-down/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_events_reader_losing{job="redis-down/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-down/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="redis-down/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider",service="ingest"}', values: '1x60 0x90' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider",service="delivery"}', values: '1x60 0x90' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider",service="feedback"}', values: '1x60 0x90' }
+      - { series: 'postrider_ingest_recipients_total{job="nats-down/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="nats-down/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="nats-down/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="nats-down/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="nats-down/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="nats-down/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="nats-down/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="nats-down/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="nats-down/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="nats-down/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="nats-down/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_redis_usage_ratio{job="redis-full/postrider",}', values: '0.5x60 1x90' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="redis-full/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="redis-full/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="redis-full/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="redis-full/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="redis-full/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="redis-full/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="redis-full/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="redis-full/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-full/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="redis-full/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_queue_usage_ratio{job="store-full/postrider",}', values: '0.2x60 0.8x90' }
+      - { series: 'postrider_service_ready{job="store-full/postrider",service="ingest"}', values: '1x60 0x90' }
+      - { series: 'postrider_service_ready{job="store-full/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="store-full/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="store-full/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_missing_copies{job="store-full/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="store-full/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="store-full/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="store-full/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="store-full/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="store-full/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="store-full/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="store-full/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="store-full/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="store-full/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="certificate/postrider",}', values: '1213200-60x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="certificate/postrider",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="certificate/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="certificate/postrider",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="certificate/postrider",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="certificate/postrider",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="certificate/postrider",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="certificate/postrider",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="certificate/postrider",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="certificate/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="certificate/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
+    promql_expr_test:
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="no-worker/postrider",alertname=~"Postrider(NoWorker|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="no-worker/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="frozen-worker/postrider",alertname=~"Postrider(NoWorker|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="frozen-worker/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="our-rate-limit/postrider",alertname=~"Postrider(MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="our-rate-limit/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="provider-rate-limit/postrider",alertname=~"Postrider(ProviderDefers)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="provider-rate-limit/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="refused-connections/postrider",alertname=~"Postrider(ProviderDefers|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="refused-connections/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="blocklist/postrider",alertname=~"Postrider(SourceBlocked|ProviderDefers)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="blocklist/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="port-25-blocked/postrider",alertname=~"Postrider(NothingDelivered|ProviderDefers)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="port-25-blocked/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="silent-server/postrider",alertname=~"Postrider(MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="silent-server/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="half-bounces/postrider",alertname=~"Postrider(Bounces)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="half-bounces/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-down/postrider",alertname=~"Postrider(LimitsNotShared|ReaderLags)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-down/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="nats-down/postrider",alertname=~"Postrider(NoIngest|NoWorker|NoFeedback)"}))', eval_time: 2h, exp_samples: [{ value: 3 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="nats-down/postrider"}))', eval_time: 2h, exp_samples: [{ value: 3 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-full/postrider",alertname=~"Postrider(RedisFills)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-full/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="store-full/postrider",alertname=~"Postrider(StorageFills|NoIngest)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="store-full/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="certificate/postrider",alertname=~"Postrider(CertificateExpires)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="certificate/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
   - name: Otlp, nothing fires on a healthy run
     interval: 1m
     input_series:
@@ -120,9 +611,8 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
-      - { series: 'postrider_queue_oldest_seconds{job="staging/postrider-ingest",class="transactional"}', values: '1x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider-ingest",}', values: '0.2x150' }
-      - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",class="bulk"}', values: '0x150' }
+      - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider-delivery",}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="staging/postrider-delivery",}', values: '0+60x150' }
       - { series: 'postrider_service_ready{job="staging/postrider-feedback",service="feedback"}', values: '1x150' }
@@ -130,6 +620,17 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="staging/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="staging/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
     promql_expr_test:
@@ -145,9 +646,8 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
-      - { series: 'postrider_queue_oldest_seconds{job="staging/postrider-ingest",class="transactional"}', values: '1x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider-ingest",}', values: '0.2x150' }
-      - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",class="bulk"}', values: '0x150' }
+      - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider-delivery",}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="staging/postrider-delivery",}', values: '0+60x150' }
       - { series: 'postrider_service_ready{job="staging/postrider-feedback",service="feedback"}', values: '1x150' }
@@ -155,6 +655,17 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="staging/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="staging/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderNoWorker-0/postrider-delivery",service="delivery",instance="a"}', values: '1x5 0x150' }
@@ -165,8 +676,14 @@ tests:
       - { series: 'postrider_service_ready{job="PostriderNoIngest-2/postrider-delivery",service="delivery",instance="a"}', values: '1x150' }
       - { series: 'postrider_ingest_recipients_total{job="PostriderNothingDelivered-0/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderNothingDelivered-0/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0x150' }
-      - { series: 'postrider_queue_oldest_seconds{job="PostriderMailIsStuck-0/postrider-ingest",class="transactional"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="PostriderMailIsStuck-0/postrider-ingest",provider="google",class="transactional",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_events_reader_losing{job="PostriderEventsLost-0/postrider-ingest",reader="suppressions"}', values: '0x110 1 0x40' }
       - { series: 'postrider_queue_usage_ratio{job="PostriderStorageFills-0/postrider-ingest",instance="a"}', values: '0.75x150' }
+      - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider-ingest",stream="B-default-h0"}', values: '0.9x150' }
+      - { series: 'postrider_redis_usage_ratio{job="PostriderRedisFills-0/postrider-ingest",}', values: '0.85x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="PostriderReaderLags-0/postrider-ingest",reader="timelines"}', values: '0+60x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="PostriderCertificateExpires-0/postrider-ingest",instance="a"}', values: '864000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="PostriderDomainDegraded-0/postrider-ingest",tenant="acme"}', values: '1x150' }
       - { series: 'postrider_service_ready{job="PostriderNoFeedback-0/postrider-feedback",service="feedback",instance="a"}', values: '0x150' }
       - { series: 'postrider_service_ready{job="PostriderNoFeedback-1/postrider-feedback",service="feedback",instance="a"}', values: '1x100' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-0/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+100x94 9400+10x60' }
@@ -184,7 +701,7 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider-delivery",tenant="acme",outcome="deferred"}', values: '0+1000x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="PostriderComplaints-0/postrider-feedback",tenant="acme",kind="complained"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderComplaints-0/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+100x150' }
-      - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider-ingest",class="bulk"}', values: '1x150' }
+      - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider-ingest",stream="EVENTS"}', values: '1x150' }
       - { series: 'postrider_throttle_local{job="PostriderLimitsNotShared-0/postrider-delivery",instance="a"}', values: '1x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderJobQuarantined-0/postrider-delivery",provider="other",class="bulk",outcome="quarantined"}', values: '0x60 1x90' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider-delivery",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -198,7 +715,13 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoIngest",job="PostriderNoIngest-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNothingDelivered",job="PostriderNothingDelivered-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderMailIsStuck",job="PostriderMailIsStuck-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderEventsLost",job="PostriderEventsLost-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStorageFills",job="PostriderStorageFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStreamFills",job="PostriderStreamFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRedisFills",job="PostriderRedisFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderReaderLags",job="PostriderReaderLags-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCertificateExpires",job="PostriderCertificateExpires-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainDegraded",job="PostriderDomainDegraded-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -213,6 +736,465 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderJobQuarantined",job="PostriderJobQuarantined-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
+  - name: Otlp, each incident fires its alerts and no others
+    interval: 1m
+    input_series:
+      - { series: 'postrider_service_ready{job="staging/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="staging/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="staging/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="staging/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="staging/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="staging/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="staging/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="staging/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="staging/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="staging/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'up{job="other",instance="a"}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider-delivery",service="delivery"}', values: '1x60 stale' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider-ingest",provider="google",class="transactional",reason="no_worker"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="no-worker/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="no-worker/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="no-worker/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="no-worker/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="no-worker/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="no-worker/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="no-worker/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="no-worker/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="no-worker/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="no-worker/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="no-worker/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="no-worker/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider-delivery",service="delivery"}', values: '1x60 stale' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="frozen-worker/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="frozen-worker/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="frozen-worker/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="frozen-worker/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="frozen-worker/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="frozen-worker/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="frozen-worker/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="frozen-worker/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="frozen-worker/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="frozen-worker/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="frozen-worker/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="frozen-worker/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="transactional",reason="rate"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="our-rate-limit/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="our-rate-limit/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="our-rate-limit/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="our-rate-limit/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="our-rate-limit/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="our-rate-limit/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="our-rate-limit/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="our-rate-limit/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="our-rate-limit/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="our-rate-limit/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="our-rate-limit/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="our-rate-limit/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="provider-rate-limit/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="provider-rate-limit/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="provider-rate-limit/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="provider-rate-limit/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="provider-rate-limit/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="provider-rate-limit/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="provider-rate-limit/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="provider-rate-limit/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="provider-rate-limit/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="provider-rate-limit/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="provider-rate-limit/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="provider-rate-limit/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider-ingest",provider="google",class="transactional",reason="circuit_breaker"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="refused-connections/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="refused-connections/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="refused-connections/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="refused-connections/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="refused-connections/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="refused-connections/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="refused-connections/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="refused-connections/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="refused-connections/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="refused-connections/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="refused-connections/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="refused-connections/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="blocklist/postrider-delivery",source="mta-1",provider="google",outcome="blocked"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="blocklist/postrider-delivery",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="blocklist/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="blocklist/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="blocklist/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="blocklist/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="blocklist/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="blocklist/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="blocklist/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="blocklist/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="blocklist/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="blocklist/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="blocklist/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="blocklist/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="port-25-blocked/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="port-25-blocked/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="port-25-blocked/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="port-25-blocked/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="port-25-blocked/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="port-25-blocked/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="port-25-blocked/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="port-25-blocked/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="port-25-blocked/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="port-25-blocked/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="port-25-blocked/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="port-25-blocked/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+98x60 5880x90' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="silent-server/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="silent-server/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="silent-server/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="silent-server/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="silent-server/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="silent-server/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="silent-server/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="silent-server/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="silent-server/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="silent-server/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="silent-server/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="silent-server/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0x60 0+98x90' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="half-bounces/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="half-bounces/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="half-bounces/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="half-bounces/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="half-bounces/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="half-bounces/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="half-bounces/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="half-bounces/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="half-bounces/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="half-bounces/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="half-bounces/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="half-bounces/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_throttle_local{job="redis-down/postrider-delivery",}', values: '0x60 1x90' }
+      - { series: 'postrider_redis_usage_ratio{job="redis-down/postrider-ingest",}', values: '0.5x60 stale' }
+      - { series: 'postrider_events_reader_lag_seconds{job="redis-down/postrider-ingest",reader="timelines"}', values: '0x60 0+60x90' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="redis-down/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="redis-down/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="redis-down/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="redis-down/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="redis-down/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-down/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_events_reader_losing{job="redis-down/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-down/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="redis-down/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider-ingest",service="ingest"}', values: '1x60 0x90' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider-delivery",service="delivery"}', values: '1x60 0x90' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider-feedback",service="feedback"}', values: '1x60 0x90' }
+      - { series: 'postrider_ingest_recipients_total{job="nats-down/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="nats-down/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="nats-down/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="nats-down/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="nats-down/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="nats-down/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="nats-down/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="nats-down/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="nats-down/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="nats-down/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="nats-down/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="nats-down/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_redis_usage_ratio{job="redis-full/postrider-ingest",}', values: '0.5x60 1x90' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="redis-full/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="redis-full/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="redis-full/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="redis-full/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="redis-full/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="redis-full/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="redis-full/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="redis-full/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="redis-full/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-full/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="redis-full/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_queue_usage_ratio{job="store-full/postrider-ingest",}', values: '0.2x60 0.8x90' }
+      - { series: 'postrider_service_ready{job="store-full/postrider-ingest",service="ingest"}', values: '1x60 0x90' }
+      - { series: 'postrider_service_ready{job="store-full/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="store-full/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="store-full/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_missing_copies{job="store-full/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="store-full/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="store-full/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="store-full/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="store-full/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="store-full/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="store-full/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="store-full/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="store-full/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="store-full/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+      - { series: 'postrider_ingest_certificate_validity_seconds{job="certificate/postrider-ingest",}', values: '1213200-60x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider-ingest",service="ingest"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_ingest_recipients_total{job="certificate/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+100x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
+      - { series: 'postrider_feedback_tenant_events_total{job="certificate/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_queue_usage_ratio{job="certificate/postrider-ingest",}', values: '0.2x150' }
+      - { series: 'postrider_queue_missing_copies{job="certificate/postrider-ingest",stream="EVENTS"}', values: '0x150' }
+      - { series: 'postrider_throttle_local{job="certificate/postrider-delivery",}', values: '0x150' }
+      - { series: 'process_uptime_seconds{job="certificate/postrider-delivery",}', values: '0+60x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider-feedback",service="feedback"}', values: '1x150' }
+      - { series: 'postrider_service_ready{job="certificate/postrider-delivery",service="delivery",instance="old"}', values: '1x30' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+2x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider-delivery",provider="other",class="bulk",outcome="delivered"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider-delivery",provider="other",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '1x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider-ingest",provider="google",class="transactional",reason="scheduled"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
+      - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider-ingest",stream="EVENTS"}', values: '1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_redis_usage_ratio{job="certificate/postrider-ingest",}', values: '0.5x150' }
+      - { series: 'postrider_events_reader_lag_seconds{job="certificate/postrider-ingest",reader="timelines"}', values: '1x150' }
+      - { series: 'postrider_events_reader_losing{job="certificate/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_ingest_domains_degraded{job="certificate/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
+    promql_expr_test:
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="no-worker/postrider",alertname=~"Postrider(NoWorker|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="no-worker/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="frozen-worker/postrider",alertname=~"Postrider(NoWorker|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="frozen-worker/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="our-rate-limit/postrider",alertname=~"Postrider(MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="our-rate-limit/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="provider-rate-limit/postrider",alertname=~"Postrider(ProviderDefers)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="provider-rate-limit/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="refused-connections/postrider",alertname=~"Postrider(ProviderDefers|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="refused-connections/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="blocklist/postrider",alertname=~"Postrider(SourceBlocked|ProviderDefers)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="blocklist/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="port-25-blocked/postrider",alertname=~"Postrider(NothingDelivered|ProviderDefers)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="port-25-blocked/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="silent-server/postrider",alertname=~"Postrider(MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="silent-server/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="half-bounces/postrider",alertname=~"Postrider(Bounces)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="half-bounces/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-down/postrider",alertname=~"Postrider(LimitsNotShared|ReaderLags)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-down/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="nats-down/postrider",alertname=~"Postrider(NoIngest|NoWorker|NoFeedback)"}))', eval_time: 2h, exp_samples: [{ value: 3 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="nats-down/postrider"}))', eval_time: 2h, exp_samples: [{ value: 3 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-full/postrider",alertname=~"Postrider(RedisFills)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="redis-full/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="store-full/postrider",alertname=~"Postrider(StorageFills|NoIngest)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="store-full/postrider"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="certificate/postrider",alertname=~"Postrider(CertificateExpires)"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="certificate/postrider"}))', eval_time: 2h, exp_samples: [{ value: 1 }] }
   - name: no metrics arrive
     interval: 1m
     input_series:
