@@ -3,4 +3,3 @@
 pub(crate) mod backlogs;
 pub(crate) mod census;
 pub(crate) mod selected;
-pub(crate) mod usage;

@@ -17,9 +17,10 @@ use crate::nats::time;
 use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{DIRECTORY, EVENTS, ORDERS};
 use crate::{
-    Backlogs, Blobs, Cancellations, Canceller, ClusterStatus, Decode, Directory, Encode,
+    Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Peers, Publisher,
     Puller, QueueError, Reports, Settings, SetupError, Stage, SuppressionStore, SuppressionUpdate,
+    Usage,
 };
 
 /// How long a stream may be unavailable, for example during a leader election.
@@ -125,6 +126,18 @@ impl Queue {
         crate::stores::streams::missing(&self.jetstream, &self.lanes).await
     }
 
+    /// Whether the queue was set up with only one hashed lane. `None` if it is not set up yet.
+    pub async fn has_one_lane(&self) -> Result<Option<bool>, SetupError> {
+        crate::stores::streams::has_one_lane(&self.jetstream, &self.settings).await
+    }
+
+    /// Replaces the number of hashed lanes in the settings. Call it before [`set_up`](Self::set_up).
+    pub fn set_hashed_lanes(&mut self, count: u32) {
+        self.settings.hashed_lanes = count;
+        self.lanes = LaneMap::new(&self.settings.egress_group, count, &self.settings.own_lanes);
+        self.publisher = Publisher::new(self.jetstream.clone(), self.lanes.clone());
+    }
+
     /// Whether a server is connected at this moment.
     pub fn is_connected(&self) -> bool {
         self.client.connection_state() == async_nats::connection::State::Connected
@@ -148,6 +161,16 @@ impl Queue {
     /// The backlog of each lane, and the task that polls it.
     pub fn backlogs(&self) -> (Backlogs, impl Future<Output = ()> + Send + use<>) {
         Backlogs::follow(self.publisher())
+    }
+
+    /// An empty census of the waiting jobs. `summarise` turns the encoded jobs of one message into groups.
+    pub fn census<G>(&self, summarise: fn(Vec<bytes::Bytes>) -> Vec<G>) -> Census<G> {
+        Census::new(self.jetstream().clone(), self.lanes(), summarise)
+    }
+
+    /// How full each stream is, and how far each reader of EVENTS lags behind.
+    pub async fn usage(&self) -> Result<Usage, QueueError> {
+        Usage::measure(self.jetstream()).await
     }
 
     /// Puts jobs into the queue.

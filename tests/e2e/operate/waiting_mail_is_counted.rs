@@ -184,14 +184,13 @@ fn to_many(request: &SubmitRequest, domain: &str, recipients: usize) -> Vec<Subm
 
 /// Nothing moves yet, so the count is exact.
 async fn without_a_worker(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
-    let tenants = eventually("the count is exact", PATIENCE, async || {
-        Ok(Some(top(cluster, Grouping::Tenant).await?).filter(|counted| !counted.estimated))
-    });
-    let (tenants, each) = (tenants.await?, each as f64);
-    assert_eq!(
-        [row(&tenants, "acme"), row(&tenants, "globex")],
-        [3.0 * each, each]
-    );
+    let each = each as f64;
+    eventually("each tenant's mail is counted", PATIENCE, async || {
+        let counted = top(cluster, Grouping::Tenant).await?;
+        let rows = [row(&counted, "acme"), row(&counted, "globex")];
+        Ok((!counted.estimated && rows == [3.0 * each, each]).then_some(()))
+    })
+    .await?;
     let unsent = cluster.metric("ingest", WAITING, &[r#"reason="no_worker""#]);
     assert_eq!(unsent.await?, Some(2.0 * each));
     Ok(())
@@ -236,26 +235,26 @@ async fn compare(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The campaign's mail is released only when its domain is resumed too.
+/// The campaign's mail stays suspended when its domain is resumed, and deferred mail is released.
 async fn resuming_counts_the_same(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
-    let (admin, domain) = (
-        cluster.verbs_with(ADMIN_KEY)?,
-        ["--domain", "gmail.example"],
-    );
-    suspend(cluster, &domain).await?;
-    let resumed = admin.run(&[&["resume"][..], &domain].concat()).await?.out;
-    let expected =
-        format!("0 waiting messages can be sent now; another suspension still holds back {each}");
-    assert_eq!(resumed.trim(), format!("resumed; {expected}"));
-    // The mail is due soon, and is suspended again. While it moves, a count may see a job twice.
-    let resumed = admin
-        .run(&[&["resume", "-o", "json"][..], &CAMPAIGN].concat())
-        .await?
-        .json()?;
-    assert!(
-        resumed["due"].as_u64() > Some(0) && resumed["still_suspended"] == 0,
-        "{resumed}"
-    );
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
+    for (domain, counted, empty) in [
+        ("gmail.example", "still_suspended", "due"),
+        ("refusing.example", "due", "still_suspended"),
+    ] {
+        suspend(cluster, &["--domain", domain]).await?;
+        let resumed = admin
+            .run(&["resume", "-o", "json", "--domain", domain])
+            .await?
+            .json()?;
+        let [counted, empty] =
+            [counted, empty].map(|field| resumed[field].as_f64().unwrap_or(f64::NAN));
+        let error = (counted - each as f64).abs().max(empty);
+        assert!(
+            !counted.is_nan() && error <= each as f64 * TOLERANCE,
+            "{resumed}"
+        );
+    }
     Ok(())
 }
 

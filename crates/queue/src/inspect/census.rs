@@ -19,7 +19,7 @@ use model::Class;
 use self::stream::JobStream;
 use super::selected::jobs_of;
 use crate::lanes::lane::{INDEX, SCHEDULED};
-use crate::{Queue, QueueError};
+use crate::{LaneMap, QueueError};
 
 /// How many bytes of new messages one count reads. The rest is estimated until later counts have read it.
 const MAX_READ_BYTES: i64 = 64 << 20;
@@ -55,26 +55,27 @@ pub struct Census<G> {
     streams: Vec<JobStream<G>>,
 }
 
-impl Queue {
-    /// An empty census. `summarise` turns the encoded jobs of one message into groups.
-    pub fn census<G>(&self, summarise: fn(Vec<Bytes>) -> Vec<G>) -> Census<G> {
+impl<G> Census<G> {
+    pub(crate) fn new(
+        jetstream: jetstream::Context,
+        lanes: &LaneMap,
+        summarise: fn(Vec<Bytes>) -> Vec<G>,
+    ) -> Self {
         let mut streams = Vec::new();
-        for lane in self.lanes().lanes() {
+        for lane in lanes.lanes() {
             for stage in lane.stages() {
                 streams.extend(Class::ALL.map(|class| JobStream::new(lane, class, *stage)));
             }
         }
         let reader = Reader {
-            jetstream: self.jetstream().clone(),
+            jetstream,
             summarise,
             bytes_left: AtomicI64::default(),
             groups_left: AtomicI64::default(),
         };
-        Census { reader, streams }
+        Self { reader, streams }
     }
-}
 
-impl<G> Census<G> {
     /// Brings the census up to date. After an error, do not use its numbers until a count succeeds.
     pub async fn count(&mut self, scope: Scope) -> Result<(), QueueError> {
         let remembered: usize = self.streams.iter().map(JobStream::remembered).sum();

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::consumer;
 use async_nats::jetstream::stream::{Info, Stream};
+use async_nats::jetstream::{self, consumer};
 use futures_util::TryStreamExt as _;
 use model::{Clock as _, SystemClock};
 
+use super::events::lost_batches;
+use super::streams::EVENTS;
+use crate::QueueError;
 use crate::checks::replicas::missing_replicas;
 use crate::nats::time::timestamp;
-use crate::stores::events::lost_batches;
-use crate::stores::streams::EVENTS;
-use crate::{Queue, QueueError};
 
 /// From this share of its limit on, EVENTS removes its oldest batches to make room.
 const FULL: f64 = 0.95;
@@ -51,14 +51,14 @@ pub struct ReaderLag {
     pub is_losing: bool,
 }
 
-impl Queue {
+impl Usage {
     /// Asks nats-server about every stream, and about every reader of EVENTS.
-    pub async fn usage(&self) -> Result<Usage, QueueError> {
-        let streams = self.jetstream().streams();
+    pub(crate) async fn measure(jetstream: &jetstream::Context) -> Result<Self, QueueError> {
+        let streams = jetstream.streams();
         let streams = streams.map_ok(|info| stream_usage(&info)).try_collect();
         let streams = streams.await.map_err(QueueError::from_request)?;
         // Ask for the stream first: a reader only moves on, so it cannot seem to have lost events.
-        let events = self.jetstream().get_stream(EVENTS).await;
+        let events = jetstream.get_stream(EVENTS).await;
         let events = events.map_err(QueueError::from_request)?;
         let consumers: Result<Vec<_>, _> = events.consumers().try_collect().await;
         let mut readers = Vec::new();
@@ -68,7 +68,7 @@ impl Queue {
             }
         }
         let state = &events.cached_info().state;
-        Ok(Usage {
+        Ok(Self {
             streams,
             oldest_event: match state.messages {
                 0 => Duration::ZERO,
