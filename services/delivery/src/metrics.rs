@@ -181,6 +181,7 @@ impl Tally {
             .map(String::from)
             .collect();
         let configured = configured.into_iter().map(|provider| provider.to_string());
+        let named: Vec<String> = built_in.into_iter().chain(configured).collect();
         let tally = Self {
             outcomes: metrics.counter(&OUTCOMES),
             refusals: metrics.counter(&REFUSALS),
@@ -188,12 +189,22 @@ impl Tally {
             tenant_outcomes: metrics.counter(&TENANT_OUTCOMES),
             latency: metrics.histogram(&LATENCY),
             attempt_duration: metrics.histogram(&ATTEMPT_DURATION),
-            providers: Names::closed(built_in.into_iter().chain(configured)),
+            providers: Names::closed(named.clone()),
             tenants: Names::first(TENANTS),
             source,
         };
         tally.expect(OTHER);
         tally.expect(UNKNOWN);
+        // Prometheus ignores what a series counts before its first sample, and a campaign can end
+        // within one export interval.
+        for (provider, class) in named
+            .iter()
+            .flat_map(|name| Class::ALL.map(|class| (name, class)))
+        {
+            for outcome in ["delivered", "deferred", "bounced"] {
+                tally.outcomes.add(0, &[provider, class.as_str(), outcome]);
+            }
+        }
         tally
     }
 

@@ -209,6 +209,7 @@ impl Settler {
         if !self.schedule(&mut job, &lease, at, batching, None).await {
             return Ok(());
         }
+        active.in_progress.mark_scheduled();
         self.record(api::encode_event(event)).await?;
         // Acknowledge at once: a redelivery would be a duplicate of the scheduled job.
         lease.settle_now().await;
@@ -234,6 +235,7 @@ impl Settler {
         if !self.schedule(&mut job, &lease, at, batching, permits).await {
             return;
         }
+        active.in_progress.mark_scheduled();
         // The job keeps its permit meanwhile. So a backlog is postponed no faster than nats-server
         // removes it.
         lease.settle_with_backpressure().await;

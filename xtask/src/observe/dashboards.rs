@@ -93,7 +93,7 @@ fn providers() -> Dashboard {
             Panel::lines(
                 "Delivered",
                 PER_SECOND,
-                outcome_rate(&outcomes, "delivered", by),
+                nonzero(&outcome_rate(&outcomes, "delivered", by)),
                 name,
                 DELIVERIES,
             ),

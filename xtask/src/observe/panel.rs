@@ -152,6 +152,7 @@ impl Panel {
                 json!({
                     "reduceOptions": {"calcs": ["last"]}, "colorMode": "value", "graphMode": "none",
                     "textMode": if has_caption { "value_and_name" } else { "value" },
+                    "text": {"titleSize": 14, "valueSize": 32},
                 }),
             ),
             // Legends show no last value: a series that has ended would keep it.
@@ -185,6 +186,9 @@ impl Panel {
             // The axis reaches the first threshold, even while all values are far below it.
             defaults["custom"] =
                 json!({"thresholdsStyle": {"mode": "dashed"}, "axisSoftMax": first});
+        }
+        if self.form == Form::Number && self.unit == "percentunit" {
+            defaults["decimals"] = json!(1);
         }
         defaults
     }

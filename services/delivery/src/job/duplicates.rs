@@ -28,6 +28,8 @@ struct JobState {
     /// Whether the job was prepared for sending. After the final dot it may be delivered even if
     /// its lease is lost.
     is_sending: AtomicBool,
+    /// Whether its next schedule is stored. It is then counted in the queue.
+    is_scheduled: AtomicBool,
 }
 
 /// How a job waits.
@@ -67,6 +69,7 @@ impl Duplicates {
                 since: job.send_at.unwrap_or(job.accepted_at).max(job.accepted_at),
             },
             is_sending: AtomicBool::new(false),
+            is_scheduled: AtomicBool::new(false),
         });
         match self.lock().entry(job.id) {
             Entry::Occupied(other) if other.get().is_live() => return None,
@@ -87,10 +90,12 @@ impl Duplicates {
         Some(state.is_sending.load(Ordering::Relaxed))
     }
 
-    /// Calls `visit` with the tenant, the destination and the wait of every job in progress.
+    /// Calls `visit` with the tenant, the destination and the wait of every job that is not back in the queue.
     pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Wait)) {
         for state in self.lock().values() {
-            visit(&state.mail, state.wait);
+            if !state.is_scheduled.load(Ordering::Relaxed) {
+                visit(&state.mail, state.wait);
+            }
         }
     }
 
@@ -108,6 +113,11 @@ impl InProgress {
     /// Marks the job as about to be sent. From now on it blocks duplicates even without a lease.
     pub(crate) fn mark_sending(&self) {
         self.state.is_sending.store(true, Ordering::Relaxed);
+    }
+
+    /// Marks the job as back in the queue, while its acknowledgement is pending.
+    pub(crate) fn mark_scheduled(&self) {
+        self.state.is_scheduled.store(true, Ordering::Relaxed);
     }
 
     /// Marks the job as waiting again. It was not sent.
