@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep};
 use crate::PROGRAM;
 use crate::support::broker;
 
-/// The recipients of each of the four kinds of mail: more than a worker keeps for a slow site.
-const RECIPIENTS: usize = 500;
+/// The recipients of each of the four kinds of mail.
+const RECIPIENTS: usize = 250;
 const ALL_RECIPIENTS: usize = 5000;
 const TOLERANCE: f64 = 0.05;
 /// At full size: how long after the last submission the count must be right, and for how long it is then watched.
@@ -54,6 +54,8 @@ async fn waiting_mail_is_counted() -> anyhow::Result<()> {
         .administered()
         .configured(|config| {
             config.delivery.providers = vec![limited("limited", 1)];
+            // So that the mail behind the limit does not fit into the worker.
+            config.delivery.window = sized(100, config.delivery.window);
             config.delivery.retry_delays = vec!["1h".into()];
             let refusing = RawProvider {
                 policy: Policy::Defer,
