@@ -17,6 +17,7 @@
 #   standardwebhooks
 #                  the Python library of Standard Webhooks, for `make sdk`
 #   tokio-console  tokio-console
+#   webhooks       the Python and Node libraries of Standard Webhooks
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -101,6 +102,13 @@ clients() {
     fi
 }
 
+webhooks() {
+    local libraries=.tools/webhooks
+    has npm || fail "install Node: it is needed to run a receiver of webhooks"
+    [ -d "$libraries/standardwebhooks" ] || python3 -m pip install --quiet --disable-pip-version-check --target "$libraries" 'standardwebhooks>=1,<2'
+    [ -d "$libraries/node_modules/standardwebhooks" ] || npm install --silent --prefix "$libraries" standardwebhooks@1
+}
+
 fuzz() {
     rustup run nightly rustc --version >/dev/null || fail "install a nightly compiler: rustup toolchain add nightly"
     has cargo-fuzz || [ -x "$tools/cargo-fuzz" ] || cargo install --quiet --locked --debug --root .tools cargo-fuzz
@@ -161,7 +169,7 @@ bench)
     [ -x /usr/sbin/smtp-source ] || from_debian postfix
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
-clients | cluster | collector | fuzz) "$1" ;;
+clients | cluster | collector | fuzz | webhooks) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;

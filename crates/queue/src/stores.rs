@@ -13,3 +13,4 @@ pub(crate) mod reports;
 pub(crate) mod streams;
 pub(crate) mod suppressions;
 pub(crate) mod usage;
+pub(crate) mod webhooks;

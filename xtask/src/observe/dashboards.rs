@@ -2,6 +2,7 @@
 
 mod overview;
 mod queue;
+mod webhooks;
 
 use delivery::metrics::{
     ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
@@ -51,6 +52,7 @@ pub fn dashboards() -> Vec<Dashboard> {
         sources(),
         tenants(),
         feedback(),
+        webhooks::webhooks(),
         queue::queue(),
     ]
 }

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use telemetry::{Kind, Metric};
 
 /// Matches the end of a job that names a service.
-pub(crate) const SERVICE_SUFFIX: &str = "-(?:ingest|delivery|feedback)";
+pub(crate) const SERVICE_SUFFIX: &str = "-(?:ingest|delivery|feedback|events)";
 /// Outcomes of which delivery and bounce rates are shares. Deferred mail has no result yet.
 pub(crate) const ENDED: &str = "delivered|bounced|expired";
 /// Reasons to wait that somebody has asked for: the sender, an operator, or the recipient's server.

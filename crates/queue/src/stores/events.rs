@@ -1,15 +1,16 @@
 //! The EVENTS stream: written in batches, and read from any position.
 
 pub(crate) mod compression;
+pub(crate) mod losses;
 
 use std::time::Duration;
 
 use async_nats::jetstream::consumer::pull::OrderedConfig;
-use async_nats::jetstream::consumer::{self, AckPolicy, DeliverPolicy, PullConsumer, pull};
+use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::Info;
 use async_nats::jetstream::{self, AckKind};
 use bytes::Bytes;
-use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, future, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, future, stream};
 use model::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 
@@ -196,11 +197,16 @@ impl RecordedBatch {
 #[derive(Debug, Clone)]
 pub struct EventReader {
     jetstream: jetstream::Context,
+    /// Where a new shared consumer begins. `None`: at the oldest batch.
+    start: Option<Timestamp>,
 }
 
 impl EventReader {
     pub(crate) fn new(jetstream: jetstream::Context) -> Self {
-        Self { jetstream }
+        Self {
+            jetstream,
+            start: None,
+        }
     }
 
     /// Whether the stream still has all events after a cursor. Always true if `since` is no cursor.
@@ -211,6 +217,25 @@ impl EventReader {
         let events = self.stream_info().await?;
         let is_same_stream = seen.created_at == creation_time(&events);
         Ok(is_same_stream && seen.sequence.saturating_add(1) >= events.state.first_sequence)
+    }
+
+    /// When the oldest event was stored. `None` if the stream still has every event.
+    pub async fn oldest(&self) -> Result<Option<Timestamp>, QueueError> {
+        let state = self.stream_info().await?.state;
+        let oldest = match state.messages {
+            0 => state.last_timestamp,
+            _ => state.first_timestamp,
+        };
+        (state.first_sequence > 1)
+            .then(|| timestamp(oldest))
+            .transpose()
+    }
+
+    /// Makes [`project`](Self::project) skip the batches before `time`, if it is the first reader with its name.
+    #[must_use]
+    pub fn starting_at(self, time: Timestamp) -> Self {
+        let start = Some(time);
+        Self { start, ..self }
     }
 
     async fn stream_info(&self) -> Result<Info, QueueError> {
@@ -326,28 +351,6 @@ impl EventReader {
         Ok((batches.chain(stream::once(end)), pending))
     }
 
-    /// Gives an error in place of a batch if the ones before it were removed before they were read.
-    fn without_gaps<S>(self, batches: S) -> impl Stream<Item = S::Item> + Send + use<S>
-    where
-        S: Stream<Item = Result<RecordedBatch, QueueError>> + Send,
-    {
-        let mut last: Option<Cursor> = None;
-        batches.and_then(move |batch| {
-            let previous = last.replace(batch.cursor);
-            let gap = previous.filter(|seen| seen.sequence + 1 < batch.cursor.sequence);
-            let reader = gap.map(|seen| (self.clone(), Since::Cursor(seen)));
-            Box::pin(async move {
-                match reader {
-                    // A single batch that an operator has erased is no loss.
-                    Some((reader, seen)) if !reader.reaches_back_to(seen).await? => Err(
-                        QueueError::from_request("events were removed before they were read"),
-                    ),
-                    Some(_) | None => Ok(batch),
-                }
-            })
-        })
-    }
-
     /// Reads events together with all other processes that use the same `name`. Each batch goes to one of them, and
     /// is repeated until `apply` succeeds. Under load, `apply` gets the batches of up to half a second at once. Runs
     /// until the queue returns an error, or until `stop` resolves and all batches that were read are applied.
@@ -386,25 +389,32 @@ impl EventReader {
             deliver_policy: DeliverPolicy::All,
             ..pull::Config::default()
         };
-        let events = self.stream_info().await?;
-        let created = self.jetstream.create_consumer_on_stream(config, EVENTS);
-        let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
-        if let batches @ 1.. = lost_batches(&events, consumer.cached_info()) {
-            tracing::error!(
-                reader = name,
-                batches,
-                "events were removed before this reader got them; raise nats.event_bytes or nats.event_age"
-            );
+        let before = self.stream_info().await?;
+        let consumer: PullConsumer = match self.start {
+            None => {
+                self.jetstream
+                    .create_consumer_on_stream(config, EVENTS)
+                    .await
+            }
+            // The start of an existing consumer cannot be changed.
+            Some(start) => {
+                let deliver_policy = deliver_policy(Since::Time(start))?;
+                let config = pull::Config {
+                    deliver_policy,
+                    ..config
+                };
+                let events = self.jetstream.get_stream(EVENTS).await;
+                events
+                    .map_err(QueueError::from_request)?
+                    .get_or_create_consumer(name, config)
+                    .await
+            }
         }
+        .map_err(QueueError::from_request)?;
+        losses::report(&before, consumer.cached_info());
         let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         messages.messages().await.map_err(QueueError::from_request)
     }
-}
-
-/// How many batches were removed from `events` after the last one that `reader` got.
-pub(crate) fn lost_batches(events: &Info, reader: &consumer::Info) -> u64 {
-    let next = reader.delivered.stream_sequence + 1;
-    events.state.first_sequence.saturating_sub(next)
 }
 
 /// Acknowledges applied batches. Unapplied batches are redelivered, to any reader.

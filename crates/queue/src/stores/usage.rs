@@ -7,7 +7,7 @@ use async_nats::jetstream::{self, consumer};
 use futures_util::TryStreamExt as _;
 use model::{Clock as _, SystemClock};
 
-use super::events::lost_batches;
+use super::events::losses::lost_batches;
 use super::streams::EVENTS;
 use crate::QueueError;
 use crate::checks::replicas::missing_replicas;

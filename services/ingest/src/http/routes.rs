@@ -47,6 +47,17 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("DELETE /v1/tenants/{name}",            "Admin/RemoveTenant",         "remove_tenant"),
     ("PUT /v1/tenants/{tenant}/quotas",      "Admin/SetQuotas",            "set_quotas"),
     ("PUT /v1/tenants/{tenant}/bounce-mail", "Admin/SetBounceMail",        "set_bounce_mail"),
+    ("PUT /v1/tenants/{tenant}/subjects",   "Admin/SetSubjects",          "set_subjects"),
+
+    ("GET /v1/webhooks",                    "Webhooks/List",              "list_webhooks"),
+    ("POST /v1/webhooks",                   "Webhooks/Add",               "add_webhook"),
+    ("PUT /v1/webhooks/{name}",             "Webhooks/Change",            "change_webhook"),
+    ("DELETE /v1/webhooks/{name}",          "Webhooks/Remove",            "remove_webhook"),
+    ("POST /v1/webhooks/{name}/rotate",     "Webhooks/RotateSecret",      "rotate_webhook_secret"),
+    ("PUT /v1/webhooks/{name}/enabled",     "Webhooks/SetEnabled",        "set_webhook_enabled"),
+    ("POST /v1/webhooks/{name}/test",       "Webhooks/Test",              "test_webhook"),
+    ("POST /v1/webhooks/{name}/replay",     "Webhooks/Replay",            "replay_webhook"),
+    ("GET /v1/webhooks/{name}/attempts",    "Webhooks/ListAttempts",      "list_webhook_attempts"),
 
     ("GET /v1/keys",                         "Admin/ListKeys",             "list_keys"),
     ("POST /v1/keys",                        "Admin/CreateKey",            "create_key"),
