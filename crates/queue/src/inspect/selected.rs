@@ -33,21 +33,22 @@ impl Publisher {
         let (mut selected, began) = (0, Instant::now());
         for (lane, class) in self.lanes_of(Stage::Deferred) {
             let (stream, schedules) = (lane.stream(class, Stage::Deferred), lane.schedules(class));
-            // The scan meets the schedules that it has stored again, and must not count them twice.
+            // Later schedules are the scan's own, or are mail that another suspension has sent back.
+            // It would count them twice, and might never end.
             let before = self.jetstream.get_stream(&stream).await;
             let before = before.map_err(QueueError::from_request)?;
             let last = before.cached_info().state.last_sequence;
             let mut next = Some(1);
             while let Some(from) = next {
-                let read = browse(&self.jetstream, &stream, &schedules, from, PAGE_SIZE).await?;
-                next = read.1;
-                for chunk in read.0.chunks(CONCURRENCY) {
+                let (mut page, rest) =
+                    browse(&self.jetstream, &stream, &schedules, from, PAGE_SIZE).await?;
+                page.retain(|schedule| schedule.sequence <= last);
+                next = rest.filter(|rest| *rest <= last);
+                for chunk in page.chunks(CONCURRENCY) {
                     let hastening = chunk.iter().map(|schedule| {
                         self.hasten_schedule(lane, class, schedule, is_selected, at, began)
                     });
-                    let counts = chunk.iter().zip(try_join_all(hastening).await?);
-                    let counts = counts.filter(|(schedule, _)| schedule.sequence <= last);
-                    selected += counts.map(|(_, jobs)| jobs).sum::<u64>();
+                    selected += try_join_all(hastening).await?.iter().sum::<u64>();
                 }
             }
         }
