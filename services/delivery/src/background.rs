@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::join4;
 use model::{DirectoryRecord, Order};
-use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue, Untaken};
+use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue};
 use runtime::{Shutdown, Tasks};
 
 use crate::settle::QUEUE_FLUSH_TIMEOUT;
@@ -28,8 +28,6 @@ pub(crate) struct QueueState {
     pub(crate) orders: Directory<Order>,
     /// The copies of what all workers have learned and counted.
     pub(crate) paths: Directory<throttle::State>,
-    /// Counts the jobs in this worker's shared lanes that are not yet pulled.
-    pub(crate) untaken: Untaken,
     /// Records the events of jobs. Its task ends when the last clone is dropped.
     pub(crate) events: EventRecorder,
 }
@@ -64,7 +62,6 @@ impl Background {
             directory,
             orders,
             paths,
-            untaken: leases.untaken(),
             events,
         };
         let this = Self {

@@ -1,9 +1,10 @@
 //! Answers ingest's questions about the mail of this worker: what waits, what was sent in the last minute, and what
 //! limits it.
 //!
-//! Changes nothing, and costs nothing if there are no questions.
+//! Changes no job. Each ingest process asks every ten seconds for its metrics, and more often for `postrider top`.
 
 pub(crate) mod limits;
+pub(crate) mod runnable;
 pub(crate) mod site_counts;
 mod survey;
 
@@ -15,13 +16,14 @@ use api::internal::{HeldJob, WorkerAnswer, WorkerQuestion};
 use api::v1::Limit;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use model::{Domain, JobId, Provider, Tenant};
+use model::{Domain, JobId, Provider};
 use prost::Message as _;
 use queue::{Members, Queue};
 use routing::Routing;
 use runtime::Shutdown;
 use throttle::Bottleneck;
 
+use self::runnable::Runnable;
 use self::survey::Survey;
 use crate::job::duplicates::Duplicates;
 use crate::pull::intake::Intake;
@@ -44,17 +46,19 @@ pub(crate) struct Inspection {
     duplicates: Duplicates,
     routing: Arc<Routing>,
     traffic: Arc<Traffic>,
+    runnable: Runnable,
 }
 
 impl Inspection {
     /// Inspects the jobs that pass through `intake`.
-    pub(crate) fn of(intake: &Intake) -> Self {
+    pub(crate) fn of(intake: &Intake, runnable: Runnable) -> Self {
         Self {
             sites: intake.sites.clone(),
             sources: Arc::clone(&intake.sources),
             duplicates: intake.duplicates.clone(),
             routing: Arc::clone(&intake.routing),
             traffic: Arc::clone(&intake.settler.traffic),
+            runnable,
         }
     }
 
@@ -84,6 +88,9 @@ impl Inspection {
                     .into(),
             ];
         }
+        if let Some(jobs) = question.runnable {
+            self.runnable.set(jobs);
+        }
         let names = question.domains.iter();
         let asked: Vec<Domain> = names.filter_map(|name| name.parse().ok()).collect();
         self.look_up(&asked).await;
@@ -94,13 +101,10 @@ impl Inspection {
         for (scope, bottleneck) in self.sites.limiter().domains.bottlenecks() {
             survey.add_limited_domain(scope, limits::describe(bottleneck));
         }
-        let add = |mail: &(Tenant, Domain), accepted_at| survey.add_job(mail, accepted_at);
-        self.duplicates.inspect(add);
+        self.duplicates
+            .inspect(|mail, wait| survey.add_job(mail, wait));
         for (key, counts) in self.traffic.last_minute() {
             survey.add_counts(key, counts);
-        }
-        for (key, jobs) in self.traffic.scheduled() {
-            survey.add_scheduled(key, jobs);
         }
         if !question.traffic {
             survey.keep(&asked.iter().cloned().collect());
@@ -108,7 +112,7 @@ impl Inspection {
         for domain in asked.into_iter().chain(survey.domains()) {
             self.add_domain(&mut survey, domain).await;
         }
-        survey.into_parts(self.active_jobs(&question.job_ids))
+        survey.into_parts(self.active_jobs(&question.job_ids), self.sites.tally())
     }
 
     /// The limits of the provider `name`, or of all if it is empty.

@@ -15,8 +15,8 @@ use telemetry::Telemetry;
 
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
-    Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant, top,
-    webhook, why,
+    Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
+    top, webhook, why,
 };
 use crate::config::{Config, RawConfig, keys, list_keys, reference};
 use crate::local::Playground;
