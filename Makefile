@@ -94,7 +94,7 @@ proto-baseline: ## Make today's protos the baseline of `make proto`
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
 ##@ Longer tests
-.PHONY: proof sabotage powercut peers clients sdk openapi-test observe-test collector-test corpus fuzz
+.PHONY: proof sabotage powercut peers clients webhook-libraries sdk openapi-test observe-test collector-test corpus fuzz
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -116,12 +116,14 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   limits/other_mail_overtakes_a_queued_campaign \
   limits/postponed_jobs_return_in_time \
   operate/top_answers_at_once \
+  operate/waiting_mail_is_counted \
   send/outbound_smtp_smuggling_fails \
   smtp_in/a_slow_smtp_client_delays_no_other \
   smtp_in/inbound_smtp_smuggling_fails \
   smtp_in/password_guessing_delays_no_valid_login \
   sources/mail_leaves_from_its_pool \
   storage/a_backlog_costs_little \
+  webhooks/no_webhook_is_lost \
   storage/large_bodies_leave_the_store)
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 
@@ -145,6 +147,10 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
 
+webhook-libraries: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
+	@deploy/tools.sh webhooks
+	tests/scripts/webhook-libraries.sh
+
 sdk: tools build ## Install the SDKs, and send through a proxy that drops answers (needs Node, Go)
 	sdk/generate.py --check
 	@deploy/tools.sh standardwebhooks
@@ -155,11 +161,12 @@ openapi-test: tools build ## Validate the OpenAPI document, and fuzz the HTTP AP
 	@deploy/tools.sh schemathesis
 	@tests/scripts/with-trial.sh tests/scripts/openapi.sh
 
-observe-test: tools ## Run every dashboard query and alert against a real Prometheus
+observe-test: tools ## Compare the dashboards with the ledger, and test the alerts, in a real Prometheus
 	@deploy/tools.sh observe
 	cargo test --locked --package tests --features observe --test observe -- --nocapture
 
-collector-test: tools ## Send a trace through a real OpenTelemetry Collector (needs Go)
+collector-test: tools ## Send metrics and traces through a real OpenTelemetry Collector, by gRPC and HTTP (needs Go)
+	@deploy/tools.sh observe
 	@deploy/tools.sh collector
 	cargo test --locked --package tests --features observe --test observe -- --ignored --nocapture a_real_collector
 

@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "operations",
         "sources",
         "warm_up",
+        "webhooks",
         "limits",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
@@ -24,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "failure",
         "source_check",
         "sources",
+        "webhook",
     ]
     .map(|name| format!("postrider/internal/v1/{name}.proto"));
     let descriptors = protox::compile(&public, [root])?;
@@ -40,9 +42,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let all = protox::compile(public.iter().chain(&internal), [root])?;
     tonic_prost_build::configure()
         .bytes(".")
-        // They hold a private key or a password.
+        // These hold private keys and passwords.
         .skip_debug([
             ".postrider.v1.DkimOptions",
+            ".postrider.v1.WebhookSettings",
+            ".postrider.internal.v1.WebhookSecrets",
             ".postrider.v1.SetSourceRequest",
         ])
         .compile_fds_with_config(all, config)?;

@@ -240,7 +240,9 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::Unsubscribed
         | EventKind::DomainVerified
         | EventKind::DomainDegraded
-        | EventKind::WarmUpChanged => false,
+        | EventKind::WarmUpChanged
+        | EventKind::WebhookDisabled
+        | EventKind::WebhookTest => false,
         EventKind::Delivered
         | EventKind::Bounced
         | EventKind::Expired

@@ -24,6 +24,7 @@ pub use self::clients::assault::Assault;
 pub use self::clients::dialogue::{Connection, Dialogue};
 pub use self::clients::health_port::get;
 pub use self::clients::http::{Http, HttpAnswer};
+pub use self::clients::receiver::{Hook, Receiver};
 pub use self::clients::streamed::stream_stubbornly;
 pub use self::clients::stubborn::{Answered, keyed, submit_stubbornly};
 pub use self::clients::verbs::{Printed, Verbs};
@@ -32,7 +33,7 @@ pub use self::cluster::world::{limited, odd_provider, own_lanes, provider, world
 pub use self::cluster::{ADMIN_KEY, Cluster, Setup};
 pub use self::fault::disk::{Disk, Order};
 pub use self::fault::redis::{
-    completions, evaluate, evict_above, flush_all, overwrite, replace, set,
+    completions, evaluate, evict_above, flush_all, limit_memory, overwrite, replace, set,
 };
 pub use self::fault::relay::Relay;
 pub use self::fault::{backlog, messages, moments, number, patience, sized, standstill};

@@ -18,13 +18,13 @@ const INGEST: Arrows = &[
     ("refusal",     ""),
     ("metrics",     "refusal"),
     ("content",     "refusal"),
-    ("access",      "config refusal"),
+    ("access",      "config refusal metrics"),
     ("accept",      "config refusal metrics content access"),
     ("grpc",        "config refusal access accept"),
     ("http",        "refusal accept grpc"),
     ("smtp",        "config refusal content access accept"),
     ("bounce_mail", "refusal content accept"),
-    ("control",     "config refusal access"),
+    ("control",     "config refusal metrics access"),
     ("service",     "config metrics access accept grpc http smtp bounce_mail control"),
 ];
 
@@ -34,17 +34,18 @@ const DELIVERY: Arrows = &[
     ("config",     "judge"),
     ("job",        "judge"),
     ("message",    "judge"),
-    ("metrics",    "job"),
     ("limiter",    "config"),
     ("connect",    "judge config"),
-    ("site",       "config job"),
+    ("sources",    "connect"),
+    ("metrics",    "job sources"),
+    ("site",       "config job sources"),
     ("settle",     "judge job metrics site"),
     ("session",    "judge job message connect site settle limiter"),
-    ("sites",      "judge config job metrics site session limiter"),
-    ("pull",       "judge config job settle sites"),
-    ("inspect",    "job metrics site settle sites pull limiter"),
+    ("sites",      "judge config job sources metrics site session limiter"),
+    ("pull",       "judge config job sources settle sites"),
+    ("inspect",    "job sources metrics site settle sites pull limiter"),
     ("background", "settle"),
-    ("service",    "judge config job message metrics connect site settle session sites pull inspect background limiter"),
+    ("service",    "judge config job message connect sources metrics site settle session sites pull inspect background limiter"),
 ];
 
 /// Two arrows point to a later row: `checks` and `cluster` add methods to `Queue`.
@@ -57,8 +58,8 @@ const QUEUE: Arrows = &[
     ("checks",   "error settings queue"),
     ("cluster",  "error settings nats queue"),
     ("jobs",     "error lanes settings nats"),
-    ("inspect",  "error lanes nats checks jobs"),
-    ("stores",   "error lanes settings nats jobs inspect"),
+    ("inspect",  "error lanes nats jobs"),
+    ("stores",   "error lanes settings nats checks jobs inspect"),
     ("queue",    "error lanes settings nats checks cluster jobs inspect stores"),
 ];
 

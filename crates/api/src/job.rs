@@ -55,8 +55,13 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         Packing::Plain => internal::Packing::Unspecified,
         Packing::Lz4 => internal::Packing::Lz4,
     };
+    let sender_domain = job.sender.as_ref().map(Address::domain);
+    let from_domain = job
+        .from_domain
+        .as_ref()
+        .filter(|domain| Some(*domain) != sender_domain);
     let wire = internal::Job {
-        version: match job.pool.is_some() || job.from_domain.is_some() {
+        version: match job.pool.is_some() {
             true => 2,
             false => 1,
         },
@@ -86,11 +91,6 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
             .as_ref()
             .map(ToString::to_string)
             .unwrap_or_default(),
-        from_domain: job
-            .from_domain
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
         route: None,
         dsn: dsn_to_wire(&job.dsn),
         require_tls: job.require_tls,
@@ -102,6 +102,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         data_key_id: String::new(),
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
+        from_domain: from_domain.map(ToString::to_string).unwrap_or_default(),
     };
     wire.encode_to_vec()
 }
@@ -114,6 +115,14 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     let wire = internal::Job::decode(bytes)?;
     check_supported(&wire, size)?;
     let time = |time: &Option<prost_types::Timestamp>| time.as_ref().and_then(timestamp_from_wire);
+    let sender: Option<Address> = match wire.sender.as_str() {
+        "" => None,
+        text => Some(text.parse().map_err(|_| Field("sender"))?),
+    };
+    let from_domain = match wire.from_domain.as_str() {
+        "" => sender.as_ref().map(|sender| sender.domain().clone()),
+        text => Some(text.parse().map_err(|_| Field("from_domain"))?),
+    };
     let packing = match internal::Packing::try_from(wire.packing) {
         Ok(internal::Packing::Unspecified) => Packing::Plain,
         Ok(internal::Packing::Lz4) => Packing::Lz4,
@@ -135,8 +144,8 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
             .parse()
             .map_err(|_| Field("egress_group"))?,
         pool: optional(&wire.pool, "pool")?,
-        from_domain: optional(&wire.from_domain, "from_domain")?,
-        sender: optional(&wire.sender, "sender")?,
+        sender,
+        from_domain,
         recipient_key: RecipientKey::from_bytes(exactly(&wire.recipient_key, "recipient_key")?),
         recipient,
         attempt: wire.attempt,
@@ -239,8 +248,8 @@ mod tests {
             class: Class::Bulk,
             egress_group: EgressGroup::default(),
             pool: None,
-            from_domain: None,
             sender: None,
+            from_domain: Some("shop.example".parse().unwrap()),
             recipient: "ann@example.com".parse().unwrap(),
             recipient_key: RecipientKey::of(&"ann@example.com".parse().unwrap()),
             attempt: 3,
@@ -279,7 +288,6 @@ mod tests {
     fn only_a_job_for_pools_needs_a_newer_worker() {
         let pooled = Job {
             pool: "warm".parse().ok(),
-            from_domain: "shop.example".parse().ok(),
             ..job()
         };
         for (job, version) in [(job(), 1), (pooled, 2)] {

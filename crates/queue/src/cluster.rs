@@ -1,7 +1,9 @@
 //! Lets the processes of an installation count, compare and ask each other.
 
+pub(crate) mod heartbeats;
 pub(crate) mod ingests;
 pub(crate) mod members;
 pub(crate) mod peers;
 pub(crate) mod questions;
 mod trials;
+pub(crate) mod webhook_tests;

@@ -25,6 +25,7 @@ const SENSITIVE_TARGETS: [&str; 8] = [
     "hyper",
     "hyper_util",
     "redis",
+    "reqwest",
     "tonic",
     "tower",
 ];

@@ -8,6 +8,7 @@ The pod template of a Postrider service. Takes:
   preStopSeconds          how long it goes on as before, until nobody is sent to it any more
   env                     variables of its own
   ownConfig               its configuration, if that is in the Secret named after the component
+  command                 the service's command, if it is not the component's name
   test                    the arguments of a command that runs once, in place of the service
 */}}
 {{- define "postrider.pod" -}}
@@ -45,7 +46,7 @@ spec:
   containers:
     - name: {{ .component }}
       {{- include "postrider.container" .root | nindent 6 }}
-      args: {{ .test | default (list .component) | toJson }}
+      args: {{ .test | default (list (.command | default .component)) | toJson }}
       env:
         - name: POSTRIDER_CONFIG
           value: /etc/postrider/postrider.json
@@ -176,6 +177,10 @@ volumeMounts:
 {{- end }}
 {{- with .Values.monitoring.otlpEndpoint }}
 - name: OTEL_EXPORTER_OTLP_ENDPOINT
+  value: {{ quote . }}
+{{- end }}
+{{- with .Values.monitoring.otlpProtocol }}
+- name: OTEL_EXPORTER_OTLP_PROTOCOL
   value: {{ quote . }}
 {{- end }}
 {{- end -}}

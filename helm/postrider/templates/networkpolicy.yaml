@@ -49,7 +49,7 @@ spec:
     matchLabels:
       {{- include "postrider.selector" $scope | nindent 6 }}
     matchExpressions:
-      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, egress] }
+      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, events, egress] }
   policyTypes: [Ingress]
   ingress:
     - ports:

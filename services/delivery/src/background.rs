@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::join5;
 use model::{DirectoryRecord, Order};
-use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue, Untaken};
+use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue};
 use reputation::WarmUp;
 use runtime::{Shutdown, Tasks};
 
@@ -30,8 +30,6 @@ pub(crate) struct QueueState {
     /// The copies of what all workers have learned and counted.
     pub(crate) paths: Directory<throttle::State>,
     pub(crate) warm_ups: Directory<WarmUp>,
-    /// Counts the jobs in this worker's shared lanes that are not yet pulled.
-    pub(crate) untaken: Untaken,
     /// Records the events of jobs. Its task ends when the last clone is dropped.
     pub(crate) events: EventRecorder,
 }
@@ -69,7 +67,6 @@ impl Background {
             orders,
             paths,
             warm_ups,
-            untaken: leases.untaken(),
             events,
         };
         let this = Self {

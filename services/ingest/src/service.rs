@@ -14,6 +14,7 @@ use api::v1::sources_server::SourcesServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
 use api::v1::warm_ups_server::WarmUpsServer;
+use api::v1::webhooks_server::WebhooksServer;
 use axum::Router;
 use classify::Classifier;
 use history::History;
@@ -45,11 +46,11 @@ use crate::control::operations::{Jobs, OperationsService, Orders, Overview};
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::warm_up::WarmUpService;
-use crate::control::{admin, suppressions};
+use crate::control::{admin, suppressions, webhooks};
 use crate::grpc::admission::{self, Admission};
 use crate::grpc::connections;
 use crate::grpc::submission::SubmissionService;
-use crate::metrics::{QueueState, Tally};
+use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -67,6 +68,8 @@ pub struct Deps {
     pub domains: DomainDeps,
     /// The suppression list.
     pub suppressions: SuppressionDeps,
+    /// The addresses that the URL of a webhook may name.
+    pub webhook_addresses: routing::Dialable,
     /// Reports whether the service accepts messages.
     pub health: ServiceHealth,
     /// The registry for its metrics.
@@ -147,6 +150,7 @@ impl Ingest {
             .as_ref()
             .map(|one| one.server(&["h2", "http/1.1"]));
         if let Some(certificate) = certificate {
+            certificate.observe(&deps.metrics);
             let following = tasks.shutdown().token();
             let following = following.run_until_cancelled_owned(certificate.follow());
             tasks.spawn("follow the certificate", following);
@@ -198,7 +202,7 @@ async fn start_services(
         clock: Arc::clone(&deps.clock),
     };
     let (reporter, health) = tonic_health::server::health_reporter();
-    let readiness = readiness(deps, reporter, tasks);
+    let readiness = readiness(deps, reporter, directory.clone(), tasks);
     let (list, clock) = (deps.suppressions.clone(), Arc::clone(&deps.clock));
     let suppressions = suppressions::start(
         list,
@@ -211,7 +215,10 @@ async fn start_services(
     )
     .await?;
     let operations = operations(&config, deps, tenants.clone(), tasks).await?;
+    let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
+    let webhooks = webhooks::start(&deps.queue, tenants.clone(), sealer, dialable, tasks).await;
     let remover = Remover {
+        webhooks: webhooks.clone(),
         tenants: tenants.clone(),
         orders: operations.orders.clone(),
         suppressions: Arc::clone(&suppressions.writer),
@@ -237,6 +244,7 @@ async fn start_services(
             remover,
         }))
         .add_service(OperationsServer::new(operations))
+        .add_service(WebhooksServer::new(webhooks))
         .add_service(SuppressionsServer::new(suppressions));
     let admit = axum::middleware::from_fn_with_state(state, admission::admit);
     Ok(Services {
@@ -247,20 +255,27 @@ async fn start_services(
 }
 
 /// Whether ingest accepts mail, and the tasks that watch the queue.
-fn readiness(deps: &Deps, reporter: HealthReporter, tasks: &Tasks) -> Readiness {
+fn readiness(
+    deps: &Deps,
+    reporter: HealthReporter,
+    directory: Directory<DirectoryRecord>,
+    tasks: &Tasks,
+) -> Readiness {
     let readiness = Readiness::ready();
-    let queue_state = QueueState::observed_by(&deps.metrics);
-    let following = queue_state
-        .clone()
-        .follow(deps.queue.publisher(), tasks.shutdown().clone());
-    tasks.spawn("measure the queue", following);
+    let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
+    let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "measure capacity",
+        until.run_until_cancelled_owned(measuring),
+    );
     let watch = readiness::watch(
         deps.queue.clone(),
         readiness.clone(),
         Reporter {
             callers: reporter,
             operators: deps.health.clone(),
-            queue: queue_state,
+            storage_usage: deps.metrics.gauge(&QUEUE_USAGE),
         },
         tasks.shutdown().clone(),
     );
@@ -326,7 +341,14 @@ async fn operations(
         () = tasks.shutdown().requested() => {}
     }
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
-    let (overview, taking) = Overview::follow(&deps.queue, Arc::clone(&deps.clock));
+    let orders = Orders {
+        known,
+        publisher: deps.queue.publisher(),
+        clock: Arc::clone(&deps.clock),
+        longest_stay: config.longest_stay(),
+        tasks: tasks.clone(),
+    };
+    let (overview, taking) = Overview::follow(&deps.queue, &orders, &deps.metrics);
     let until = tasks.shutdown().token();
     tasks.spawn(
         "count waiting mail",
@@ -334,13 +356,7 @@ async fn operations(
     );
     Ok(OperationsService {
         overview,
-        orders: Orders {
-            known,
-            publisher: deps.queue.publisher(),
-            clock: Arc::clone(&deps.clock),
-            longest_stay: config.longest_stay(),
-            tasks: tasks.clone(),
-        },
+        orders,
         jobs: Jobs {
             queue: deps.queue.clone(),
             publisher: deps.queue.publisher(),
@@ -473,6 +489,7 @@ async fn agent(
         tally: Arc::new(Tally::new(&deps.metrics)),
         traces: deps.traces.clone(),
         traceparent: None,
+        key: None,
         tasks: tasks.clone(),
     })
 }

@@ -16,7 +16,7 @@ use telemetry::Telemetry;
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
-    top, why,
+    top, webhook, why,
 };
 use crate::config::{Config, RawConfig, keys, list_keys, reference};
 use crate::local::Playground;
@@ -77,6 +77,9 @@ enum Service {
     Feedback,
     /// Let workers send from this machine's addresses. This is a SOCKS5 proxy for mail. It needs neither NATS nor Redis.
     Egress,
+    /// Send webhooks. This is the events service.
+    #[command(name = "events-service")]
+    Events,
     /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
     Unread,
     /// Simulate mailbox providers and their DNS on loopback.
@@ -93,6 +96,7 @@ impl Service {
             Self::Delivery => "postrider-delivery",
             Self::Feedback => "postrider-feedback",
             Self::Egress => "postrider-egress",
+            Self::Events => "postrider-events",
             Self::Unread => "postrider-unread",
             Self::Mailsim => "postrider-mailsim",
             Self::All(_) => "postrider",
@@ -111,7 +115,7 @@ impl Service {
             Self::Feedback => config.domains.check_returns(),
             Self::Egress => config.required_egress().map(drop),
             Self::All(args) if !args.embedded => config.ingest.check_listeners(),
-            Self::All(_) | Self::Delivery | Self::Unread | Self::Mailsim => Ok(()),
+            Self::All(_) | Self::Delivery | Self::Events | Self::Unread | Self::Mailsim => Ok(()),
         }
     }
 }
@@ -135,7 +139,9 @@ enum Client {
     Tenant(tenant::TenantArgs),
     /// Manage API keys.
     Key(key::KeyArgs),
-    /// Apply tenants, domains, API keys, limits, sources and pools from a file. Print the differences first.
+    /// Manage the URLs that events are posted to.
+    Webhook(Box<webhook::WebhookArgs>),
+    /// Apply tenants, domains, API keys, webhooks, limits and pools from a file. Print the differences first.
     Apply(apply::ApplyArgs),
     /// Send mail through another mail server (a smart host).
     Relay(relay::RelayArgs),
@@ -266,6 +272,7 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
             Service::Delivery => serve::delivery(config, observed, additions, shutdown).await,
             Service::Feedback => serve::feedback(config, observed, shutdown).await,
             Service::Egress => serve::egress(config, observed, shutdown).await,
+            Service::Events => serve::events(config, observed, shutdown).await,
             Service::Unread => unread::run(&config).await,
             Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
             Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,
@@ -286,6 +293,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Suppression(args) => suppression::run(args).await,
         Client::Tenant(args) => tenant::run(args).await,
         Client::Key(args) => key::run(args).await,
+        Client::Webhook(args) => webhook::run(args).await,
         Client::Apply(args) => apply::run(args).await,
         Client::Relay(args) => relay::run(args).await,
         Client::Source(args) => source::run(args).await,

@@ -53,6 +53,8 @@ pub struct RawConfig {
     pub feedback: feedback::config::RawConfig,
     /// The SOCKS5 proxy for machines that hold sending addresses.
     pub egress: egress::config::RawConfig,
+    /// The service that sends webhooks.
+    pub events: events::config::RawConfig,
     /// The simulator.
     pub mailsim: mailsim::config::RawConfig,
 }
@@ -82,6 +84,8 @@ pub struct Config {
     pub feedback: feedback::config::Config,
     /// The proxy, if `egress.listen` is set.
     pub egress: Option<egress::config::Config>,
+    /// The service that sends webhooks.
+    pub events: events::config::Config,
     /// The simulator.
     pub mailsim: mailsim::config::Config,
 }
@@ -124,6 +128,7 @@ impl TryFrom<RawConfig> for Config {
         let delivery = keep(&mut faults, raw.delivery.try_into());
         let feedback = keep(&mut faults, raw.feedback.try_into());
         let egress = keep(&mut faults, raw.egress.validate());
+        let events = keep(&mut faults, raw.events.try_into());
         let mailsim = keep(&mut faults, raw.mailsim.try_into());
         let config = || {
             Some(Self {
@@ -138,6 +143,7 @@ impl TryFrom<RawConfig> for Config {
                 delivery: delivery?,
                 feedback: feedback?,
                 egress: egress?,
+                events: events?,
                 mailsim: mailsim?,
             })
         };

@@ -1,6 +1,7 @@
 //! The EVENTS stream: written in batches, and read from any position.
 
 pub(crate) mod compression;
+pub(crate) mod losses;
 
 use std::time::Duration;
 
@@ -196,11 +197,16 @@ impl RecordedBatch {
 #[derive(Debug, Clone)]
 pub struct EventReader {
     jetstream: jetstream::Context,
+    /// Where a new shared consumer begins. `None`: at the oldest batch.
+    start: Option<Timestamp>,
 }
 
 impl EventReader {
     pub(crate) fn new(jetstream: jetstream::Context) -> Self {
-        Self { jetstream }
+        Self {
+            jetstream,
+            start: None,
+        }
     }
 
     /// Whether the stream still has all events after a cursor. Always true if `since` is no cursor.
@@ -220,6 +226,25 @@ impl EventReader {
             created_at: creation_time(&events),
             sequence: events.state.last_sequence,
         })
+    }
+
+    /// When the oldest event was stored. `None` if the stream still has every event.
+    pub async fn oldest(&self) -> Result<Option<Timestamp>, QueueError> {
+        let state = self.stream_info().await?.state;
+        let oldest = match state.messages {
+            0 => state.last_timestamp,
+            _ => state.first_timestamp,
+        };
+        (state.first_sequence > 1)
+            .then(|| timestamp(oldest))
+            .transpose()
+    }
+
+    /// Makes [`project`](Self::project) skip the batches before `time`, if it is the first reader with its name.
+    #[must_use]
+    pub fn starting_at(self, time: Timestamp) -> Self {
+        let start = Some(time);
+        Self { start, ..self }
     }
 
     async fn stream_info(&self) -> Result<Info, QueueError> {
@@ -321,7 +346,8 @@ impl EventReader {
         let is_early = move |batch: &Result<RecordedBatch, QueueError>| {
             future::ready(batch.as_ref().is_ok_and(|batch| batch.is_before(since)))
         };
-        let batches = batches.skip_while(is_early).take_until(Box::pin(recreated(
+        let batches = self.clone().without_gaps(batches.skip_while(is_early));
+        let batches = batches.take_until(Box::pin(recreated(
             self.jetstream.clone(),
             EVENTS.to_owned(),
             created_at,
@@ -372,8 +398,29 @@ impl EventReader {
             deliver_policy: DeliverPolicy::All,
             ..pull::Config::default()
         };
-        let created = self.jetstream.create_consumer_on_stream(config, EVENTS);
-        let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
+        let before = self.stream_info().await?;
+        let consumer: PullConsumer = match self.start {
+            None => {
+                self.jetstream
+                    .create_consumer_on_stream(config, EVENTS)
+                    .await
+            }
+            // The start of an existing consumer cannot be changed.
+            Some(start) => {
+                let deliver_policy = deliver_policy(Since::Time(start))?;
+                let config = pull::Config {
+                    deliver_policy,
+                    ..config
+                };
+                let events = self.jetstream.get_stream(EVENTS).await;
+                events
+                    .map_err(QueueError::from_request)?
+                    .get_or_create_consumer(name, config)
+                    .await
+            }
+        }
+        .map_err(QueueError::from_request)?;
+        losses::report(&before, consumer.cached_info());
         let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         messages.messages().await.map_err(QueueError::from_request)
     }

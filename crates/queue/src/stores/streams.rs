@@ -10,7 +10,7 @@ use async_nats::jetstream::{self, ErrorCode, kv, object_store};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{failures, large_bodies, reports};
+use super::{failures, large_bodies, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
 use crate::{Lane, LaneMap, Settings, SetupError, Stage};
 
@@ -32,6 +32,8 @@ pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 pub(crate) const WARM_UPS: &str = "warm-ups";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
+/// The bucket of webhooks.
+pub(crate) const ENDPOINTS: &str = "webhooks";
 /// The bucket with copies of what workers have learned and counted about paths.
 pub(crate) const PATHS: &str = "paths";
 /// A copy outlives the daily cap that it counts for.
@@ -69,6 +71,7 @@ pub(crate) async fn set_up(
         ensure_stream(jetstream, config).await?;
     }
     ensure_stream(jetstream, failures::stream(settings)).await?;
+    ensure_stream(jetstream, webhooks::stream(settings)).await?;
     let max_age = max_age_for(jetstream, WAITING_BODIES, settings).await?;
     ensure_stream(jetstream, waiting_bodies(max_age, settings)).await?;
     let max_age = max_age_for(jetstream, large_bodies::LARGE_BODIES, settings).await?;
@@ -76,7 +79,7 @@ pub(crate) async fn set_up(
     let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
     ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
-    for bucket in [DIRECTORY, ORDERS, WARM_UPS] {
+    for bucket in [DIRECTORY, ORDERS, ENDPOINTS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
     ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
@@ -285,6 +288,8 @@ pub(crate) async fn missing(
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),
         format!("KV_{ORDERS}"),
+        format!("KV_{ENDPOINTS}"),
+        webhooks::WEBHOOKS.to_owned(),
         format!("KV_{PATHS}"),
         format!("OBJ_{BODIES}"),
     ];

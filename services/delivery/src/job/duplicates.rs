@@ -10,7 +10,7 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use model::{Domain, Job, JobId, Tenant, Timestamp};
+use model::{Class, Domain, Job, JobId, Tenant, Timestamp};
 use parking_lot::Mutex;
 use queue::LeaseHandle;
 
@@ -24,10 +24,21 @@ struct JobState {
     lease: LeaseHandle,
     /// The tenant and the destination.
     mail: (Tenant, Domain),
-    accepted_at: Timestamp,
+    wait: Wait,
     /// Whether the job was prepared for sending. After the final dot it may be delivered even if
     /// its lease is lost.
     is_sending: AtomicBool,
+    /// Whether its next schedule is stored. It is then counted in the queue.
+    is_scheduled: AtomicBool,
+}
+
+/// How a job waits.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wait {
+    pub(crate) class: Class,
+    pub(crate) was_attempted: bool,
+    /// When it was accepted, or its `send_at` if that is later.
+    pub(crate) since: Timestamp,
 }
 
 impl JobState {
@@ -52,8 +63,13 @@ impl Duplicates {
         let state = Arc::new(JobState {
             lease,
             mail: (job.tenant.clone(), job.destination().clone()),
-            accepted_at: job.accepted_at,
+            wait: Wait {
+                class: job.class,
+                was_attempted: job.attempt > 0,
+                since: job.send_at.unwrap_or(job.accepted_at).max(job.accepted_at),
+            },
             is_sending: AtomicBool::new(false),
+            is_scheduled: AtomicBool::new(false),
         });
         match self.lock().entry(job.id) {
             Entry::Occupied(other) if other.get().is_live() => return None,
@@ -74,10 +90,12 @@ impl Duplicates {
         Some(state.is_sending.load(Ordering::Relaxed))
     }
 
-    /// Calls `visit` with the tenant, destination and acceptance time of every job in progress.
-    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Timestamp)) {
+    /// Calls `visit` with the tenant, the destination and the wait of every job that is not back in the queue.
+    pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Wait)) {
         for state in self.lock().values() {
-            visit(&state.mail, state.accepted_at);
+            if !state.is_scheduled.load(Ordering::Relaxed) {
+                visit(&state.mail, state.wait);
+            }
         }
     }
 
@@ -95,6 +113,11 @@ impl InProgress {
     /// Marks the job as about to be sent. From now on it blocks duplicates even without a lease.
     pub(crate) fn mark_sending(&self) {
         self.state.is_sending.store(true, Ordering::Relaxed);
+    }
+
+    /// Marks the job as back in the queue, while its acknowledgement is pending.
+    pub(crate) fn mark_scheduled(&self) {
+        self.state.is_scheduled.store(true, Ordering::Relaxed);
     }
 
     /// Marks the job as waiting again. It was not sent.

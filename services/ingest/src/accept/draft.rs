@@ -1,13 +1,14 @@
 //! A checked request: everything that the jobs of a message have in common.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::{SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
     Address, Body, Class, Domain, EgressGroup, Event, EventKind, Job, JobId, Labels, MessageId,
-    Packing, PoolName, RecipientKey, Tenant, Timestamp,
+    MessageSummary, Packing, PoolName, RecipientKey, Tenant, Timestamp,
 };
 use suppression::Mail;
 
@@ -20,6 +21,7 @@ use crate::content::CheckedContent;
 use crate::content::bulk::BulkMarks;
 use crate::content::compose::compose;
 use crate::content::raw::{Dated, canonicalise};
+use crate::content::summary::summary;
 use crate::refusal::Refusal;
 use crate::refusal::violations::{Violations, quoted, read_time};
 
@@ -44,8 +46,8 @@ pub(crate) struct Draft {
     pub(crate) author: Domain,
     /// The pool that the message names.
     pub(crate) pool: Option<PoolName>,
-    /// `author`, if the jobs must have it for pool rules.
-    pub(crate) from_domain: Option<Domain>,
+    /// What the first event of each job says about the message.
+    pub(crate) summary: Arc<MessageSummary>,
     /// The valid recipients, without duplicates.
     pub(crate) recipients: Vec<Address>,
     /// Maps each recipient in the request to its answer.
@@ -131,7 +133,7 @@ impl Draft {
                 sender: sender?,
                 author: content.from.domain().clone(),
                 pool: pool?,
-                from_domain: None,
+                summary: Arc::new(summary(&content)),
                 recipients,
                 requested,
                 labels,
@@ -194,6 +196,8 @@ impl Draft {
                 .clone()
                 .filter(|_| self.wants_bounce_mail(recipient)),
             traceparent: String::new(),
+            from_domain: Some(self.author.clone()),
+            message: Some(Arc::clone(&self.summary)),
         }
     }
 
@@ -215,7 +219,7 @@ impl Draft {
             class: self.class,
             egress_group: EgressGroup::default(),
             pool: self.pool.clone(),
-            from_domain: self.from_domain.clone(),
+            from_domain: Some(self.author.clone()),
             sender: self.sender.clone(),
             recipient: recipient.clone(),
             recipient_key: RecipientKey::of(recipient),

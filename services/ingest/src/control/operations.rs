@@ -4,12 +4,14 @@
 //! Orders are in the directory, which every process follows.
 
 mod explain;
+mod forecast;
 mod jobs;
 mod orders;
 mod overview;
 mod retry;
 mod selection;
 mod top;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +74,7 @@ impl Operations for OperationsService {
             tenant,
         };
         let mut answer = query.answer(&found);
-        if self.may_count_removed_tenant(&caller, found.as_of) {
+        if self.may_count_removed_tenant(&caller, found.as_of, answer.total.as_ref()) {
             (answer.rows, answer.more_rows) = (Vec::new(), 0);
             answer.total = Some(TopRow::default());
         }
@@ -92,7 +94,9 @@ impl Operations for OperationsService {
         let ExplainRequest { id, tenant } = request.into_inner();
         let tenant = caller.tenant(&tenant)?;
         let suspensions = self.suspensions(&caller);
-        let explained = self.jobs.explain(&id, tenant, &caller, &suspensions);
+        let explained = self
+            .jobs
+            .explain(&id, tenant, &caller, &suspensions, &self.overview);
         Ok(Response::new(explained.await?))
     }
 
@@ -144,7 +148,7 @@ impl Operations for OperationsService {
         let caller = Caller::of(&request);
         let selected = request.into_inner().selection.unwrap_or_default();
         let selection = selection(&caller, selected)?;
-        let found = self.overview.current().await;
+        let found = self.overview.next().await;
         let found = found.map_err(|error| not_counted(&error))?;
         let (plan, _) = self
             .jobs
@@ -157,15 +161,20 @@ impl Operations for OperationsService {
             .orders
             .resume(&selection, caller.issuer(), providers)
             .await?;
-        let Some((order, due)) = resumed else {
+        let Some(order) = resumed else {
             let problem = "selection: there is no suspension of exactly this mail; `postrider suspend list` shows all \
                  suspensions";
             return Err(status(Code::NotFound, "NOT_SUSPENDED", problem));
         };
+        let mut others = self.orders.suspensions();
+        others.retain(|other| other.selection != order.selection);
+        let (due, still_suspended) = found.released(&order, &others);
         tracing::info!(by = order.by, selection = ?order.selection, due, "suspended mail resumed");
         Ok(Response::new(ResumeResponse {
             suspension: visible(order, &caller).map(|order| suspension(&order)),
             due,
+            still_suspended,
+            estimated: found.count.is_estimated,
         }))
     }
 
@@ -225,9 +234,16 @@ impl OperationsService {
         tenants.iter().all(|known| known.name == tenant.as_str())
     }
 
-    /// Whether the workers' numbers at `time` may include mail of a removed tenant that had the caller's name.
-    fn may_count_removed_tenant(&self, caller: &Caller, time: Timestamp) -> bool {
+    /// Whether the `total` at `time` may include mail of a removed tenant that had the caller's name.
+    fn may_count_removed_tenant(
+        &self,
+        caller: &Caller,
+        time: Timestamp,
+        total: Option<&TopRow>,
+    ) -> bool {
         let since = time.saturating_sub(TRAFFIC_AGE).unwrap_or(Timestamp::MIN);
+        let oldest = total.and_then(|total| api::timestamp_from_wire(total.oldest.as_ref()?));
+        let since = oldest.map_or(since, |oldest| oldest.min(since));
         let directory = &self.jobs.tenants.directory;
         matches!(caller, Caller::Tenant(own) if directory.was_removed_since(own, since))
     }

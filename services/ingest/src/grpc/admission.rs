@@ -36,7 +36,7 @@ use crate::config::Config;
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
 /// The services and methods that also accept the admin key.
-const ADMIN: [&str; 7] = [
+const ADMIN: [&str; 8] = [
     "/postrider.v1.Admin/",
     "/postrider.v1.Limits/",
     "/postrider.v1.Messages/Watch",
@@ -44,6 +44,7 @@ const ADMIN: [&str; 7] = [
     "/postrider.v1.Sources/",
     "/postrider.v1.Suppressions/",
     "/postrider.v1.WarmUps/",
+    "/postrider.v1.Webhooks/",
 ];
 const REFLECTION: &str = "/grpc.reflection.";
 /// The maximum bytes of a request other than a tenant's submission or import, with and without an

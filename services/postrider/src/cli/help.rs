@@ -15,7 +15,10 @@ const COMMAND_INDENT: usize = 20;
 
 /// The commands in the order of `postrider --help`.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Send messages", &["send", "status", "events", "cancel"]),
+    (
+        "Send messages",
+        &["send", "status", "events", "webhook", "cancel"],
+    ),
     (
         "Watch and control the queue",
         &["top", "why", "suspend", "resume", "retry", "limit"],
@@ -34,7 +37,14 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Run services",
-        &["all", "ingest", "delivery", "feedback", "egress"],
+        &[
+            "all",
+            "ingest",
+            "delivery",
+            "feedback",
+            "events-service",
+            "egress",
+        ],
     ),
     (
         "Test and troubleshoot",

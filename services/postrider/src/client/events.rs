@@ -27,8 +27,8 @@ pub struct EventsArgs {
     id: Option<String>,
 
     /// Only events of this kind: accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed,
-    /// complained, unsubscribed, or domain_verified and domain_degraded for sending domains. Repeat it for more
-    /// kinds. With the admin key: warm_up_changed.
+    /// complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled. Repeat it for more kinds.
+    /// With the admin key: warm_up_changed.
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,
 
@@ -45,11 +45,12 @@ pub struct EventsArgs {
     output: Output,
 }
 
-fn kind(text: &str) -> Result<EventKind, String> {
+/// Parses the name of a kind of event.
+pub(super) fn kind(text: &str) -> Result<EventKind, String> {
     let known = EventKind::from_str_name(&format!("EVENT_KIND_{}", text.to_ascii_uppercase()));
     known.ok_or_else(|| {
         "use accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, complained, unsubscribed, domain_verified, \
-         domain_degraded or warm_up_changed".to_owned()
+         domain_degraded, webhook_disabled or warm_up_changed".to_owned()
     })
 }
 
@@ -98,8 +99,8 @@ fn print(response: &WatchResponse, output: Output, zone: &TimeZone) -> std::io::
                 (EventKind::WarmUpChanged, Some(hop)) => {
                     format!("{} at {}", hop.source, hop.provider)
                 }
-                // One of the two is empty.
-                _ => format!("{}{}", event.recipient, event.domain),
+                // Only one of them is set.
+                _ => format!("{}{}{}", event.recipient, event.domain, event.webhook),
             };
             format!("{about:<40} {}", event_line(event, zone))
         }

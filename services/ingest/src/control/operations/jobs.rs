@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::internal::WorkerQuestion;
-use api::v1::{Event as WireEvent, ExplainResponse, Explanation, JobStatus};
+use api::internal::{ProviderTraffic, WorkerQuestion};
+use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit};
 use classify::Classifier;
 use history::History;
 use model::{Clock, Event, JobId, Order, Provider, Selectable, Tenant};
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::explain::Case;
-use super::overview::{WorkerReports, ask};
+use super::forecast::Forecast;
+use super::overview::{Overview, Snapshot, WorkerReports, ask};
 use crate::access::caller::Caller;
 use crate::control::admin::Tenants;
 use crate::control::messages;
@@ -40,16 +41,22 @@ impl Jobs {
         tenant: Option<Tenant>,
         caller: &Caller,
         suspensions: &[Arc<Order>],
+        overview: &Overview,
     ) -> Result<ExplainResponse, Status> {
         let (tenant, found) = self.find(id, tenant).await?;
         let shown = &found.jobs[..found.jobs.len().min(MAX_JOBS)];
         let (statuses, _) = messages::page(&self.history, &tenant, shown).await?;
         let reports = self.ask_workers(&statuses).await;
         let reports = reports.map_err(|error| not_asked(&error))?;
+        // Only a forecast needs the count of all waiting mail.
+        let snapshot = match reports.providers.values().any(is_warming_up) {
+            true => overview.current().await.ok(),
+            false => None,
+        };
         let mut jobs = Vec::new();
         for status in &statuses {
             let explained = self
-                .explain_one(status, caller, suspensions, &reports)
+                .explain_one(status, caller, suspensions, &reports, snapshot.as_deref())
                 .await;
             jobs.extend(explained.map_err(|error| not_asked(&error))?);
         }
@@ -102,6 +109,7 @@ impl Jobs {
                 .iter()
                 .map(|status| status.job_id.clone())
                 .collect(),
+            runnable: None,
             limits: None,
         };
         ask(&self.queue, &question).await
@@ -113,6 +121,7 @@ impl Jobs {
         caller: &Caller,
         suspensions: &[Arc<Order>],
         reports: &WorkerReports,
+        snapshot: Option<&Snapshot>,
     ) -> Result<Option<Explanation>, QueueError> {
         let last = messages::decisive(&status.events).cloned();
         let last = last.and_then(|event: WireEvent| api::event_from_wire(event).ok());
@@ -153,8 +162,23 @@ impl Jobs {
             is_tenant: *caller != Caller::Admin,
             now: self.clock.now(),
         };
-        Ok(Some(case.explain(&self.classifier)))
+        let mut explanation = case.explain(&self.classifier);
+        if explanation.cause() == Cause::Turn
+            && let Some(provider) = case.provider.filter(|provider| is_warming_up(provider))
+        {
+            // The pace of the last seconds says nothing under a daily cap.
+            explanation.expected_at = None;
+            if let Some(forecast) = snapshot.and_then(|all| Forecast::of(&last, provider, all)) {
+                let sentence = forecast.sentence(case.expires_at, case.now);
+                explanation.waits_for += &format!(" {sentence}");
+            }
+        }
+        Ok(Some(explanation))
     }
+}
+
+fn is_warming_up(provider: &ProviderTraffic) -> bool {
+    provider.limit() == Limit::WarmUp
 }
 
 /// The recipient's provider, according to the workers or else to the last attempt.

@@ -1,0 +1,53 @@
+//! Notices events that were removed before a reader got them.
+
+use async_nats::jetstream::consumer;
+use async_nats::jetstream::stream::Info;
+use futures_util::{Stream, TryStreamExt as _};
+
+use super::{EventReader, RecordedBatch, Since};
+use crate::QueueError;
+use crate::stores::cursor::Cursor;
+
+impl EventReader {
+    /// Gives an error in place of a batch if the ones before it were removed before they were read.
+    pub(super) fn without_gaps<S>(self, batches: S) -> impl Stream<Item = S::Item> + Send + use<S>
+    where
+        S: Stream<Item = Result<RecordedBatch, QueueError>> + Send,
+    {
+        let mut last: Option<Cursor> = None;
+        batches.and_then(move |batch| {
+            let previous = last.replace(batch.cursor);
+            let gap = previous.filter(|seen| seen.sequence + 1 < batch.cursor.sequence);
+            let reader = gap.map(|seen| (self.clone(), Since::Cursor(seen)));
+            Box::pin(async move {
+                match reader {
+                    // A single batch that an operator has erased is no loss.
+                    Some((reader, seen)) if !reader.reaches_back_to(seen).await? => Err(
+                        QueueError::from_request("events were removed before they were read"),
+                    ),
+                    Some(_) | None => Ok(batch),
+                }
+            })
+        })
+    }
+}
+
+/// How many batches were removed from `events` after the last one that `reader` got.
+pub(crate) fn lost_batches(events: &Info, reader: &consumer::Info) -> u64 {
+    let next = reader.delivered.stream_sequence + 1;
+    events.state.first_sequence.saturating_sub(next)
+}
+
+/// Logs what `reader` has lost while no process read for it.
+pub(super) fn report(events: &Info, reader: &consumer::Info) {
+    // A new reader has lost nothing.
+    if let batches @ 1.. = lost_batches(events, reader)
+        && reader.delivered.consumer_sequence > 0
+    {
+        tracing::error!(
+            reader = reader.name,
+            batches,
+            "events were removed before this reader got them; raise nats.event_bytes or nats.event_age"
+        );
+    }
+}
