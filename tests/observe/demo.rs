@@ -6,12 +6,14 @@ use anyhow::ensure;
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
 use delivery::config::{RawProvider, RawProviderLimits};
-use postrider::local::Service;
+use postrider::local::{Service, free_port};
 use tests::{Cluster, PATIENCE, Setup, bulk, letter, limited, provider, submit_all};
 use tokio::time::{Instant, interval};
 
 /// The services that Prometheus scrapes.
-pub(crate) const SERVICES: [&str; 5] = ["ingest", "worker-1", "worker-2", "feedback", "events"];
+pub(crate) const SERVICES: [&str; 6] = [
+    "ingest", "worker-1", "worker-2", "feedback", "events", "egress",
+];
 const PROVIDERS: [&str; 5] = ["gmail", "outlook", "yahoo", "limited", "strict"];
 /// Special recipients, each with the number of rounds between its messages.
 const MAILBOXES: [(&str, usize); 7] = [
@@ -61,6 +63,7 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
     cluster
         .shared_out(&["worker-1", "worker-2"], PATIENCE)
         .await?;
+    start_proxy(&mut cluster).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     add_webhook(&mut cluster).await?;
@@ -75,6 +78,31 @@ async fn add_webhook(cluster: &mut Cluster) -> anyhow::Result<()> {
     let added = cluster.verbs_with(tests::ADMIN_KEY)?.run(&add).await?;
     ensure!(added.code == Some(0), "{added:?}");
     cluster.logged("events", "events service running").await
+}
+
+/// Sends the mail for outlook through a proxy, whose warm-up has a cap that is never reached.
+async fn start_proxy(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let (listen, password) = (free_port()?, cluster.file("password"));
+    std::fs::write(&password, "the-password-of-the-proxy")?;
+    let mx_port = cluster.stack()?.mx_port();
+    cluster.reconfigure(|config| {
+        config.egress.listen = listen.to_string();
+        config.egress.clients = vec!["127.0.0.0/8".into()];
+        config.egress.dialable = vec!["127.0.0.0/8".into()];
+        config.egress.password_file.clone_from(&password);
+        config.egress.ports = vec![mx_port];
+    })?;
+    cluster.start_service(&Service::new("egress", "egress"))?;
+    cluster.logged("egress", "egress listening").await?;
+    let login = format!("--username mta-3 --password-file {}", password.display());
+    for command in [
+        &format!("source set mta-3 --proxy {listen} {login}"),
+        "source warm-up mta-3 --schedule 100000",
+        "pool add-rule mta-3 --domain outlook.example",
+    ] {
+        cluster.administer(command).await?;
+    }
+    Ok(())
 }
 
 /// A provider that has a name on the dashboards.

@@ -201,6 +201,7 @@ fn check_events(given: &WebhookSettings, violations: &mut Violations) {
     for (index, number) in given.kinds.iter().enumerate() {
         let problem = match EventKind::try_from(*number).unwrap_or_default() {
             EventKind::Unspecified => "is not a kind of event; remove it",
+            EventKind::WarmUpChanged => "belongs to no tenant, so no webhook gets it; remove it",
             kind if is_listmonk && !LISTMONK_KINDS.contains(&kind) => {
                 "listmonk takes only bounced, expired and complained; remove it"
             }
