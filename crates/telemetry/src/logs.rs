@@ -18,7 +18,7 @@ use tracing_subscriber::{Layer, Registry};
 use crate::log_escaping::{EscapedFields, EscapedJson};
 
 /// Libraries that log passwords, API keys or mail below the level INFO, or might do so after an update.
-const SENSITIVE_TARGETS: [&str; 8] = [
+const SENSITIVE_TARGETS: [&str; 9] = [
     "async_nats",
     "fast_socks5",
     "h2",
