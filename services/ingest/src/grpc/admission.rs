@@ -36,7 +36,7 @@ use crate::config::Config;
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
 /// The services that also accept the admin key.
-const ADMIN: [&str; 5] = [
+const ADMIN: [&str; 6] = [
     "/postrider.v1.Admin/",
     "/postrider.v1.Limits/",
     "/postrider.v1.Operations/",
