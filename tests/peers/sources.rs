@@ -80,9 +80,11 @@ async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
             let mut slow = provider("gmail");
             slow.latency = "50ms".into();
             config.mailsim.providers = vec![slow];
+            // Dante needs the address of an interface. Mail that bypasses the proxies must have another.
+            config.delivery.source_address = "127.0.9.9".into();
         });
     let mut cluster = setup.start_with(0).await?;
-    let (first, second): (IpAddr, IpAddr) = ("127.0.9.1".parse()?, "127.0.9.2".parse()?);
+    let (first, second): (IpAddr, IpAddr) = ("127.0.9.1".parse()?, "127.0.0.1".parse()?);
     let (first_at, second_at) = (free_port()?, SocketAddr::new(second, free_port()?.port()));
     let microsocks = start_microsocks(&cluster, first_at, first).await?;
     let dante = start_dante(&cluster, second_at).await?;

@@ -83,7 +83,7 @@ async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {
             "needs verified TLS",
         ),
     ] {
-        let refused = cluster.administer(command).await.unwrap_err().to_string();
+        let refused = format!("{:?}", cluster.administer(command).await.err());
         assert!(refused.contains(expected), "{command}: {refused}");
     }
     assert!(
