@@ -33,7 +33,7 @@ pub use self::cluster::world::{limited, odd_provider, own_lanes, provider, world
 pub use self::cluster::{ADMIN_KEY, Cluster, Setup};
 pub use self::fault::disk::{Disk, Order};
 pub use self::fault::redis::{
-    completions, evaluate, evict_above, flush_all, overwrite, replace, set,
+    completions, evaluate, evict_above, flush_all, limit_memory, overwrite, replace, set,
 };
 pub use self::fault::relay::Relay;
 pub use self::fault::{backlog, messages, moments, number, patience, sized, standstill};

@@ -18,13 +18,13 @@ const INGEST: Arrows = &[
     ("refusal",     ""),
     ("metrics",     "refusal"),
     ("content",     "refusal"),
-    ("access",      "config refusal"),
+    ("access",      "config refusal metrics"),
     ("accept",      "config refusal metrics content access"),
     ("grpc",        "config refusal access accept"),
     ("http",        "refusal accept grpc"),
     ("smtp",        "config refusal content access accept"),
     ("bounce_mail", "refusal content accept"),
-    ("control",     "config refusal access"),
+    ("control",     "config refusal metrics access"),
     ("service",     "config metrics access accept grpc http smtp bounce_mail control"),
 ];
 
@@ -57,8 +57,8 @@ const QUEUE: Arrows = &[
     ("checks",   "error settings queue"),
     ("cluster",  "error settings nats queue"),
     ("jobs",     "error lanes settings nats"),
-    ("inspect",  "error lanes nats checks jobs"),
-    ("stores",   "error lanes settings nats jobs inspect"),
+    ("inspect",  "error lanes nats jobs"),
+    ("stores",   "error lanes settings nats checks jobs inspect"),
     ("queue",    "error lanes settings nats checks cluster jobs inspect stores"),
 ];
 

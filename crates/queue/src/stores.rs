@@ -13,4 +13,5 @@ pub(crate) mod reports;
 mod sources;
 pub(crate) mod streams;
 pub(crate) mod suppressions;
+pub(crate) mod usage;
 pub(crate) mod webhooks;

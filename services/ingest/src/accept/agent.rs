@@ -42,6 +42,10 @@ impl SubmissionAgent {
         let (acceptor, tenant) = (Arc::clone(&self.acceptor), tenant.clone());
         let (tally, key) = (Arc::clone(&self.tally), self.key.clone());
         let span = self.traces.begin("submit", self.traceparent.as_deref());
+        if let Some(span) = &span {
+            span.set("postrider.tenant", tenant.to_string());
+            span.set("postrider.recipients", request.recipients.len() as i64);
+        }
         let accepting = async move {
             let _permit = memory;
             default_recipients(&mut request);
