@@ -16,14 +16,14 @@ pub(crate) async fn follow(metrics: Metrics, sites: Sites, shutdown: Shutdown) {
     let connections = metrics.gauge(&CONNECTIONS);
     let by_source = metrics.gauge(&SOURCE_CONNECTIONS);
     while !shutdown.is_requested() {
-        connections.set(sites.all().iter().map(|site| {
-            let provider = sites.tally().label(site.provider());
-            ([provider], f64::from(site.connections()))
-        }));
         let all = sites.all();
         let sources = all.iter().flat_map(|site| site.connections_by_source());
         by_source
             .set(sources.map(|(source, open)| ([source.path.source.as_str()], f64::from(open))));
+        connections.set(all.iter().map(|site| {
+            let provider = sites.tally().label(site.provider());
+            ([provider], f64::from(site.connections()))
+        }));
         tokio::select! {
             () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
             () = shutdown.requested() => {}
