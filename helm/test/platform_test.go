@@ -211,3 +211,36 @@ func TestReadmeNamesRealValues(t *testing.T) {
 		}
 	}
 }
+
+// Kubernetes leaves $(NAME) as it is unless NAME comes earlier in the list.
+func TestExtraEnvMayDefineWhatTheChartRefersTo(t *testing.T) {
+	result := mustRender(t, valueFiles(t)["secured"]+`
+monitoring: { otlpEndpoint: "http://collector:4317" }
+extraEnv:
+  - { name: K8S_POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+  - { name: NATS_PASSWORD, value: own }
+  - { name: OWN, value: $(K8S_NODE_NAME) }`)
+	var defined []string
+	for _, variable := range workloadNamed(t, result, "postrider-ingest").template.Spec.Containers[0].Env {
+		for _, reference := range regexp.MustCompile(`\$\((\w+)\)`).FindAllStringSubmatch(variable.Value, -1) {
+			if !slices.Contains(defined, reference[1]) {
+				t.Errorf("%s refers to %s, which comes later", variable.Name, reference[1])
+			}
+		}
+		defined = append(defined, variable.Name)
+	}
+}
+
+// A key that appears twice makes the manifest invalid, and rendering fails.
+func TestLabelsMayOverlap(t *testing.T) {
+	result := mustRender(t, `
+commonLabels: { app.kubernetes.io/name: other, release: common }
+monitoring: { podMonitor: true, labels: { release: prometheus } }`)
+	for _, object := range result.objects {
+		labels := object.(meta.Object).GetLabels()
+		isMonitor := object.GetObjectKind().GroupVersionKind().Kind == "PodMonitor"
+		if labels["app.kubernetes.io/name"] != "postrider" || isMonitor != (labels["release"] == "prometheus") {
+			t.Errorf("%s has the labels %v", nameOf(object), labels)
+		}
+	}
+}

@@ -25,14 +25,14 @@ pool: {{ . }}
 {{- end }}
 {{- end -}}
 
+{{/* The labels of an object. The chart's own override `labels`, which override commonLabels. */}}
 {{- define "postrider.labels" -}}
-{{ include "postrider.selector" . }}
-app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .root.Release.Service }}
-helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version | replace "+" "_" }}
-{{- with .root.Values.commonLabels }}
-{{ toYaml . }}
-{{- end }}
+{{- $release := dict
+  "app.kubernetes.io/version" .root.Chart.AppVersion
+  "app.kubernetes.io/managed-by" .root.Release.Service
+  "helm.sh/chart" (printf "%s-%s" .root.Chart.Name (.root.Chart.Version | replace "+" "_"))
+-}}
+{{- merge (include "postrider.selector" . | fromYaml) $release (.labels | default dict) (.root.Values.commonLabels | default dict) | toYaml -}}
 {{- end -}}
 
 {{/* The port of an address such as "0.0.0.0:50051" or "[::]:50051". */}}

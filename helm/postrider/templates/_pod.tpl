@@ -48,12 +48,17 @@ spec:
           value: /etc/postrider/postrider.json
         {{- $overridden := list }}
         {{- range $values.extraEnv }}{{ $overridden = append $overridden .name }}{{ end }}
+        {{- /* $(NAME) works only after NAME is defined, and extraEnv may define it. */}}
+        {{- $referring := list }}
         {{- range concat (.env | default list) (include "postrider.env.stores" .root | fromYamlArray) (include "postrider.env.otlp" .root | fromYamlArray) }}
-        {{- if not (has .name $overridden) }}
+        {{- if has .name $overridden }}
+        {{- else if contains "$(" (.value | default "") }}
+        {{- $referring = append $referring . }}
+        {{- else }}
         {{- list . | toYaml | nindent 8 }}
         {{- end }}
         {{- end }}
-        {{- with $values.extraEnv }}
+        {{- with concat ($values.extraEnv | default list) $referring }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- with $values.extraEnvFrom }}

@@ -8,10 +8,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace }}
   labels:
-    {{- include "postrider.labels" $scope | nindent 4 }}
-    {{- with .Values.monitoring.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "postrider.labels" (dict "root" . "labels" .Values.monitoring.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:
@@ -32,10 +29,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace }}
   labels:
-    {{- include "postrider.labels" $scope | nindent 4 }}
-    {{- with .Values.monitoring.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "postrider.labels" (dict "root" . "labels" .Values.monitoring.labels) | nindent 4 }}
 spec:
   {{- .Files.Get "files/rules.yaml" | fromYaml | toYaml | nindent 2 }}
 {{- end }}
@@ -48,8 +42,7 @@ metadata:
   name: {{ $name }}-dashboards
   namespace: {{ $.Release.Namespace }}
   labels:
-    {{- include "postrider.labels" $scope | nindent 4 }}
-    grafana_dashboard: "1"
+    {{- include "postrider.labels" (dict "root" . "labels" (dict "grafana_dashboard" "1")) | nindent 4 }}
 data:
   {{- range $path, $content := .Files.Glob "files/dashboards/*.json" }}
   postrider-{{ base $path }}: |
