@@ -89,7 +89,7 @@ func (c *cluster) upgrade() {
 			"helm upgrade postrider helm/postrider --values trial.yaml --set config.log.filter=info",
 			"helm rollback postrider 1",
 		} {
-			c.loseNothing(0, func() { c.must("%s --namespace mail --wait --timeout 10m", change) })
+			c.loseNothing(func() { c.must("%s --namespace mail --wait --timeout 10m", change) })
 		}
 		c.remove()
 	}

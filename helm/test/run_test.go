@@ -53,19 +53,19 @@ extraVolumes: [{ name: ledger, emptyDir: {} }]
 extraVolumeMounts: [{ name: ledger, mountPath: /ledger }]
 `
 
-// Messages are submitted all the while; what rolls decides how often one may arrive twice.
+// Messages are submitted all the while.
 func TestRunRollingUpdates(t *testing.T) {
 	n := newNode(t, mustRender(t, trial))
 	n.apply()
 	n.followPage()
 	t.Run("workers", func(t *testing.T) {
 		n.t = t
-		n.loseNothing(0, n.rolling("postrider-ingest", "postrider-delivery-default", "postrider-feedback"))
+		n.loseNothing(n.rolling("postrider-ingest", "postrider-delivery-default", "postrider-feedback"))
 	})
 	for _, store := range []string{"nats", "redis"} {
 		t.Run(store, func(t *testing.T) {
 			n.t = t
-			n.loseNothing(50, n.rolling("postrider-"+store))
+			n.loseNothing(n.rolling("postrider-"+store))
 		})
 	}
 }
@@ -77,7 +77,7 @@ nats: { replicas: 3, storage: { className: ext4-nodelalloc } }
 func TestRunThreeServers(t *testing.T) {
 	n := newNode(t, mustRender(t, threeServers))
 	n.apply()
-	n.loseNothing(50, n.rolling("postrider-nats"))
+	n.loseNothing(n.rolling("postrider-nats"))
 }
 
 // A server of a cluster deletes what a single one has stored, and a single one may lack what the others had.
@@ -114,58 +114,62 @@ func (n *node) rolling(workloads ...string) func() {
 	}
 }
 
-// loseNothing changes something while messages are submitted, and compares all books.
-func (n *node) loseNothing(duplicates int, change func()) {
+// loseNothing changes something while messages are submitted, and compares all books. Every duplicate must have a promised cause.
+func (n *node) loseNothing(change func()) {
 	n.t.Helper()
-	since := time.Now().UTC().Format(time.RFC3339Nano)
-	before, silent := n.restarts.Load(), n.silences()
+	since, before, servers := time.Now(), n.restarts.Load(), n.natsServers()
 	var changed atomic.Bool
+	var happened evidence
 	accepted := make(chan int)
-	go func() { accepted <- n.submitUntil(changed.Load) }()
+	go func() { accepted <- n.submitUntil(changed.Load, &happened) }()
 	change()
 	changed.Store(true)
 	count := <-accepted
 	if after := n.restarts.Load(); after != before {
 		n.t.Errorf("containers ended by themselves %d times", after-before)
 	}
-	repeated, received := n.compare(since, count)
+	repeated, received := n.compare(since.UTC().Format(time.RFC3339Nano), count)
 	n.t.Logf("%d messages submitted, none lost, %d accepted twice, %d received twice", count, repeated, received)
-	switch silences := n.silences() - silent; {
-	case repeated+received <= duplicates:
-	case silences > 0:
-		// Where Redis does not answer, nobody knows what was sent already. On a machine that is busy enough it takes too long.
-		n.t.Logf("Redis was not heard %d times, so duplicates show nothing", silences)
-	default:
-		n.t.Errorf("that is more than %d", duplicates)
+	happened.redelivered = !slices.Equal(servers, n.natsServers())
+	happened.readPods(n.dir, since)
+	all, unexplained := happened.duplicates()
+	if len(happened.arrivals) != count || (len(all) == 0) != (repeated+received == 0) {
+		n.t.Errorf("the ledgers have %d recipients and %d duplicates, which `verify` does not confirm", len(happened.arrivals), len(all))
+	}
+	for _, recipient := range unexplained {
+		n.t.Errorf("%s got its message twice, outside of what is promised: at %v; Redis was gone at %v", recipient, happened.arrivals[recipient], happened.outages)
 	}
 }
 
-// silences counts how often Redis did not answer one of the pods, those that are gone included.
-func (n *node) silences() int {
-	logs, _ := filepath.Glob(filepath.Join(n.dir, "pods", "*", "*.log"))
-	count := 0
-	for _, log := range logs {
-		text, _ := os.ReadFile(log)
-		count += strings.Count(string(text), "redis does not answer")
-	}
-	return count
+func (n *node) natsServers() []*pod {
+	return slices.DeleteFunc(n.all(), func(p *pod) bool { return !strings.HasPrefix(p.name, "postrider-nats-") })
 }
 
 // submitUntil sends as a careful client does: each call has a key, and is repeated under it until it is answered.
-func (n *node) submitUntil(done func() bool) int {
+func (n *node) submitUntil(done func() bool, happened *evidence) int {
 	var count atomic.Int64
 	var group sync.WaitGroup
+	var mutex sync.Mutex
+	happened.repeated = map[string]span{}
 	// No key is ever used for two messages.
 	round := strconv.FormatInt(time.Now().UnixMilli(), 36)
 	for sender := range senders {
 		group.Go(func() {
 			for number := 0; !done() || count.Load() < enough; number++ {
-				key := fmt.Sprintf("%s-%d-%d", round, sender, number)
-				if err := n.submit(key); err != nil {
+				key, began := fmt.Sprintf("%s-%d-%d", round, sender, number), time.Now()
+				calls, err := n.submit(key)
+				if err != nil {
 					n.t.Errorf("submission %s: %v", key, err)
 					return
 				}
 				count.Add(batch)
+				if calls > 1 {
+					mutex.Lock()
+					for _, recipient := range recipients(key) {
+						happened.repeated[recipient] = span{began, time.Now()}
+					}
+					mutex.Unlock()
+				}
 			}
 		})
 	}
@@ -173,20 +177,28 @@ func (n *node) submitUntil(done func() bool) int {
 	return int(count.Load())
 }
 
-func (n *node) submit(key string) error {
-	arguments := []string{"send", "--from", "shop@shop.example", "--subject", "Hello", "--text", key, "--idempotency-key", key}
+func recipients(key string) (all []string) {
 	for recipient := range batch {
-		arguments = append(arguments, "--to", fmt.Sprintf("%s-%d@gmail.example", key, recipient))
+		all = append(all, fmt.Sprintf("%s-%d@gmail.example", key, recipient))
+	}
+	return all
+}
+
+func (n *node) submit(key string) (calls int, err error) {
+	arguments := []string{"send", "--from", "shop@shop.example", "--subject", "Hello", "--text", key, "--idempotency-key", key}
+	for _, recipient := range recipients(key) {
+		arguments = append(arguments, "--to", recipient)
 	}
 	for deadline := time.Now().Add(patience); ; {
 		output, err := n.client(arguments...)
+		calls++
 		var failed *exec.ExitError
 		// 75: try again later.
 		if !errors.As(err, &failed) || failed.ExitCode() != 75 || time.Now().After(deadline) {
 			if err != nil {
-				return fmt.Errorf("%w: %s", err, output)
+				return calls, fmt.Errorf("%w: %s", err, output)
 			}
-			return nil
+			return calls, nil
 		}
 	}
 }

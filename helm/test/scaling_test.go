@@ -60,7 +60,7 @@ func (c *cluster) scale() {
 	c.write("busy.yaml", busy)
 	c.must(`helm install postrider helm/postrider --namespace mail --create-namespace --values busy.yaml --wait --timeout 5m \
 		--set config.delivery.window=100 --set-json 'config.mailsim.providers=[{"name": "slow", "domains": ["gmail.example"], "latency": "500ms"}]'`)
-	submitted := c.submitUntil(func() bool { return true })
+	submitted := c.submitUntil(func() bool { return true }, &evidence{})
 	var state string
 	c.wait("more workers", func() bool {
 		state = c.must("kubectl --namespace mail describe hpa; kubectl --namespace mail get deployment/postrider-delivery-default --output jsonpath='{.status.readyReplicas}'")
