@@ -12,9 +12,12 @@ COPY . .
 ARG POSTRIDER_COMMIT
 # The caches are kept between builds, and are not part of the image.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --locked --profile production --package postrider && cp target/production/postrider /postrider
+    cargo build --locked --profile production --package postrider && strip -o /postrider target/production/postrider
 
 FROM ${BASE}
+LABEL org.opencontainers.image.title="Postrider" \
+      org.opencontainers.image.description="Self-hosted, high-volume email sending" \
+      org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /postrider /usr/local/bin/postrider
 # A numeric user, because Kubernetes cannot tell from a name that it is not root.
 USER 65532:65532

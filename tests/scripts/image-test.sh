@@ -30,7 +30,8 @@ cat >"$work/builder/bin/cargo" <<'END'
 #!/bin/sh
 mkdir -p target/production && cp /postrider.built target/production/postrider
 END
-chmod +x "$work/builder/bin/cargo"
+printf '#!/bin/sh\ncp "$3" "$2"\n' >"$work/builder/bin/strip"
+chmod +x "$work/builder/bin/cargo" "$work/builder/bin/strip"
 for applet in sh cp mkdir; do ln -s busybox "$work/builder/bin/$applet"; done
 image_of builder busybox-static
 
