@@ -137,8 +137,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
         u64::try_from(duration.as_millis()).map(Duration::from_millis) == Ok(*duration)
     };
     let expected = "a duration such as \"250ms\", \"90s\", \"5min\", \"1h30m\" or \"3d\"";
-    humantime::parse_duration(text)
-        .ok()
+    // humantime 2.4 panics if the parts add up to 2⁶⁴ seconds. Eleven digits cannot, even as years.
+    let is_bounded = text.bytes().filter(u8::is_ascii_digit).count() <= 11;
+    is_bounded
+        .then(|| humantime::parse_duration(text).ok())
+        .flatten()
         .filter(|duration| is_whole_milliseconds(duration) && !text.contains('M'))
         .ok_or_else(|| UnitError::new(text, expected))
 }
@@ -186,6 +189,7 @@ mod tests {
         for text in ["", "10", "-1s", "5M", "1h30M", "1ns", "999999999999d"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
+        assert!(parse_duration("18446744073709551615s 1000ms").is_err());
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Loads a service's configuration: a file, TOML or JSON, then the environment on top.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use config::{Config, Environment, File, FileFormat, Map, Source, Value};
+use config::{Config, Environment, File, FileFormat, Map, Source, Value, ValueKind};
 use serde::de::DeserializeOwned;
 
 use crate::Fault;
@@ -21,10 +22,10 @@ pub enum ConfigError {
         /// The underlying error.
         problem: std::io::Error,
     },
-    /// The file is neither TOML nor JSON, has an unknown key or a value of the wrong type.
+    /// The file is neither TOML nor JSON.
     #[error("{0}")]
     Unreadable(#[from] config::ConfigError),
-    /// Invalid values, each with its key and the remedy.
+    /// Unknown keys and invalid values, each with its key and the remedy.
     #[error("{}", list(.0))]
     Invalid(Vec<Fault>),
 }
@@ -53,10 +54,14 @@ impl ConfigError {
 /// Reads `file`, if there is one (as JSON if its name ends so), and then environment variables such as
 /// `POSTRIDER__INGEST__LISTEN`. For the keys in `lists`, such as "nats.servers", a variable has several values,
 /// separated by commas.
-pub fn load_config<T: DeserializeOwned>(
+///
+/// Reports all errors together: `validate` gets the configuration without its unknown keys and its values of the wrong
+/// type. So every key of `Raw` must be optional.
+pub fn load_config<Raw: DeserializeOwned, Valid>(
     file: Option<&Path>,
     lists: &[String],
-) -> Result<T, ConfigError> {
+    validate: impl FnOnce(Raw) -> Result<Valid, ConfigError>,
+) -> Result<Valid, ConfigError> {
     let file = match file {
         Some(path) if path.is_file() => File::from(path).format(format_of(path)).collect()?,
         // A pipe, which the library does not accept as a file.
@@ -78,8 +83,54 @@ pub fn load_config<T: DeserializeOwned>(
         .add_source(Layer::new(file))
         .add_source(Layer::new(environment.collect()?))
         .build()?;
-    check_lists(&config, lists)?;
-    Ok(config.try_deserialize()?)
+    let mut faults = Vec::new();
+    let readable = keep_readable::<Raw>(config.cache.into_table()?, &[], lists, &mut faults);
+    let valid = validate(Value::from(readable).try_deserialize()?);
+    match (refuse(faults), valid) {
+        (Ok(()), valid) => valid,
+        (Err(unreadable), Ok(_)) => Err(unreadable),
+        (Err(unreadable), Err(invalid)) => Err(unreadable.and(invalid)),
+    }
+}
+
+/// Returns the entries of the table at `path` that `Raw` can read, and adds a fault for each other one. Tries one entry
+/// at a time, because serde stops at the first error.
+fn keep_readable<Raw: DeserializeOwned>(
+    table: Map<String, Value>,
+    path: &[&str],
+    lists: &[String],
+    faults: &mut Vec<Fault>,
+) -> Map<String, Value> {
+    let mut readable = Map::new();
+    for (name, value) in BTreeMap::from_iter(table) {
+        let path = [path, &[name.as_str()]].concat();
+        let key = path.join(".");
+        let read = |value: Value| {
+            let nest = |inner, name: &&str| Map::from([((*name).to_owned(), inner)]).into();
+            let alone: Value = path.iter().rfold(value, nest);
+            alone.try_deserialize::<Raw>().map(drop)
+        };
+        let problem = match (read(value.clone()), &value.kind) {
+            // The error of the library would show the value, which may hold a password.
+            (_, kind) if lists.contains(&key) && !matches!(kind, ValueKind::Array(_)) => {
+                "must be a list, even with one item; write [\"...\"]".to_owned()
+            }
+            (Ok(()), _) => {
+                readable.insert(name, value);
+                continue;
+            }
+            (Err(_), ValueKind::Table(inner))
+                if read(Map::<String, Value>::new().into()).is_ok() =>
+            {
+                let inner = keep_readable::<Raw>(inner.clone(), &path, lists, faults);
+                readable.insert(name, inner.into());
+                continue;
+            }
+            (Err(error), _) => error.to_string(),
+        };
+        faults.push(Fault { key, problem });
+    }
+    readable
 }
 
 /// The values of the file or of the environment, under the current names of their sections.
@@ -111,18 +162,6 @@ impl Source for Layer {
     fn collect(&self) -> Result<Map<String, Value>, config::ConfigError> {
         Ok(self.0.clone())
     }
-}
-
-/// Refuses a single value in place of a list. The error omits the value, which may hold a password.
-fn check_lists(config: &Config, lists: &[String]) -> Result<(), ConfigError> {
-    let single = lists
-        .iter()
-        .filter(|key| config.get_string(key).is_ok())
-        .map(|key| Fault {
-            key: key.clone(),
-            problem: "must be a list, even with one item; write [\"...\"]".to_owned(),
-        });
-    refuse(single.collect())
 }
 
 fn refuse(faults: Vec<Fault>) -> Result<(), ConfigError> {
@@ -176,13 +215,13 @@ fn read(path: &Path) -> Result<String, ConfigError> {
     })
 }
 
-/// The environment variable `name`, if it is set and is text.
+/// The environment variable `name`, if it is set, is text, and is not empty.
 #[allow(
     clippy::disallowed_methods,
     reason = "the one place that reads the environment"
 )]
 pub fn environment(name: &str) -> Option<String> {
-    std::env::var(name).ok()
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 #[cfg(test)]
@@ -219,7 +258,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(name);
         std::fs::write(&path, text).unwrap();
-        load_config(Some(&path), &[])
+        load_config(Some(&path), &[], Ok)
     }
 
     #[test]
@@ -243,9 +282,9 @@ mod tests {
         writer.write_all(b"limit = 3").unwrap();
         drop(writer);
         let path = PathBuf::from(format!("/proc/self/fd/{}", reader.as_raw_fd()));
-        let raw: Raw = load_config(Some(&path), &[]).unwrap();
+        let raw: Raw = load_config(Some(&path), &[], Ok).unwrap();
         assert_eq!(raw.limit, 3);
-        let missing = load_config::<Raw>(Some(Path::new("/nowhere")), &[]);
+        let missing = load_config(Some(Path::new("/nowhere")), &[], Ok::<Raw, _>);
         assert!(
             missing
                 .unwrap_err()
@@ -290,7 +329,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("postrider.toml");
         std::fs::write(&path, "listen = \"user:password@host\"").unwrap();
-        let refused = load_config::<Raw>(Some(&path), &["listen".to_owned()]);
+        let refused = load_config(Some(&path), &["listen".to_owned()], Ok::<Raw, _>);
         let text = refused.unwrap_err().to_string();
         assert_eq!(
             text,

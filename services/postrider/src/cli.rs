@@ -17,7 +17,7 @@ use crate::client::{
     Output, apply, cancel, domain, events, key, send, status, suppression, suspend, tenant, top,
     why,
 };
-use crate::config::{Config, RawConfig, keys, list_keys, reference};
+use crate::config::{Config, keys, reference};
 use crate::local::Playground;
 use crate::print::{EXIT_REFUSED, Failure, print, print_unescaped};
 use crate::serve::health_port;
@@ -140,7 +140,7 @@ enum Client {
     Suspend(Box<suspend::SuspendArgs>),
     /// Release suspended mail.
     Resume(suspend::ResumeArgs),
-    /// Show events as they happen.
+    /// Show past events, or new ones as they happen.
     Events(events::EventsArgs),
     /// Send 5,000 messages through a cluster on this machine. Starts the cluster, and compares all records at the end.
     Demo(demo::DemoArgs),
@@ -203,9 +203,9 @@ async fn run(cli: Cli, additions: Additions) -> anyhow::Result<ExitCode> {
         Verb::Client(_) | Verb::Doctor(_) => None,
         Verb::Service(service) => Some(service),
     };
-    let loaded = runtime::check_environment(&keys())
-        .and_then(|()| runtime::load_config::<RawConfig>(cli.config.as_deref(), &list_keys()));
-    let config = match loaded.and_then(Config::try_from) {
+    let loaded =
+        runtime::check_environment(&keys()).and_then(|()| Config::load(cli.config.as_deref()));
+    let config = match loaded {
         Ok(config) => config,
         Err(error) => return Ok(refuse(&error)),
     };
@@ -294,6 +294,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::RawConfig;
 
     fn service(verb: &str) -> Service {
         match Cli::try_parse_from(["postrider", verb]).unwrap().verb {

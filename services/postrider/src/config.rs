@@ -11,6 +11,7 @@ mod suppression;
 mod telemetry;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use ::suppression::Rules;
 use runtime::ConfigError;
@@ -83,6 +84,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Reads and validates `file` and the environment. Reports all their errors together.
+    pub fn load(file: Option<&Path>) -> Result<Self, ConfigError> {
+        runtime::load_config::<RawConfig, _>(file, &list_keys(), Self::try_from)
+    }
+
     /// The settings that must be equal in all processes, by key.
     pub fn shared(&self) -> BTreeMap<String, String> {
         let mut shared = self.nats.shared();
@@ -147,5 +153,34 @@ fn keep<T>(faults: &mut Option<ConfigError>, section: Result<T, ConfigError>) ->
             });
             None
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_error_hides_no_other() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = r#"
+            nat.lanes = 4
+            nats = { replicas = "three", servers = "nats://ann:password@host", ack_wait = "soon" }
+            delivery = { windo = 5, limits = { connections = "many", rate = "fast" } }
+        "#;
+        std::fs::write(&file, text).unwrap();
+        let errors = Config::load(Some(file.path())).unwrap_err().to_string();
+        let keys = errors.lines().filter_map(|line| line.split(": ").next());
+        let expected = [
+            "delivery.limits.connections",
+            "delivery.windo",
+            "nat",
+            "nats.replicas",
+            "nats.servers",
+            "nats.ack_wait",
+            "delivery.limits.rate",
+        ];
+        assert_eq!(Vec::from_iter(keys), expected, "{errors}");
+        assert!(!errors.contains("password"), "{errors}");
     }
 }

@@ -11,7 +11,7 @@ use crate::print::{EXIT_REFUSED, Failure, print_errors_as_json};
 
 /// Parses `args`. Otherwise prints the help, the version or the error, and returns the exit code.
 pub(super) fn parse(args: &[OsString]) -> Result<Cli, ExitCode> {
-    let mut command = help::with_help(Cli::command());
+    let mut command = help::with_help(ignore_empty_variables(Cli::command()));
     let is_json = asks_for_json(args);
     if is_json {
         print_errors_as_json();
@@ -50,6 +50,19 @@ fn asks_for_json(args: &[OsString]) -> bool {
         }
     }
     format == Some("json")
+}
+
+/// Treats an empty variable as unset. Scripts and container definitions often write one in place of none.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "clap reads these variables itself"
+)]
+fn ignore_empty_variables(command: Command) -> Command {
+    let command = command.mut_args(|flag| match flag.get_env().and_then(std::env::var_os) {
+        Some(value) if value.is_empty() => flag.env(None),
+        Some(_) | None => flag,
+    });
+    command.mut_subcommands(ignore_empty_variables)
 }
 
 fn json_by_default(command: Command) -> Command {

@@ -17,7 +17,7 @@ pub fn reference() -> String {
          `POSTRIDER__NATS__SERVERS=nats://a:4222,nats://b:4222`. Lists of tables, such as `ingest.api_keys`, can only \
          be set in the file. Write durations like `90s`, `1h30m` or `3d`, and sizes like `25MiB` or `25MB` (25,000,000 \
          bytes). Unknown keys are refused. `postrider ingest --check-config --config \
-         FILE` reports all wrong values at once.\n",
+         FILE` reports all unknown keys and wrong values at once.\n",
     );
     for (name, section) in properties(&schema) {
         let definition = resolve(&schema, section);

@@ -83,7 +83,7 @@ impl TryFrom<RawTelemetry> for Telemetry {
 impl Telemetry {
     /// The telemetry settings for `service`. `OTEL_SERVICE_NAME` overrides the name.
     pub fn settings(&self, service: &str) -> Settings {
-        let named = environment("OTEL_SERVICE_NAME").filter(|name| !name.is_empty());
+        let named = environment("OTEL_SERVICE_NAME");
         Settings {
             service: named.unwrap_or_else(|| service.to_owned()),
             instance: process_name(),
@@ -97,7 +97,7 @@ impl Telemetry {
 
 /// Chooses the collector. The configuration overrides the environment.
 fn collector(configured: String) -> Collector {
-    let is_set = |name| environment(name).is_some_and(|value| !value.is_empty());
+    let is_set = |name| environment(name).is_some();
     let disabled = environment("OTEL_SDK_DISABLED");
     if disabled.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Collector::None;
