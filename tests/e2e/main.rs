@@ -2,6 +2,7 @@
 
 mod faults;
 mod feedback;
+mod incidents;
 mod limits;
 mod operate;
 mod send;

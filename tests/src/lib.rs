@@ -30,7 +30,9 @@ pub use self::cluster::tools::install;
 pub use self::cluster::world::{limited, odd_provider, own_lanes, provider, world};
 pub use self::cluster::{ADMIN_KEY, Cluster, Setup};
 pub use self::fault::disk::{Disk, Order};
-pub use self::fault::redis::{completions, evict_above, flush_all, overwrite, replace, set};
+pub use self::fault::redis::{
+    completions, configure, evict_above, flush_all, overwrite, replace, set,
+};
 pub use self::fault::relay::Relay;
 pub use self::fault::{backlog, messages, moments, number, patience, sized, standstill};
 pub use self::mail::odd::odd_message;

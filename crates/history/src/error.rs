@@ -1,6 +1,6 @@
 //! The errors of this crate.
 
-use redis::RedisError;
+use redis::{ErrorKind, RedisError};
 
 /// A call to the history failed. Mail is sent anyway.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +26,17 @@ pub enum HistoryError {
 }
 
 impl HistoryError {
+    /// Whether Redis wants a password, or does not accept the one in its address.
+    pub fn is_refused_login(&self) -> bool {
+        let Self::Failed(error) = self else {
+            return false;
+        };
+        let refused = error.clone().into_server_errors();
+        let mut refused = refused.iter().flat_map(|errors| errors.iter());
+        error.kind() == ErrorKind::AuthenticationFailed
+            || refused.any(|(_, error)| matches!(error.code(), "NOAUTH" | "WRONGPASS"))
+    }
+
     /// Whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         match self {

@@ -10,6 +10,9 @@ const NO_EVICTION: &str = "noeviction";
 const MIN_MAJOR_VERSION: u32 = 7;
 
 impl History {
+    /// From this [fullness](Self::fullness) on, Redis counts as full. Keys expire all the time, so it rarely stays at 1.
+    pub const FULL: f64 = 0.98;
+
     /// The policy by which Redis drops keys when its memory is full. `None`: it drops none.
     ///
     /// Uses `INFO`, because managed servers often forbid `CONFIG`.
@@ -20,6 +23,16 @@ impl History {
         let is_bounded = memory.get::<u64>("maxmemory").is_none_or(|limit| limit > 0);
         let policy = memory.get::<String>("maxmemory_policy");
         Ok(policy.filter(|policy| is_bounded && policy != NO_EVICTION))
+    }
+
+    /// The share of `maxmemory` that Redis uses. From 1 on, it refuses writes. 0 if it has no limit.
+    pub async fn fullness(&self) -> Result<f64, HistoryError> {
+        let mut ask = redis::pipe();
+        ask.cmd("INFO").arg("memory");
+        let (memory,): (InfoDict,) = self.inner.link.run(&ask).await?;
+        let limit = memory.get::<f64>("maxmemory").filter(|limit| *limit > 0.0);
+        let used = memory.get::<f64>("used_memory");
+        Ok(used.zip(limit).map_or(0.0, |(used, limit)| used / limit))
     }
 
     /// The version of Redis, if it lacks necessary commands. `None`: it has them.

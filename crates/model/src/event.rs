@@ -181,3 +181,11 @@ impl Event {
         self.kind.is_terminal() && !self.at_submission
     }
 }
+
+/// Whether an attempt with this `class` and `detail` failed because connecting got no answer, as when a firewall drops
+/// packets. A refused connection has the same class, so only the stored description tells them apart.
+pub fn is_connect_timeout(class: BounceClass, detail: &str) -> bool {
+    class == BounceClass::Connect
+        && detail.starts_with("connect to ")
+        && detail.contains("timed out")
+}

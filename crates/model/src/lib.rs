@@ -37,7 +37,7 @@ pub use directory::{
 pub use event::failure::Failure;
 pub use event::reply::{EnhancedCode, Reply};
 pub use event::verdict::{BounceClass, Permanence, Verdict};
-pub use event::{Event, EventKind, Hop};
+pub use event::{Event, EventKind, Hop, is_connect_timeout};
 pub use job::id::{IdError, JobId, MessageId};
 pub use job::packing::{Packing, UnpackError};
 pub use job::turns::ClassTurns;

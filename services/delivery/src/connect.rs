@@ -6,6 +6,7 @@ pub(crate) mod hosts;
 pub(crate) mod open_files;
 pub(crate) mod probe;
 pub(crate) mod setup;
+pub(crate) mod waits;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use self::dial::{Dialler, Race};
 use self::handshake::{OpenSession, error_chain};
 use self::hosts::Hosts;
 use self::open_files::{FilePermit, Files};
+use self::waits::{Awaited, Waits};
 use crate::config::{Security, Timeouts, Transport};
 use crate::judge::stage;
 
@@ -40,6 +42,7 @@ pub(crate) struct Connector {
     pub(crate) options: Options,
     pub(crate) hosts: Hosts,
     pub(crate) files: Files,
+    pub(crate) waits: Waits,
 }
 
 /// How many more addresses and sessions an attempt may try.
@@ -178,6 +181,9 @@ impl Connector {
                     continue;
                 }
             };
+            let _wait = self
+                .waits
+                .begin(route.provider(), &exchanger.host, Awaited::Connection);
             let hop = |address| self.hop(route.provider(), &exchanger.host, address);
             match self
                 .connect_to(addresses, transport, hop, &mut budget)
@@ -281,6 +287,9 @@ impl Connector {
             let detail = format!("{} [{address}] must not be dialled: {error}", hop.mx_host);
             return Err(NotConnected::at(hop, BounceClass::Connect, detail));
         }
+        let _wait = self
+            .waits
+            .begin(&hop.provider, &hop.mx_host, Awaited::Greeting);
         match self.open(stream, address, transport, &hop).await {
             Ok(OpenSession { session, used_helo }) => {
                 if let Some(tls) = session.tls() {

@@ -22,6 +22,7 @@ use runtime::Shutdown;
 use throttle::Reason;
 
 use self::survey::Survey;
+use crate::connect::waits::Awaited;
 use crate::job::duplicates::Duplicates;
 use crate::pull::intake::Intake;
 use crate::settle::traffic::Traffic;
@@ -34,6 +35,8 @@ const MAX_LOOKUPS: usize = 64;
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(400);
 /// The pause before subscribing to questions again after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
+/// A server that has not answered for this long counts as the limit of its mail.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
 
 /// The parts of a worker that answers are built from.
 pub(crate) struct Inspection {
@@ -155,6 +158,9 @@ impl Inspection {
 
 /// The limit that holds back a site, and its configured value.
 pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
+    if let Some(silence) = silence(sites, site) {
+        return silence;
+    }
     let connections = || (Limit::Connections, site.limits.connections.to_string());
     match (site.connect_limit(), sites.bottleneck(site)) {
         (Some(ConnectLimit::CircuitBreaker), _) => (Limit::CircuitBreaker, String::new()),
@@ -165,4 +171,22 @@ pub(crate) fn limit(sites: &Sites, site: &Site) -> (Limit, String) {
         (Some(ConnectLimit::AllInUse), None) | (_, Some(Reason::ConnectionsInUse)) => connections(),
         (None, None) => (Limit::Unspecified, String::new()),
     }
+}
+
+/// The limit of a site whose server does not answer, before any attempt has failed because of it.
+fn silence(sites: &Sites, site: &Site) -> Option<(Limit, String)> {
+    if site.is_stalled() {
+        let detail = "no reply to the messages that are being sent";
+        return Some((Limit::SilentServer, detail.to_owned()));
+    }
+    let wait = sites.waits().longest(&site.path.provider)?;
+    if site.connections() > 0 || wait.time() < SILENT_AFTER {
+        return None;
+    }
+    let (limit, missing) = match wait.awaited {
+        Awaited::Connection => (Limit::NoConnection, "answer"),
+        Awaited::Greeting => (Limit::SilentServer, "greeting"),
+    };
+    let (host, seconds) = (&wait.host, wait.time().as_secs());
+    Some((limit, format!("no {missing} from {host} for {seconds}s")))
 }

@@ -37,6 +37,6 @@ mod settle;
 mod site;
 mod sites;
 
-pub use connect::probe::Probe;
+pub use connect::probe::{Obstacle, Probe};
 pub use service::{Delivery, Deps};
 pub use session::outgoing::Hook;

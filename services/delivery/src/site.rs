@@ -263,6 +263,11 @@ impl Site {
         self.lock().sessions.connections()
     }
 
+    /// Whether every connection waits for a reply, and none has delivered recently.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.lock().sessions.are_all_stalled(Instant::now())
+    }
+
     /// What prevents more connections.
     pub(crate) fn connect_limit(&self) -> Option<ConnectLimit> {
         let sessions = &self.lock().sessions;

@@ -13,6 +13,7 @@ use runtime::Tasks;
 use throttle::Reason;
 
 use crate::config::{Config, LimitTable, Transport, TransportTable};
+use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
 use crate::job::window::{Stay, Window};
 use crate::judge::Judge;
@@ -74,6 +75,11 @@ impl Sites {
             sender,
             tasks,
         }
+    }
+
+    /// What the connections that are being opened wait for.
+    pub(crate) fn waits(&self) -> &Waits {
+        &self.sender.connector.waits
     }
 
     /// The window for jobs of all streams that stay for long.

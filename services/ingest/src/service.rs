@@ -202,7 +202,7 @@ async fn start_services(
         tasks,
     )
     .await?;
-    let operations = operations(&config, deps, tenants.clone(), tasks).await?;
+    let operations = operations(&config, deps, tenants.clone(), readiness.clone(), tasks).await?;
     let remover = Remover {
         tenants: tenants.clone(),
         orders: operations.orders.clone(),
@@ -302,6 +302,7 @@ async fn operations(
     config: &Config,
     deps: &Deps,
     tenants: Tenants,
+    readiness: Readiness,
     tasks: &Tasks,
 ) -> anyhow::Result<OperationsService> {
     let (known, follow) = deps.queue.orders(api::read_order);
@@ -320,6 +321,7 @@ async fn operations(
     );
     Ok(OperationsService {
         overview,
+        readiness,
         orders: Orders {
             known,
             publisher: deps.queue.publisher(),

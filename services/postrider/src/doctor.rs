@@ -5,6 +5,7 @@
 mod files;
 mod network;
 mod servers;
+mod services;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -69,12 +70,13 @@ impl Finding {
 
 /// Exit codes: 0 nothing is bad, 1 something is.
 pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<ExitCode> {
-    let (queue, redis, network) = tokio::join!(
+    let (queue, services, redis, network) = tokio::join!(
         with_timeout("nats", servers::nats(config)),
+        services::check(config),
         with_timeout("redis", servers::redis(config)),
         network::check(config, &args.to),
     );
-    let parts = [files::check(config), queue, redis, network];
+    let parts = [files::check(config), queue, redis, services, network];
     let findings: Vec<Finding> = parts.into_iter().flatten().collect();
     match args.output {
         Output::Text => Page::new().table(&table(&findings)).print()?,

@@ -41,6 +41,10 @@ pub(crate) struct VerifyArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse_nonzero_duration)]
     overdue: Option<Duration>,
 
+    /// The tenant. Needed with the admin key.
+    #[arg(long, default_value = "")]
+    tenant: String,
+
     /// The output format.
     #[arg(long, short, value_enum, default_value = "text")]
     output: Output,
@@ -65,6 +69,7 @@ pub(crate) async fn run(args: &VerifyArgs) -> anyhow::Result<ExitCode> {
         .watch(WatchRequest {
             start,
             until_now: true,
+            tenant: args.tenant.clone(),
             ..WatchRequest::default()
         })
         .await;

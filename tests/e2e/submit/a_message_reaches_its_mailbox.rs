@@ -133,7 +133,14 @@ async fn watchers_receive_the_events() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let verbs = cluster.verbs()?;
     let mut watching = verbs
-        .command(&["events", "--since", "2020-01-01T00:00:00Z", "-o", "json"])
+        .command(&[
+            "events",
+            "--since",
+            "2020-01-01T00:00:00Z",
+            "--follow",
+            "-o",
+            "json",
+        ])
         .spawn()
         .context("run events")?;
     let printed = watching.stdout.take().context("no standard output")?;

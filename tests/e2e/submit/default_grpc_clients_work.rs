@@ -96,6 +96,7 @@ async fn reads_all_pages(api: &Api) -> anyhow::Result<()> {
             let request = GetRequest {
                 id: sent.message_id.clone(),
                 page_token,
+                ..GetRequest::default()
             };
             let page = api.messages().get(request).await?.into_inner();
             jobs += page.jobs.len();

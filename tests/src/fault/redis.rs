@@ -20,6 +20,11 @@ pub async fn evict_above(url: &str, most: &str) -> anyhow::Result<()> {
     order(url, "CONFIG SET maxmemory-policy allkeys-lru").await
 }
 
+/// Changes a setting of the redis-server at `url`: "maxmemory 1mb".
+pub async fn configure(url: &str, setting: &str) -> anyhow::Result<()> {
+    order(url, &format!("CONFIG SET {setting}")).await
+}
+
 /// How many jobs have a completion record in the redis-server at `url`.
 pub async fn completions(url: &str) -> anyhow::Result<usize> {
     let count = r#"EVAL "return #redis.call('KEYS', '*:done:*')" 0"#;

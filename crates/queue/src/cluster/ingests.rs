@@ -9,7 +9,9 @@ use async_nats::Client;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+
+use crate::{Queue, QueueError};
 
 /// The subject of the heartbeats.
 const SUBJECT: &str = "ingests";
@@ -23,6 +25,16 @@ const INITIAL_COUNT: u32 = 4;
 pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output = ()> + Send) {
     let (count, counted) = watch::channel(INITIAL_COUNT);
     (counted, exchange_heartbeats(client, count))
+}
+
+impl Queue {
+    /// Whether an ingest process is running. If none is, this takes five seconds.
+    pub async fn has_ingest(&self) -> Result<bool, QueueError> {
+        let heartbeats = self.client().subscribe(SUBJECT).await;
+        let mut heartbeats = heartbeats.map_err(QueueError::from_request)?;
+        let heard = timeout(HEARTBEAT_TTL, heartbeats.next()).await;
+        Ok(matches!(heard, Ok(Some(_))))
+    }
 }
 
 async fn exchange_heartbeats(client: Client, count: watch::Sender<u32>) {

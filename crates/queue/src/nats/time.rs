@@ -28,8 +28,8 @@ const TOLERANCE: SignedDuration = SignedDuration::from_secs(2);
 /// The part of a stream's description that matters here.
 #[derive(Deserialize)]
 struct StreamInfo {
-    /// The server's time when it answered.
-    ts: Timestamp,
+    /// The server's time when it answered. Missing if the answer is an error.
+    ts: Option<Timestamp>,
 }
 
 /// Compares the clocks periodically, and after a jump of the system time. Runs forever.
@@ -95,7 +95,8 @@ async fn server_time(client: &Client, stream: &str) -> Result<Timestamp, QueueEr
     let answer = answer.map_err(QueueError::from_request)?;
     let info: StreamInfo =
         serde_json::from_slice(&answer.payload).map_err(QueueError::from_request)?;
-    Ok(info.ts)
+    let missing = || QueueError::Refused(format!("the stream {stream} is not available").into());
+    info.ts.ok_or_else(missing)
 }
 
 /// The offset to add to the local clock, or zero if it is within [`TOLERANCE`]. The request that

@@ -198,6 +198,15 @@ impl Reports {
         self.publisher.publish(entry).await.map(drop)
     }
 
+    /// Whether a process is asking for reports. One that is very busy may not be, for a moment.
+    pub async fn has_reader(&self) -> Result<bool, QueueError> {
+        let stream = self.jetstream.get_stream(REPORTS).await;
+        let mut consumers = stream.map_err(QueueError::from_request)?.consumers();
+        let consumer = consumers.try_next().await;
+        let consumer = consumer.map_err(QueueError::from_request)?;
+        Ok(consumer.is_some_and(|consumer| consumer.num_waiting > 0))
+    }
+
     /// Pulls reports as they arrive. All processes share one consumer.
     pub async fn pull(
         &self,

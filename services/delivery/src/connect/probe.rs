@@ -1,19 +1,49 @@
 //! Tests what a worker needs from its machine and the network, for `postrider doctor`. Sends no mail.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use model::{Clock, Domain};
+use model::{BounceClass, Clock, Domain, Provider, is_connect_timeout};
 use routing::{Route, RouteError};
 use smtp::client::Framing;
 
-use super::Connector;
 use super::setup::connector;
+use super::waits::Awaited;
+use super::{Connector, NotConnected};
 use crate::config::{Config, Security, Transport};
 
 /// Tests what a worker with this configuration would do.
 pub struct Probe {
     connector: Connector,
+    /// The names in `delivery.providers`.
+    providers: Vec<Provider>,
+}
+
+/// Why no session with a mail exchanger could be opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Connection attempts get no answer.
+    NoConnection,
+    /// The server accepts the connection, but does not greet.
+    SilentServer,
+    /// The server refuses the session with a reply.
+    Refusal,
+    /// Any other failure, such as a refused connection.
+    Other,
+}
+
+impl Obstacle {
+    fn of(failure: &NotConnected) -> Self {
+        match failure.class {
+            _ if failure.reply.is_some() => Self::Refusal,
+            class if is_connect_timeout(class, &failure.detail) => Self::NoConnection,
+            BounceClass::Timeout => Self::SilentServer,
+            _ => Self::Other,
+        }
+    }
 }
 
 impl Probe {
@@ -24,7 +54,11 @@ impl Probe {
         host_name: &str,
     ) -> anyhow::Result<Self> {
         let connector = connector(config, clock, host_name)?;
-        Ok(Self { connector })
+        let providers = config.named_providers().collect();
+        Ok(Self {
+            connector,
+            providers,
+        })
     }
 
     /// The name that the worker sends in EHLO.
@@ -37,14 +71,54 @@ impl Probe {
         self.connector.routing.resolve(domain).await
     }
 
-    /// Connects to a mail exchanger, sends EHLO, and ends the session. Returns the address, or the error.
-    pub async fn greet(&self, route: &Route) -> Result<String, String> {
+    /// The names in `delivery.providers` that are recipient domains, each with the name of its provider.
+    pub async fn misnamed_providers(&self) -> BTreeMap<String, String> {
+        let mut misnamed = BTreeMap::new();
+        for name in self
+            .providers
+            .iter()
+            .filter(|name| name.as_str().contains('.'))
+        {
+            if let Ok(domain) = name.as_str().parse()
+                && let Ok(route) = self.route(&domain).await
+                && route.provider() != name
+            {
+                misnamed.insert(name.to_string(), route.provider().to_string());
+            }
+        }
+        misnamed
+    }
+
+    /// Connects to a mail exchanger, sends EHLO, and ends the session, within `limit`. Returns the exchanger's name and
+    /// address, or the obstacle and its description.
+    pub async fn greet_within(
+        &self,
+        route: &Route,
+        limit: Duration,
+    ) -> Result<String, (Obstacle, String)> {
+        // Pinned outside of `timeout`, so that its wait is still listed afterwards.
+        let mut greeting = pin!(self.greet(route));
+        if let Ok(greeted) = tokio::time::timeout(limit, &mut greeting).await {
+            return greeted;
+        }
+        let wait = self.connector.waits.longest(route.provider());
+        let obstacle = match wait.as_ref().map(|wait| wait.awaited) {
+            Some(Awaited::Connection) => Obstacle::NoConnection,
+            Some(Awaited::Greeting) => Obstacle::SilentServer,
+            None => Obstacle::Other,
+        };
+        let silent = wait.map_or_else(|| "DNS".to_owned(), |wait| wait.host);
+        let detail = format!("no answer from {silent} within {} s", limit.as_secs());
+        Err((obstacle, detail))
+    }
+
+    async fn greet(&self, route: &Route) -> Result<String, (Obstacle, String)> {
         let transport = Transport {
             security: Security::Opportunistic,
             framing: Framing::Data,
         };
         let connected = self.connector.connect(route, transport).await;
-        let connection = connected.map_err(|failure| failure.detail)?;
+        let connection = connected.map_err(|failure| (Obstacle::of(&failure), failure.detail))?;
         let hop = connection.hop;
         connection.session.quit().await;
         Ok(format!("{} [{}]", hop.mx_host, hop.address))

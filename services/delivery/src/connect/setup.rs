@@ -13,6 +13,7 @@ use smtp::client::{self, Options, TlsSettings};
 use super::Connector;
 use super::hosts::Hosts;
 use super::open_files::Files;
+use super::waits::Waits;
 use crate::config::{Config, Timeouts, ehlo_name};
 
 /// Builds the connector. Fails if a configured name, file or source address cannot be used.
@@ -82,6 +83,7 @@ pub(crate) fn connector(
         },
         hosts: Hosts::default(),
         files: Files::within(files),
+        waits: Waits::default(),
     })
 }
 

@@ -45,6 +45,8 @@ fn name(limit: Limit) -> &'static str {
         Limit::Rate => "rate",
         Limit::Connections => "connections",
         Limit::CircuitBreaker => "circuit_breaker",
+        Limit::NoConnection => "no_connection",
+        Limit::SilentServer => "silent_server",
         // A worker cannot detect these limits.
         Limit::Unspecified | Limit::Provider | Limit::NoWorker | Limit::Suspended | Limit::Time => {
             "none"

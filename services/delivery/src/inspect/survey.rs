@@ -57,6 +57,9 @@ impl Survey {
         row.connections += connections;
         if waiting > row.max_site_waiting {
             (row.max_site_waiting, row.limit) = (waiting, limit);
+        } else if row.limit.0 == Limit::Unspecified && limit.0 == Limit::SilentServer {
+            // All jobs of the site may be in the middle of being sent.
+            row.limit = limit;
         }
     }
 
@@ -146,6 +149,7 @@ impl Survey {
             oldest: row.oldest.map(api::timestamp_to_wire),
             sent: row.counts.sent,
             deferred: row.counts.deferred,
+            bounced: row.counts.bounced,
             scheduled: row.scheduled,
         }
     }
@@ -153,7 +157,14 @@ impl Survey {
 
 fn provider_row((provider, row): (&Provider, &ProviderRow)) -> ProviderTraffic {
     let failure = row.last.failure.as_ref();
-    let (limit, detail) = row.limit.clone();
+    let last_failure = failure.filter(|failure| Some(failure.at) > row.last.delivered_at);
+    let silence = last_failure.and_then(|failure| Some((failure.silence?, failure.text.clone())));
+    let (limit, detail) = match (row.limit.0, silence) {
+        (Limit::Unspecified | Limit::CircuitBreaker, Some(silence)) if row.connections == 0 => {
+            silence
+        }
+        _ => row.limit.clone(),
+    };
     ProviderTraffic {
         provider: provider.to_string(),
         waiting: row.waiting,

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{BounceClass, Domain, Event, EventKind, Job, Provider, Tenant, Timestamp};
+use api::v1::Limit;
+use model::{
+    BounceClass, Domain, Event, EventKind, Job, Provider, Tenant, Timestamp, is_connect_timeout,
+};
 use moka::sync::Cache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -57,6 +60,8 @@ pub(crate) struct Counts {
     pub(crate) sent: u64,
     /// Attempts that failed temporarily.
     pub(crate) deferred: u64,
+    /// Messages that were refused permanently.
+    pub(crate) bounced: u64,
 }
 
 /// How the last attempts for a domain ended.
@@ -76,26 +81,27 @@ pub(crate) struct Failure {
     pub(crate) text: String,
     /// Whether no connection was made.
     pub(crate) is_unreachable: bool,
+    /// The limit that it indicates, if the server did not answer in time.
+    pub(crate) silence: Option<Limit>,
 }
 
 impl Traffic {
-    /// Records a delivery or a deferral. Ignores other events.
+    /// Records a delivery, a deferral or a bounce. Ignores other events.
     pub(crate) fn record_attempt(&self, event: &Event) {
-        let counts = match event.kind {
-            EventKind::Delivered => Counts {
-                sent: 1,
-                deferred: 0,
-            },
-            EventKind::Deferred => Counts {
-                sent: 0,
-                deferred: 1,
-            },
+        let mut counts = Counts::default();
+        match event.kind {
+            EventKind::Delivered => counts.sent = 1,
+            EventKind::Deferred => counts.deferred = 1,
+            EventKind::Bounced => counts.bounced = 1,
             _ => return,
-        };
+        }
         let domain = event.recipient.domain();
         let key = (event.tenant.clone(), domain.clone());
         let minute = self.minutes.get_with(key, Arc::default);
         lock(&minute).add(self.bucket(), counts);
+        if event.kind == EventKind::Bounced {
+            return;
+        }
         let last = self.attempts.get_with_by_ref(domain, Arc::default);
         let mut last = lock(&last);
         match event.kind {
@@ -180,6 +186,13 @@ impl Failure {
             provider: event.hop.as_ref().map(|hop| hop.provider.clone()),
             text: reply.unwrap_or_else(|| event.detail.clone()),
             is_unreachable,
+            silence: match event.bounce_class.filter(|_| is_unreachable) {
+                Some(class) if is_connect_timeout(class, &event.detail) => {
+                    Some(Limit::NoConnection)
+                }
+                Some(BounceClass::Timeout) => Some(Limit::SilentServer),
+                _ => None,
+            },
         }
     }
 }
@@ -211,6 +224,7 @@ impl Minute {
         let now = &mut self.buckets[bucket as usize % BUCKETS];
         now.sent += counts.sent;
         now.deferred += counts.deferred;
+        now.bounced += counts.bounced;
     }
 
     fn sum(&mut self, bucket: u64) -> Counts {
@@ -219,6 +233,7 @@ impl Minute {
         Counts {
             sent: sum(|bucket| bucket.sent),
             deferred: sum(|bucket| bucket.deferred),
+            bounced: sum(|bucket| bucket.bounced),
         }
     }
 
@@ -283,7 +298,10 @@ mod tests {
 
     #[test]
     fn traffic_counts_the_last_minute() {
-        let sent = |sent| Counts { sent, deferred: 0 };
+        let sent = |sent| Counts {
+            sent,
+            ..Counts::default()
+        };
         let mut minute = Minute::default();
         minute.add(3, sent(5));
         minute.add(3, sent(1));

@@ -151,6 +151,11 @@ impl Sessions {
         self.connected
     }
 
+    /// Whether every connection waits for a reply, and none has delivered recently.
+    pub(crate) fn are_all_stalled(&self, now: Instant) -> bool {
+        self.connected > 0 && self.stalled >= self.connected && !self.has_delivered_recently(now)
+    }
+
     /// What prevents more connections, if `max` are allowed.
     pub(crate) fn connect_limit(&self, max: u32, now: Instant) -> Option<ConnectLimit> {
         if self.circuit_breaker.is_open(now) || self.reachability == Reachability::Failing {

@@ -96,6 +96,11 @@ impl Readiness {
         Err(Refusal::new(reason, problem).retry(CHECK_INTERVAL))
     }
 
+    /// The reason why mail is refused, for operators.
+    pub(crate) fn problem(&self) -> Option<&'static str> {
+        self.get().problem()
+    }
+
     /// Waits until the state is one of `states`.
     async fn wait_for(&self, states: &[State]) {
         while !states.contains(&self.get()) {

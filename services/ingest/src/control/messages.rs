@@ -25,8 +25,9 @@ use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::job_status::decisive;
 use self::job_status::job_status;
-use self::look_up::{MessageJobs, look_up};
+use self::look_up::{MessageJobs, look_up, unknown_id};
 use self::watch_filter::WatchFilter;
+use crate::access::caller::Caller;
 use crate::access::keys::tenant_of;
 use crate::access::memory::{Memory, MessagePermits, or_busy};
 use crate::refusal::violations::{Violations, quoted, status, status_with_retry};
@@ -42,9 +43,6 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The unknown ids that a tenant may cancel within a day, and when to try again after that.
 const MAX_UNKNOWN_IDS: u64 = 1000;
 const UNKNOWN_IDS_RETRY: Duration = Duration::from_secs(3600);
-
-/// The error text for an id without a timeline.
-pub(crate) const UNKNOWN_ID: &str = "id: unknown, older than redis.retention, or of another tenant";
 
 /// The service `postrider.v1.Messages`.
 pub(crate) struct MessagesService {
@@ -62,11 +60,12 @@ type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Se
 #[tonic::async_trait]
 impl Messages for MessagesService {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        let tenant = tenant_of(&request)?;
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
         let permits = request.extensions().get::<MessagePermits>().cloned();
-        let GetRequest { id, page_token } = request.into_inner();
-        let Some(found) = self.find(&tenant, message_id(&id)?).await? else {
-            return Err(status(Code::NotFound, "MESSAGE_UNKNOWN", UNKNOWN_ID));
+        let GetRequest { id, page_token, .. } = request.into_inner();
+        let id = message_id(&id)?;
+        let Some(found) = self.find(&tenant, id).await? else {
+            return Err(unknown_id(&self.history, id).await);
         };
         let jobs = jobs_after(&found.jobs, &page_token)?;
         self.acquire_answer_memory(&tenant, permits).await?;
@@ -130,7 +129,7 @@ impl Messages for MessagesService {
     type WatchStream = WatchStream;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
-        let tenant = tenant_of(&request)?;
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
         let request = request.into_inner();
         let until_now = request.until_now;
         let (mut filter, since) = WatchFilter::check(request, tenant)?;
@@ -292,7 +291,7 @@ fn not_an_id(text: &str) -> String {
     let (problem, remedy) = match text.contains('@') {
         true => (
             "is an email address, not an id",
-            "to find the ids for a recipient, search the output of: postrider events --since 1h -o json",
+            "to find the ids for a recipient, search the output of: postrider events --since 1h",
         ),
         false => (
             "is not an id",

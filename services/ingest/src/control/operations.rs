@@ -7,6 +7,7 @@ mod explain;
 mod jobs;
 mod orders;
 mod overview;
+mod problems;
 mod selection;
 mod top;
 
@@ -27,8 +28,10 @@ pub(crate) use self::jobs::Jobs;
 pub(crate) use self::orders::Orders;
 use self::overview::NO_MAIL;
 pub(crate) use self::overview::Overview;
-use self::selection::{SuspendOrder, cancelled, selection, suspension, visible};
+use self::problems::problems;
+use self::selection::{SuspendOrder, cancelled, check_provider, selection, suspension, visible};
 use self::top::TopQuery;
+use crate::accept::readiness::Readiness;
 use crate::access::caller::Caller;
 use crate::refusal::violations::{Violations, status};
 
@@ -41,6 +44,7 @@ const TRAFFIC_AGE: Duration = Duration::from_secs(65);
 /// Validates and authorises requests.
 pub(crate) struct OperationsService {
     pub(crate) overview: Overview,
+    pub(crate) readiness: Readiness,
     pub(crate) orders: Orders,
     pub(crate) jobs: Jobs,
 }
@@ -57,7 +61,8 @@ impl Operations for OperationsService {
         let by = violations.check("by", Grouping::try_from(request.by));
         let order = violations.check("order", TopOrder::try_from(request.order));
         let (by, order) = violations.finish(by.zip(order))?;
-        let found = self.overview.current().await;
+        let problems = problems(&self.readiness, &self.jobs.history);
+        let (found, problems) = tokio::join!(self.overview.current(), problems);
         let found = found.map_err(|error| not_counted(&error))?;
         let query = TopQuery {
             by,
@@ -80,6 +85,7 @@ impl Operations for OperationsService {
             .iter()
             .map(|order| suspension(order))
             .collect();
+        answer.problems = problems;
         Ok(Response::new(answer))
     }
 
@@ -91,7 +97,15 @@ impl Operations for OperationsService {
         let ExplainRequest { id, tenant } = request.into_inner();
         let tenant = caller.tenant(&tenant)?;
         let suspensions = self.suspensions(&caller);
-        let explained = self.jobs.explain(&id, tenant, &caller, &suspensions);
+        let backlogs = async {
+            let found = self.overview.current().await;
+            found
+                .map(|found| top::providers(&found))
+                .unwrap_or_default()
+        };
+        let explained = self
+            .jobs
+            .explain(&id, tenant, &caller, &suspensions, backlogs);
         Ok(Response::new(explained.await?))
     }
 
@@ -101,6 +115,9 @@ impl Operations for OperationsService {
     ) -> Result<Response<Suspension>, Status> {
         let caller = Caller::of(&request);
         let requested = SuspendOrder::check(&caller, request.into_inner())?;
+        if let Some(provider) = &requested.selection.provider {
+            check_provider(&self.jobs.queue, provider).await?;
+        }
         let now = self.orders.clock.now();
         let order = Order {
             action: Action::Suspend,

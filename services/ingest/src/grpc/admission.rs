@@ -34,8 +34,10 @@ use crate::config::Config;
 
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
-/// The services that also accept the admin key.
-const ADMIN: [&str; 3] = [
+/// The services and methods that also accept the admin key.
+const ADMIN: &[&str] = &[
+    "/postrider.v1.Messages/Get",
+    "/postrider.v1.Messages/Watch",
     "/postrider.v1.Admin/",
     "/postrider.v1.Operations/",
     "/postrider.v1.Suppressions/",

@@ -1,4 +1,4 @@
-//! `postrider events`: shows events as they happen.
+//! `postrider events`: shows past events, or new ones as they happen.
 
 use std::io::{ErrorKind, Write as _};
 use std::process::ExitCode;
@@ -32,13 +32,25 @@ pub struct EventsArgs {
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,
 
-    /// Start at this time, or this long ago, instead of now: 2026-01-31T12:00:00Z, 10m.
+    /// Show the events since this time, or this long ago, and exit: 2026-01-31T12:00:00Z, 10m.
     #[arg(long, value_name = "TIME", value_parser = time_or_age, conflicts_with = "after")]
     since: Option<jiff::Timestamp>,
+
+    /// Leave out the events after this time, or this long ago.
+    #[arg(long, value_name = "TIME", value_parser = time_or_age, requires = "since")]
+    until: Option<jiff::Timestamp>,
+
+    /// Keep showing new events. This is the default without --since.
+    #[arg(long, short, conflicts_with = "until")]
+    follow: bool,
 
     /// Start after this cursor, which JSON output shows.
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
+
+    /// The tenant. Needed with the admin key.
+    #[arg(long, default_value = "")]
+    tenant: String,
 
     /// The output format.
     #[arg(long, short, value_enum, default_value = "text")]
@@ -53,7 +65,7 @@ fn kind(text: &str) -> Result<EventKind, String> {
     })
 }
 
-/// Prints events until it is interrupted or the server ends the call.
+/// Prints events until the last one, or until it is interrupted.
 pub async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
     let start = match (&args.after, args.since) {
         (Some(cursor), _) => Some(Start::AfterCursor(cursor.clone())),
@@ -64,7 +76,8 @@ pub async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
         id: args.id.clone().unwrap_or_default(),
         kinds: args.kind.iter().map(|kind| (*kind).into()).collect(),
         start,
-        until_now: false,
+        until_now: args.since.is_some() && !args.follow,
+        tenant: args.tenant.clone(),
     };
     let client = ApiClient::new(&args.server)?;
     let watched = client.messages().watch(request).await;
@@ -75,7 +88,7 @@ pub async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
     let zone = TimeZone::system();
     loop {
         match events.message().await {
-            Ok(Some(response)) => match print(&response, args.output, &zone) {
+            Ok(Some(response)) => match print(&response, args, &zone) {
                 // The reader has closed the pipe.
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => {
                     return Ok(ExitCode::SUCCESS);
@@ -88,15 +101,26 @@ pub async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn print(response: &WatchResponse, output: Output, zone: &TimeZone) -> std::io::Result<()> {
+fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::io::Result<()> {
     let Some(event) = &response.event else {
         return Ok(());
     };
-    let line = match output {
+    let time = event
+        .occurred_at
+        .as_ref()
+        .and_then(api::timestamp_from_wire);
+    if args.until.is_some() && time > args.until {
+        return Ok(());
+    }
+    let line = match args.output {
         Output::Text => {
             // One of the two is empty.
             let about = format!("{}{}", event.recipient, event.domain);
-            format!("{about:<40} {}", event_line(event, zone))
+            let line = format!("{about:<40} {}", event_line(event, zone));
+            match event.job_id.as_str() {
+                "" => line,
+                id => format!("{id}  {line}"),
+            }
         }
         Output::Json => {
             let mut value = to_json(event).map_err(std::io::Error::other)?;

@@ -22,6 +22,10 @@ pub struct StatusArgs {
     /// Message id or job id, as `send` printed it.
     id: String,
 
+    /// The tenant. Needed with the admin key.
+    #[arg(long, default_value = "")]
+    tenant: String,
+
     /// The output format.
     #[arg(long, short, value_enum, default_value = "text")]
     output: Output,
@@ -30,7 +34,7 @@ pub struct StatusArgs {
 /// Prints every recipient's state and history. Exit codes: 0 found, 2 unknown.
 pub async fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     let client = ApiClient::new(&args.server)?;
-    match all_pages(&client, &args.id).await {
+    match all_pages(&client, args).await {
         Ok(response) => {
             match args.output {
                 Output::Json => print(to_json(&response)?)?,
@@ -43,11 +47,12 @@ pub async fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Reads all pages into one response.
-async fn all_pages(client: &ApiClient, id: &str) -> Result<GetResponse, Status> {
+async fn all_pages(client: &ApiClient, args: &StatusArgs) -> Result<GetResponse, Status> {
     let mut whole = GetResponse::default();
     loop {
         let request = GetRequest {
-            id: id.to_owned(),
+            id: args.id.clone(),
+            tenant: args.tenant.clone(),
             page_token: whole.next_page_token,
         };
         let page = client.messages().get(request).await?.into_inner();

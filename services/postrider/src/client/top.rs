@@ -146,6 +146,8 @@ fn screen(args: &TopArgs, shown: &Result<TopResponse, Status>) -> Page {
 
 fn page(args: &TopArgs, answer: &TopResponse) -> Page {
     let name = match args.by {
+        // Only workers know the providers.
+        By::Provider if answer.workers == 0 => "DOMAIN",
         By::Provider => "PROVIDER",
         By::Domain => "DOMAIN",
         By::Tenant => "TENANT",

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use api::json::{short, to_json};
-use api::v1::{ExplainRequest, ExplainResponse, Explanation, JobState};
+use api::v1::{Cause, ExplainRequest, ExplainResponse, Explanation, JobState};
 use clap::Args;
 
 use super::api_client::{ApiClient, report};
@@ -70,12 +70,16 @@ fn facts(job: &Explanation) -> Table {
         Ok(200..600) => "last reply",
         _ => "reason",
     };
+    let expected = match job.cause() {
+        Cause::Turn => "expected by",
+        _ => "expected",
+    };
     let facts = [
         ("waits for", job.waits_for.clone()),
         ("since", local_time(job.since.as_ref(), "")),
         (last, job.last_reply.clone()),
         ("it means", job.meaning.clone()),
-        ("expected", local_time(job.expected_at.as_ref(), "")),
+        (expected, local_time(job.expected_at.as_ref(), "")),
         ("to speed up", job.remedy.clone()),
         ("expires", local_time(job.expires_at.as_ref(), "")),
     ];

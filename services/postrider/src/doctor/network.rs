@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use delivery::Probe;
+use delivery::{Obstacle, Probe};
 use model::{Clock, Domain, SystemClock};
-use routing::{Answer, Records};
+use routing::{Answer, Records, Route};
 
 use super::{CHECK_TIMEOUT, Finding, Grade};
 use crate::config::Config;
@@ -33,12 +33,17 @@ pub(super) async fn check(config: &Config, to: &Domain) -> Vec<Finding> {
         let source = probe.source(&route).await?;
         Some(reverse_dns(config, source, &probe.ehlo_name()).await)
     };
-    let (port, reverse) = tokio::join!(
-        port_25(to, CHECK_TIMEOUT, probe.greet(&route)),
+    let (port, providers, reverse) = tokio::join!(
+        port_25(&probe, to, &route),
+        providers(&probe),
         tokio::time::timeout(CHECK_TIMEOUT, reverse),
     );
     let reverse = reverse.unwrap_or_else(|_| Some(dns_is_silent()));
-    [dns, port].into_iter().chain(reverse).collect()
+    [dns, port]
+        .into_iter()
+        .chain(reverse)
+        .chain(providers)
+        .collect()
 }
 
 async fn within<T>(
@@ -52,20 +57,48 @@ async fn within<T>(
 }
 
 /// Checks that a mail exchanger of `to` greets. A firewall that blocks the port usually drops packets silently.
-async fn port_25(
-    to: &Domain,
-    limit: Duration,
-    greeting: impl Future<Output = Result<String, String>>,
-) -> Finding {
-    match within(limit, greeting).await {
-        Ok(exchanger) => Finding::fine("port 25", format!("open: connected to {exchanger}")),
-        Err(problem) => Finding::new(
-            "port 25",
+async fn port_25(probe: &Probe, to: &Domain, route: &Route) -> Finding {
+    let about = "port 25";
+    let (obstacle, detail) = match probe.greet_within(route, CHECK_TIMEOUT).await {
+        Ok(exchanger) => return Finding::fine(about, format!("open: connected to {exchanger}")),
+        Err(failure) => failure,
+    };
+    let (grade, problem, remedy) = match obstacle {
+        Obstacle::NoConnection => (
             Grade::Bad,
-            format!("cannot reach the mail exchangers of {to}: {problem}"),
-            "Check whether outgoing TCP port 25 is blocked. Many hosting companies open it only on request.",
+            "probably blocked: cannot reach the mail exchangers",
+            "Open outgoing TCP port 25 in your firewall. Many hosting companies open it only on request.",
         ),
-    }
+        Obstacle::SilentServer => (
+            Grade::Doubtful,
+            "open, but there is no greeting from the mail exchanger",
+            "The server is overloaded, or delays you on purpose. Compare with another domain (--to).",
+        ),
+        Obstacle::Refusal => (
+            Grade::Bad,
+            "open, but the session is refused by the mail exchanger",
+            "Fix the problem that the reply names. `postrider classify replies` explains it.",
+        ),
+        Obstacle::Other => (
+            Grade::Bad,
+            "cannot connect to the mail exchangers",
+            "Try another domain (--to). If that works, the fault is the receiver's. If not, check your firewall and routes.",
+        ),
+    };
+    Finding::new(about, grade, format!("{problem} of {to}: {detail}"), remedy)
+}
+
+/// Finds settings in `delivery.providers` that have no effect.
+async fn providers(probe: &Probe) -> Vec<Finding> {
+    let misnamed = tokio::time::timeout(CHECK_TIMEOUT, probe.misnamed_providers()).await;
+    let finding = |(domain, provider)| {
+        let found = format!(
+            "{domain} is a recipient domain, so its settings have no effect; its provider is {provider}"
+        );
+        let remedy = "Write the provider's name in delivery.providers.";
+        Finding::new("providers", Grade::Bad, found, remedy)
+    };
+    misnamed.into_iter().flatten().map(finding).collect()
 }
 
 fn dns_is_silent() -> Finding {
@@ -137,19 +170,5 @@ fn is_public(address: IpAddr) -> bool {
                 && !is_shared
         }
         IpAddr::V6(address) => address.segments()[0] & 0xe000 == 0x2000,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_port_that_drops_packets_is_named() {
-        let to = "blocked.example".parse().unwrap();
-        let finding = port_25(&to, Duration::ZERO, std::future::pending()).await;
-        assert_eq!((finding.about, finding.grade), ("port 25", Grade::Bad));
-        let expected = "cannot reach the mail exchangers of blocked.example: no answer within 0 s";
-        assert_eq!(finding.found, expected);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use history::{History, HistoryError, Persistence};
-use queue::{ClusterStatus, Queue, SetupError};
+use queue::{ClusterStatus, Queue, ReplicaStatus, SetupError};
 
 use super::{Finding, Grade};
 use crate::config::Config;
@@ -16,6 +16,8 @@ const DEFAULT_NATS: &str = "127.0.0.1:4222";
 const FULL: f64 = 0.8;
 /// Above this share, the operator should free some storage.
 const NEARLY_FULL: f64 = 0.7;
+/// Above this share of its memory, Redis should get more.
+const REDIS_NEARLY_FULL: f64 = 0.8;
 /// How long Redis may take to connect, and to answer.
 const REDIS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Clocks that are set by NTP differ by less.
@@ -32,8 +34,13 @@ pub(super) async fn nats(config: &Config) -> Vec<Finding> {
         Ok(condition) => findings.extend(conditions(config, &queue, &condition)),
         Err(error) => findings.push(setup_failed("nats sync", &error)),
     }
-    findings.push(replicas(&queue).await);
-    findings.push(clock(&queue).await);
+    let status = queue.replica_status().await;
+    // The server's time is read from a stream.
+    let has_streams = status.as_ref().is_ok_and(|status| status.streams > 0);
+    findings.push(replicas(status));
+    if has_streams {
+        findings.push(clock(&queue).await);
+    }
     queue.close().await;
     findings
 }
@@ -97,8 +104,8 @@ fn conditions(config: &Config, queue: &Queue, condition: &ClusterStatus) -> Vec<
         .collect()
 }
 
-async fn replicas(queue: &Queue) -> Finding {
-    match queue.replica_status().await {
+fn replicas(status: Result<ReplicaStatus, impl ToString>) -> Finding {
+    match status {
         Ok(replicas) if replicas.streams == 0 => Finding::new(
             "nats replicas",
             Grade::Doubtful,
@@ -142,20 +149,20 @@ async fn clock(queue: &Queue) -> Finding {
             "clock",
             Grade::Doubtful,
             format!("not compared: {error}"),
-            "Start `postrider ingest` once, which sets up the queue.",
+            "",
         ),
     }
 }
 
 pub(super) async fn redis(config: &Config) -> Vec<Finding> {
-    let persistence = match persistence(&config.redis.url).await {
-        Ok(persistence) => persistence,
+    let (persistence, fullness) = match state(&config.redis.url).await {
+        Ok(state) => state,
         Err(error) => return vec![redis_failed(&config.redis.url, &error)],
     };
     if let Err(error) = deps::history(config).await {
         return vec![Finding::new("redis", Grade::Bad, format!("{error:#}"), "")];
     }
-    vec![match persistence {
+    let durability = match persistence {
         Persistence::Kept => Finding::fine(
             "redis",
             "reachable, does not evict keys, has an append-only file",
@@ -172,17 +179,34 @@ pub(super) async fn redis(config: &Config) -> Vec<Finding> {
             "loses idempotency keys when it restarts, and repeated calls then send mail twice",
             "Set appendonly to yes in its configuration.",
         ),
-    }]
+    };
+    [durability].into_iter().chain(memory(fullness)).collect()
 }
 
-/// Asks on a connection of its own: only the first call that fails learns the cause.
-async fn persistence(url: &str) -> Result<Persistence, HistoryError> {
+/// A finding if Redis is running out of memory.
+fn memory(fullness: f64) -> Option<Finding> {
+    let (grade, found) = match fullness {
+        History::FULL.. => (
+            Grade::Bad,
+            "Redis is full, so the status of messages is not stored, and a repeated call may send mail twice".to_owned(),
+        ),
+        REDIS_NEARLY_FULL.. => (Grade::Doubtful, format!("{:.0} % of maxmemory is used", fullness * 100.0)),
+        _ => return None,
+    };
+    let remedy = "Raise maxmemory in its configuration, or lower redis.retention.";
+    Some(Finding::new("redis memory", grade, found, remedy))
+}
+
+/// How Redis stores its data, and how full it is. Asks on a connection of its own: only the first call that fails
+/// learns the cause.
+async fn state(url: &str) -> Result<(Persistence, f64), HistoryError> {
     let settings = history::Settings {
         connect_timeout: REDIS_TIMEOUT,
         deadline: REDIS_TIMEOUT,
         ..history::Settings::default()
     };
-    History::connect(url, settings)?.persistence().await
+    let history = History::connect(url, settings)?;
+    Ok((history.persistence().await?, history.fullness().await?))
 }
 
 fn redis_failed(url: &str, error: &HistoryError) -> Finding {
@@ -192,7 +216,10 @@ fn redis_failed(url: &str, error: &HistoryError) -> Finding {
         return Finding::new("redis", Grade::Bad, found, remedy);
     }
     let cause = std::error::Error::source(error).unwrap_or(error);
-    let remedy = "Start it, or correct redis.url; a firewall may be in the way.";
+    let remedy = match error.is_refused_login() {
+        true => "Put the right password into redis.url: redis://:password@host:port.",
+        false => "Start it, or correct redis.url; a firewall may be in the way.",
+    };
     Finding::new("redis", Grade::Bad, format!("{address}: {cause}"), remedy)
 }
 

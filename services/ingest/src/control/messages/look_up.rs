@@ -4,10 +4,11 @@ use history::{History, HistoryError};
 use model::{DirectoryRecord, JobId, MessageId, Tenant};
 use prost::Message as _;
 use queue::Directory;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::history_unavailable;
 use super::projection::is_of_removed_tenant;
+use crate::refusal::violations::status;
 
 /// A message and those of its jobs that were asked for.
 pub(crate) struct MessageJobs {
@@ -33,6 +34,17 @@ pub(crate) async fn look_up(
     let event = event.map_err(history_unavailable)?;
     let is_own = event.is_some_and(|event| !is_of_removed_tenant(&event, directory));
     Ok(is_own.then_some(found))
+}
+
+/// The refusal for an `id` that has no timeline. Its events may still exist, because they are kept longer.
+pub(crate) async fn unknown_id(history: &History, id: MessageId) -> Status {
+    let cause = match history.fullness().await {
+        Ok(History::FULL..) => "unknown; Redis is full, and stores no status for new messages",
+        Ok(_) | Err(_) => "unknown, older than redis.retention, or of another tenant",
+    };
+    let problem =
+        format!("id: {cause}. To search the events instead: postrider events --since 7d --id {id}");
+    status(Code::NotFound, "MESSAGE_UNKNOWN", &problem)
 }
 
 async fn find(

@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::internal::{HeldJob, ProviderTraffic};
-use api::v1::{Cause, Explanation, JobState, JobStatus, Limit};
+use api::v1::{Cause, Explanation, JobState, JobStatus, Limit, TopRow};
 use classify::{Classifier, Diagnosis, Fault, Refusal};
 use model::{
-    BounceClass, Class, Event, EventKind, Issuer, Order, Selection, Timestamp, shell_flag,
+    BounceClass, Class, Event, EventKind, Issuer, Order, Rate, Selection, Timestamp,
+    is_connect_timeout, shell_flag,
 };
 
 use super::overview::{has_failed_last, refusal};
 
 /// A job that is due this much later than its planned attempt has been postponed.
 const POSTPONED_AFTER: Duration = Duration::from_secs(10);
+/// The remedy if the server has accepted the connection, and then says nothing.
+const SILENT_SERVER: &str = "The receiving server is overloaded, or delays you on purpose. The message is retried \
+                             automatically. If this lasts, contact the receiver's postmaster.";
 
 /// The known facts about a job.
 pub(super) struct Case<'a> {
@@ -28,7 +32,11 @@ pub(super) struct Case<'a> {
     pub(super) due_at: Option<Timestamp>,
     pub(super) expires_at: Option<Timestamp>,
     pub(super) provider: Option<&'a ProviderTraffic>,
+    /// All mail for that provider, wherever it waits.
+    pub(super) backlog: Option<&'a TopRow>,
     pub(super) has_workers: bool,
+    /// Whether a worker is connected to the queue, but did not answer.
+    pub(super) has_silent_workers: bool,
     /// Whether the caller is a tenant, which must not see replies to other tenants' mail.
     pub(super) is_tenant: bool,
     pub(super) now: Timestamp,
@@ -94,7 +102,15 @@ impl Case<'_> {
         }
         // A suspension does not stop an attempt in progress.
         if self.held.is_some_and(|held| held.is_sending) {
-            return wait(Cause::Sending, "Nothing: it is being sent.", "");
+            let limit = self.provider.map(ProviderTraffic::limit);
+            return match limit == Some(Limit::SilentServer) {
+                true => wait(
+                    Cause::Sending,
+                    "A reply. It is being sent, but the server is silent.",
+                    SILENT_SERVER,
+                ),
+                false => wait(Cause::Sending, "Nothing: it is being sent.", ""),
+            };
         }
         if let Some(order) = &self.suspension {
             return self.suspended(order);
@@ -106,9 +122,15 @@ impl Case<'_> {
                 .unwrap_or(Timestamp::MAX);
             self.due_at.is_some_and(|due_at| due_at > late)
         });
+        let backlog = self.backlog.map_or(0, |row| row.waiting);
         match self.held {
-            Some(held) => self.turn(self.turn_at(held)),
-            None if !is_due && is_postponed => self.turn(self.due_at),
+            // It goes before the bulk mail that waits elsewhere.
+            Some(held) if last.class == Class::Transactional => {
+                self.turn(self.sent_by(held.waiting))
+            }
+            Some(held) => self.turn(self.sent_by(held.waiting.max(backlog))),
+            // When it returns to a worker, it may be postponed again.
+            None if !is_due && is_postponed => self.turn(self.sent_by(backlog).max(self.due_at)),
             None if !is_due && last.kind == EventKind::Accepted => Wait {
                 expected_at: self.due_at,
                 ..wait(
@@ -129,6 +151,11 @@ impl Case<'_> {
                 Cause::NoWorker,
                 "A worker, but none is running.",
                 "Start `postrider delivery`.",
+            ),
+            None if self.has_silent_workers => wait(
+                Cause::NoWorker,
+                "A worker. One is running but does not answer: it is frozen or overloaded.",
+                "Check the workers' machines, and restart the worker whose /livez does not answer.",
             ),
             None => wait(
                 Cause::Queued,
@@ -167,9 +194,17 @@ impl Case<'_> {
         }
     }
 
-    /// Estimates when the worker will have sent all jobs that wait with this one, at the current rate.
-    fn turn_at(&self, held: &HeldJob) -> Option<Timestamp> {
-        let seconds = held.waiting as f64 / held.pace;
+    /// Estimates when the provider will have got this many more `messages`. `None` if it gets none.
+    fn sent_by(&self, messages: u64) -> Option<Timestamp> {
+        // A measured rate includes the burst at the start, so a limit that applies is more exact.
+        let limit = self
+            .provider
+            .and_then(|provider| provider.detail.parse::<Rate>().ok());
+        let measured = match self.held {
+            Some(held) => held.pace,
+            None => self.backlog.map_or(0.0, |row| row.sent as f64 / 60.0),
+        };
+        let seconds = messages as f64 / limit.map_or(measured, |limit| limit.per_second_f64());
         let time = Duration::try_from_secs_f64(seconds).ok()?;
         self.now.checked_add(time).ok()
     }
@@ -191,10 +226,11 @@ impl Case<'_> {
     /// Describes what limits the mail to a provider, and the remedy.
     fn limited(&self, provider: &ProviderTraffic) -> (String, String) {
         let (name, detail) = (&provider.provider, &provider.detail);
-        let failure = match self.is_tenant || provider.failure.is_empty() {
+        let ending = |text: &str| match self.is_tenant || text.is_empty() {
             true => ".".to_owned(),
-            false => format!(": {}", provider.failure),
+            false => format!(": {text}"),
         };
+        let (failure, silence) = (ending(&provider.failure), ending(detail));
         let limit = match provider.limit() {
             Limit::CircuitBreaker => refusal(provider),
             Limit::Unspecified if has_failed_last(provider) => refusal(provider),
@@ -218,6 +254,14 @@ impl Case<'_> {
                 format!("A connection to {name}. The last attempt failed{failure}"),
                 self.connection_remedy(),
             ),
+            Limit::NoConnection => (
+                format!("A connection to {name}. Attempts to connect get no answer{silence}"),
+                self.blocked_port_remedy(),
+            ),
+            Limit::SilentServer => (
+                format!("{name}, which accepts connections but is silent{silence}"),
+                SILENT_SERVER.to_owned(),
+            ),
             Limit::Provider => (
                 format!("{name}, which is deferring mail{failure}"),
                 "Fix any problem that the reply names. If it is about the sending rate, lower limits.rate \
@@ -226,7 +270,7 @@ impl Case<'_> {
             ),
             Limit::Unspecified if provider.waiting > 0 && provider.connections == 0 => (
                 format!("A connection to {name}. None is open yet."),
-                self.connection_remedy(),
+                "Ask again in a few seconds.".to_owned(),
             ),
             Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time => (
                 format!("Its turn: earlier mail for {name} is sent first."),
@@ -239,7 +283,9 @@ impl Case<'_> {
     fn retry_remedy(&self, diagnosis: Option<&Diagnosis>) -> String {
         let fault = diagnosis.map(|diagnosis| diagnosis.reason.fault());
         match (self.last.bounce_class, fault) {
-            (Some(BounceClass::Connect | BounceClass::Timeout), None) => self.connection_remedy(),
+            (Some(class), None) if is_connect_timeout(class, &self.last.detail) => self.blocked_port_remedy(),
+            (Some(BounceClass::Timeout), None) => SILENT_SERVER.to_owned(),
+            (Some(BounceClass::Connect), None) => self.connection_remedy(),
             (Some(BounceClass::RateLimited), _) => "Lower limits.rate for this provider in delivery.providers.".to_owned(),
             (_, Some(Fault::Sender | Fault::Reputation | Fault::Content)) => {
                 "Fix the problem that the last reply names. The message is retried automatically."
@@ -252,12 +298,21 @@ impl Case<'_> {
         }
     }
 
-    /// The remedy if the mail exchanger cannot be reached, or does not respond.
+    /// The remedy if a connection was refused or has failed.
     fn connection_remedy(&self) -> String {
         let to = shell_flag("to", self.last.recipient.domain().as_str());
         format!(
-            "Run `postrider doctor {to}` on a worker. If connecting times out, outbound port 25 is \
-             probably blocked: ask your hosting provider to open it."
+            "It is retried automatically. If other providers get mail, the fault is the receiver's. To \
+             test the connection, run `postrider doctor {to}` on a worker."
+        )
+    }
+
+    /// The remedy if attempts to connect get no answer.
+    fn blocked_port_remedy(&self) -> String {
+        let to = shell_flag("to", self.last.recipient.domain().as_str());
+        format!(
+            "If no provider gets mail, outbound port 25 is blocked: ask your hosting provider to open it. To \
+             test the connection, run `postrider doctor {to}` on a worker."
         )
     }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::internal::WorkerQuestion;
-use api::v1::{Event as WireEvent, ExplainResponse, Explanation, JobStatus};
+use api::internal::{ProviderTraffic, WorkerQuestion};
+use api::v1::{Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit, TopRow};
 use classify::Classifier;
 use history::History;
 use model::{Clock, Event, JobId, Order, Provider, Selectable, Tenant};
@@ -16,7 +16,7 @@ use super::overview::{WorkerReports, ask};
 use crate::access::caller::Caller;
 use crate::control::admin::Tenants;
 use crate::control::messages;
-use crate::control::messages::look_up::{MessageJobs, look_up};
+use crate::control::messages::look_up::{MessageJobs, look_up, unknown_id};
 use crate::refusal::violations::status;
 
 /// The maximum number of jobs that one response explains.
@@ -34,22 +34,31 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
+    /// Explains the jobs of `id`. `backlogs` gives the waiting mail by provider; it is only awaited if a worker has a backlog.
     pub(super) async fn explain(
         &self,
         id: &str,
         tenant: Option<Tenant>,
         caller: &Caller,
         suspensions: &[Arc<Order>],
+        backlogs: impl Future<Output = Vec<TopRow>>,
     ) -> Result<ExplainResponse, Status> {
         let (tenant, found) = self.find(id, tenant).await?;
         let shown = &found.jobs[..found.jobs.len().min(MAX_JOBS)];
         let (statuses, _) = messages::page(&self.history, &tenant, shown).await?;
         let reports = self.ask_workers(&statuses).await;
         let reports = reports.map_err(|error| not_asked(&error))?;
+        let is_limited = |provider: &ProviderTraffic| {
+            provider.waiting > 0 || provider.limit() != Limit::Unspecified
+        };
+        let backlogs = match reports.providers.values().any(is_limited) {
+            true => backlogs.await,
+            false => Vec::new(),
+        };
         let mut jobs = Vec::new();
         for status in &statuses {
             let explained = self
-                .explain_one(status, caller, suspensions, &reports)
+                .explain_one(status, caller, suspensions, &reports, &backlogs)
                 .await;
             jobs.extend(explained.map_err(|error| not_asked(&error))?);
         }
@@ -83,8 +92,7 @@ impl Jobs {
                 }
             }
             if Instant::now() >= until {
-                let problem = messages::UNKNOWN_ID;
-                return Err(status(Code::NotFound, "MESSAGE_UNKNOWN", problem));
+                return Err(unknown_id(&self.history, id).await);
             }
             tokio::time::sleep(messages::POLL_INTERVAL).await;
         }
@@ -112,6 +120,7 @@ impl Jobs {
         caller: &Caller,
         suspensions: &[Arc<Order>],
         reports: &WorkerReports,
+        backlogs: &[TopRow],
     ) -> Result<Option<Explanation>, QueueError> {
         let last = messages::decisive(&status.events).cloned();
         let last = last.and_then(|event: WireEvent| api::event_from_wire(event).ok());
@@ -140,6 +149,7 @@ impl Jobs {
             .map(|pending| api::decode_job(pending.payload.clone()));
         let held_until = held.and_then(|held| held.expires_at.as_ref());
         let expires_at = held_until.and_then(api::timestamp_from_wire);
+        let name = provider.as_ref().map(Provider::as_str);
         let case = Case {
             status,
             last: &last,
@@ -147,8 +157,10 @@ impl Jobs {
             held,
             due_at: pending.and_then(|pending| pending.due_at),
             expires_at: expires_at.or_else(|| Some(job?.ok()?.expires_at)),
-            provider: provider.and_then(|provider| reports.providers.get(provider.as_str())),
+            provider: name.and_then(|name| reports.providers.get(name)),
+            backlog: backlogs.iter().find(|row| Some(row.name.as_str()) == name),
             has_workers: reports.workers + reports.silent > 0,
+            has_silent_workers: reports.silent > 0,
             is_tenant: *caller != Caller::Admin,
             now: self.clock.now(),
         };

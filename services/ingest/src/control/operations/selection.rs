@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::internal::WorkerQuestion;
 use api::v1::{self, CancelSelectedRequest, SuspendRequest, Suspension};
 use model::{Domain, Issuer, Order, Provider, Selection, Tenant};
+use queue::Queue;
 use tonic::Status;
 
+use super::overview::ask;
 use crate::access::caller::Caller;
 use crate::refusal::violations::Violations;
 
@@ -50,6 +53,32 @@ impl SuspendOrder {
             reason: request.reason,
         })
     }
+}
+
+/// Refuses the name of a recipient domain ("gmail.com") in place of its provider's ("google"), which would select
+/// nothing. Only workers know the providers, so any name passes if none answers.
+pub(super) async fn check_provider(queue: &Queue, provider: &Provider) -> Result<(), Status> {
+    let name = provider.as_str();
+    // The names of known providers have no dot.
+    if !name.contains('.') {
+        return Ok(());
+    }
+    let question = WorkerQuestion {
+        domains: vec![name.to_owned()],
+        ..WorkerQuestion::default()
+    };
+    let reports = ask(queue, &question).await.unwrap_or_default();
+    let mut rows = reports.traffic.iter();
+    let row = rows.find(|row| row.domain == name && !row.provider.is_empty());
+    let mut violations = Violations::default();
+    if let Some(row) = row.filter(|_| !reports.providers.contains_key(name)) {
+        let right = &row.provider;
+        let problem = format!(
+            "{name} is a recipient domain; select it as a domain, or name its provider, {right}"
+        );
+        violations.add("selection.provider", problem);
+    }
+    Ok(violations.finish(Some(()))?)
 }
 
 /// Checks a request to cancel mail, and returns the mail that it selects.

@@ -31,6 +31,7 @@ struct Sum<'a> {
     oldest: Option<Timestamp>,
     sent: u64,
     deferred: u64,
+    bounced: u64,
     /// The provider with the most waiting mail, and its count.
     provider: Option<(&'a str, u64)>,
     /// An order that may hold some of it back. If there are several, the first to end.
@@ -47,6 +48,7 @@ impl<'a> Sum<'a> {
             oldest: traffic.oldest.as_ref().and_then(api::timestamp_from_wire),
             sent: traffic.sent,
             deferred: traffic.deferred,
+            bounced: traffic.bounced,
             provider: Some((traffic.provider.as_str(), waiting))
                 .filter(|(provider, _)| !provider.is_empty()),
             suspension,
@@ -59,6 +61,7 @@ impl<'a> Sum<'a> {
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
         self.sent += other.sent;
         self.deferred += other.deferred;
+        self.bounced += other.bounced;
         if self.provider.map(|(_, waiting)| waiting) < other.provider.map(|(_, waiting)| waiting) {
             self.provider = other.provider;
         }
@@ -98,6 +101,7 @@ impl TopQuery {
             workers: snapshot.reports.workers as u32,
             silent_workers: snapshot.reports.silent as u32,
             suspensions: Vec::new(),
+            problems: Vec::new(),
             as_of: Some(api::timestamp_to_wire(snapshot.as_of)),
             // The queue counts only by domain, not by tenant.
             only_seen: self.tenant.is_some() || self.by == Grouping::Tenant,
@@ -137,7 +141,7 @@ impl TopQuery {
                 *waiting = sum.waiting;
             }
         }
-        domains.retain(|_, sum| sum.waiting + sum.sent + sum.deferred > 0);
+        domains.retain(|_, sum| sum.waiting + sum.sent + sum.deferred + sum.bounced > 0);
         domains
     }
 
@@ -184,13 +188,20 @@ impl TopQuery {
             oldest: sum.oldest.map(api::timestamp_to_wire),
             sent: sum.sent,
             deferred: sum.deferred,
+            bounced: sum.bounced,
             connections: provider
                 .filter(|_| !is_own && self.by != Grouping::Tenant)
                 .map_or(0, |provider| provider.connections),
             limit: limit.into(),
             // The provider's reply may be about another tenant's mail.
             detail: match limit {
-                Limit::CircuitBreaker | Limit::Provider | Limit::Suspended if is_own => {
+                Limit::CircuitBreaker
+                | Limit::Provider
+                | Limit::Suspended
+                | Limit::NoConnection
+                | Limit::SilentServer
+                    if is_own =>
+                {
                     String::new()
                 }
                 _ => detail,
@@ -253,6 +264,19 @@ impl TopQuery {
     }
 }
 
+/// The rows of all providers, for all tenants.
+pub(super) fn providers(snapshot: &Snapshot) -> Vec<TopRow> {
+    let query = TopQuery {
+        by: Grouping::Provider,
+        order: TopOrder::Name,
+        tenant: None,
+        filter: String::new(),
+        rows: u32::MAX,
+        suspensions: Vec::new(),
+    };
+    query.answer(snapshot).rows
+}
+
 /// Whether `selection` may match some of `traffic`. Workers do not report campaigns.
 fn may_select(selection: &Selection, traffic: &Traffic) -> bool {
     let (tenant, domain) = (selection.tenant.as_ref(), selection.domain.as_ref());
@@ -310,6 +334,7 @@ fn limit(
     };
     match provider.limit() {
         Limit::CircuitBreaker => (refusal(provider), provider.failure.clone()),
+        limit @ (Limit::NoConnection | Limit::SilentServer) => (limit, provider.detail.clone()),
         _ if is_refused => (refusal(provider), provider.failure.clone()),
         Limit::Unspecified => nothing,
         limit => (limit, provider.detail.clone()),
@@ -332,6 +357,7 @@ fn total(rows: &[TopRow]) -> TopRow {
         oldest: oldest.min_by_key(|oldest| (oldest.seconds, oldest.nanos)),
         sent: rows.iter().map(|row| row.sent).sum(),
         deferred: rows.iter().map(|row| row.deferred).sum(),
+        bounced: rows.iter().map(|row| row.bounced).sum(),
         connections: rows.iter().map(|row| row.connections).sum(),
         ..TopRow::default()
     }

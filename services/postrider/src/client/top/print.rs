@@ -9,6 +9,8 @@ use crate::print::{Cell, Column, Page, Table, Tone};
 
 /// The headline shows the age of figures that are older.
 const FRESH_SECONDS: i64 = 5;
+/// Fewer bounces in a minute get no warning, whatever their share.
+const MANY_BOUNCES: u64 = 10;
 
 /// Adds a headline and the table to `page`. `name` is the header of the first column.
 pub(super) fn text(
@@ -40,13 +42,29 @@ fn headline(page: &mut Page, answer: &TopResponse, now: Timestamp) {
     }
     if answer.silent_workers > 0 {
         let silent = answer.silent_workers;
-        let warning = format!("workers that do not answer and are not counted: {silent}");
+        let warning = format!(
+            "workers that do not answer and are not counted: {silent}; they are frozen or overloaded"
+        );
         page.toned(Tone::Bad, &warning);
+    }
+    for problem in answer.problems.iter().chain(&many_bounces(&total)) {
+        page.toned(Tone::Bad, problem);
     }
     let zone = TimeZone::system();
     for suspension in &answer.suspensions {
         page.toned(Tone::Warning, &suspension_line(suspension, &zone));
     }
+}
+
+/// A warning if more than a tenth of the mail bounces.
+fn many_bounces(total: &TopRow) -> Option<String> {
+    let (bounced, ended) = (total.bounced, total.bounced + total.sent);
+    (bounced >= MANY_BOUNCES && bounced * 10 > ended).then(|| {
+        format!(
+            "{bounced} of {ended} messages bounced in the last minute; \
+             `postrider events --kind bounced --since 5m` shows the replies"
+        )
+    })
 }
 
 fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
@@ -57,6 +75,7 @@ fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
         Number("OLDEST"),
         Number("SENT/MIN"),
         Number("DEFERRED/MIN"),
+        Number("BOUNCED/MIN"),
         Number("CONNS"),
         Prose("LIMITED BY"),
     ]);
@@ -66,6 +85,7 @@ fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
             Limit::Unspecified | Limit::Time => Tone::Plain,
             Limit::Rate | Limit::Connections | Limit::Suspended => Tone::Warning,
             Limit::CircuitBreaker | Limit::Provider | Limit::NoWorker => Tone::Bad,
+            Limit::NoConnection | Limit::SilentServer => Tone::Bad,
         };
         table.row([
             Cell::new(&row.name),
@@ -73,6 +93,7 @@ fn table(name: &'static str, rows: &[TopRow], now: Timestamp) -> Table {
             Cell::new(oldest.map_or_else(|| "-".to_owned(), |since| age(since, now))),
             Cell::new(row.sent),
             Cell::new(row.deferred),
+            Cell::new(row.bounced),
             Cell::new(row.connections),
             Cell::toned(tone, limit(row, now)),
         ]);
@@ -110,6 +131,8 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
                 ago.unwrap_or_default()
             ))
         }
+        Limit::NoConnection => with("connecting times out (is port 25 blocked?)"),
+        Limit::SilentServer => with("the server is connected but silent"),
         Limit::Provider => with("deferred by the provider"),
         Limit::Suspended => with("suspended"),
         Limit::Time => "scheduled for later".to_owned(),
@@ -149,9 +172,9 @@ mod tests {
 12340 waiting, 300 sent and 0 deferred in the last minute, workers: 2
 counted 20s ago
 
-PROVIDER  WAITING  OLDEST  SENT/MIN  DEFERRED/MIN  CONNS  LIMITED BY
-gmail       12340     12m       300             0     20  our rate limit: 5/s";
-        let page = text(Page::with_width(80), "PROVIDER", &answer, now);
+PROVIDER  WAITING  OLDEST  SENT/MIN  DEFERRED/MIN  BOUNCED/MIN  CONNS  LIMITED BY
+gmail       12340     12m       300             0            0     20  our rate limit: 5/s";
+        let page = text(Page::with_width(100), "PROVIDER", &answer, now);
         assert_eq!(page.plain(), expected);
     }
 

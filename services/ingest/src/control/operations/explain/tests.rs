@@ -49,7 +49,9 @@ fn case<'a>(status: &'a JobStatus, last: &'a Event) -> Case<'a> {
         due_at: None,
         expires_at: None,
         provider: None,
+        backlog: None,
         has_workers: true,
+        has_silent_workers: false,
         is_tenant: false,
         now: at(1),
     }
@@ -113,7 +115,7 @@ fn a_message_behind_a_limit_says_which() {
         provider: Some(&provider),
         ..case(&status, &last)
     });
-    assert_eq!((cause, expected), (Cause::Turn, Some(3)));
+    assert_eq!((cause, expected), (Cause::Turn, Some(25)));
     let words = &explained.waits_for;
     assert!(
         words.contains("rate limit for google is 5/min"),
@@ -123,11 +125,33 @@ fn a_message_behind_a_limit_says_which() {
 }
 
 #[test]
+fn a_postponed_message_is_expected_after_the_backlog() {
+    let provider = ProviderTraffic {
+        limit: Limit::Rate.into(),
+        detail: "1/s".into(),
+        ..ProviderTraffic::default()
+    };
+    let backlog = TopRow {
+        waiting: 600,
+        ..TopRow::default()
+    };
+    let (status, last) = (JobStatus::default(), last(None, None));
+    let (_, expected, _) = explain(&Case {
+        due_at: Some(at(2)),
+        provider: Some(&provider),
+        backlog: Some(&backlog),
+        ..case(&status, &last)
+    });
+    assert_eq!(expected, Some(11));
+}
+
+#[test]
 fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
-    let remedy = |class, reply| {
+    let remedy = |class, reply, detail: &str| {
         let last = Event {
             kind: EventKind::Deferred,
             bounce_class: Some(class),
+            detail: detail.to_owned(),
             ..last(reply, Some(5))
         };
         let status = JobStatus::default();
@@ -137,13 +161,21 @@ fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
         });
         explained.remedy
     };
-    let unreachable = remedy(BounceClass::Connect, None);
+    let unreachable = remedy(BounceClass::Connect, None, "connect to mx [::1]: timed out");
     for advice in ["port 25", "`postrider doctor --to gmail.com`"] {
         assert!(unreachable.contains(advice), "{unreachable}");
     }
-    let throttled = remedy(BounceClass::RateLimited, Some("too many messages"));
+    let refused = remedy(BounceClass::Connect, None, "connect to mx [::1]: refused");
+    assert!(!refused.contains("port 25"), "{refused}");
+    let silent = remedy(
+        BounceClass::Timeout,
+        None,
+        "mx [::1]: timed out at greeting",
+    );
+    assert_eq!(silent, SILENT_SERVER);
+    let throttled = remedy(BounceClass::RateLimited, Some("too many messages"), "");
     assert!(throttled.starts_with("Lower limits.rate"), "{throttled}");
-    let greylisted = remedy(BounceClass::Greylisted, Some("4.7.1 Greylisted"));
+    let greylisted = remedy(BounceClass::Greylisted, Some("4.7.1 Greylisted"), "");
     assert!(greylisted.contains("To retry now"), "{greylisted}");
 }
 
@@ -169,7 +201,7 @@ fn the_remedy_for_a_backlog_fits_the_class_and_the_connections() {
     };
     assert!(remedy(Class::Bulk, 1).contains("as transactional"));
     assert!(!remedy(Class::Transactional, 1).contains("as transactional"));
-    assert!(remedy(Class::Transactional, 0).contains("postrider doctor --to gmail.com"));
+    assert!(remedy(Class::Transactional, 0).starts_with("Ask again"));
 }
 
 #[test]
@@ -190,7 +222,7 @@ fn a_failed_connection_is_no_deferral_by_the_provider() {
         explained.waits_for,
         "A connection to google. The last attempt failed."
     );
-    assert!(explained.remedy.contains("port 25"), "{explained:?}");
+    assert!(explained.remedy.contains("doctor"), "{explained:?}");
 }
 
 #[test]

@@ -1,0 +1,103 @@
+//! What the connections that are being opened wait for.
+//!
+//! A server has minutes for its greeting, and no attempt fails before that. This lets operators see the cause earlier.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::Provider;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// What a connection that is being opened waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// An answer to the TCP connection attempt.
+    Connection,
+    /// The greeting, or the replies to EHLO and STARTTLS.
+    Greeting,
+}
+
+/// One connection's wait.
+#[derive(Debug, Clone)]
+pub(crate) struct Wait {
+    pub(crate) awaited: Awaited,
+    pub(crate) host: String,
+    since: Instant,
+}
+
+impl Wait {
+    /// How long it has lasted.
+    pub(crate) fn time(&self) -> Duration {
+        self.since.elapsed()
+    }
+}
+
+/// The waits of all connections that are being opened.
+#[derive(Debug, Default)]
+pub(crate) struct Waits(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// By provider, in the order in which they began.
+    waits: BTreeMap<(String, u64), Wait>,
+    begun: u64,
+}
+
+impl Waits {
+    /// Lists a wait for `host` until the guard is dropped.
+    pub(crate) fn begin(&self, provider: &Provider, host: &str, awaited: Awaited) -> WaitGuard<'_> {
+        let wait = Wait {
+            awaited,
+            host: host.to_owned(),
+            since: Instant::now(),
+        };
+        let mut state = self.0.lock();
+        state.begun += 1;
+        let key = (provider.to_string(), state.begun);
+        state.waits.insert(key.clone(), wait);
+        WaitGuard { waits: self, key }
+    }
+
+    /// The longest wait for a server of `provider`. A wait for a greeting comes first: it proves that connecting works.
+    pub(crate) fn longest(&self, provider: &Provider) -> Option<Wait> {
+        let of_provider = (provider.to_string(), 0)..(provider.to_string(), u64::MAX);
+        let state = self.0.lock();
+        let waits = state.waits.range(of_provider).map(|(_, wait)| wait);
+        let first = waits.min_by_key(|wait| wait.awaited == Awaited::Connection);
+        first.cloned()
+    }
+}
+
+/// Ends a wait when it is dropped.
+#[must_use]
+pub(crate) struct WaitGuard<'a> {
+    waits: &'a Waits,
+    key: (String, u64),
+}
+
+impl Drop for WaitGuard<'_> {
+    fn drop(&mut self) {
+        self.waits.0.lock().waits.remove(&self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_wait_for_a_greeting_comes_first() {
+        let (waits, google) = (Waits::default(), Provider::new("google"));
+        let longest = || waits.longest(&google).map(|wait| wait.host);
+        let _other = waits.begin(&Provider::new("gmx"), "mx0", Awaited::Greeting);
+        let first = waits.begin(&google, "mx1", Awaited::Connection);
+        let second = waits.begin(&google, "mx2", Awaited::Greeting);
+        let third = waits.begin(&google, "mx3", Awaited::Greeting);
+        for (ending, host) in [(second, "mx2"), (third, "mx3"), (first, "mx1")] {
+            assert_eq!(longest().unwrap(), host);
+            drop(ending);
+        }
+        assert_eq!(longest(), None);
+    }
+}

@@ -1,0 +1,6 @@
+//! When something is wrong, the commands lead an operator to the true cause.
+
+mod commands;
+mod mistakes_are_pointed_out;
+mod past_events_can_be_searched;
+mod true_causes_are_named;
