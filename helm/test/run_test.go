@@ -65,7 +65,7 @@ func TestRunRollingUpdates(t *testing.T) {
 	for _, store := range []string{"nats", "redis"} {
 		t.Run(store, func(t *testing.T) {
 			n.t = t
-			n.loseNothing(n.rolling("postrider-"+store))
+			n.loseNothing(n.rolling("postrider-" + store))
 		})
 	}
 }
