@@ -23,7 +23,7 @@ const INGEST: Arrows = &[
     ("grpc",        "config refusal access accept"),
     ("smtp",        "config refusal content access accept"),
     ("bounce_mail", "refusal content accept"),
-    ("control",     "config refusal access"),
+    ("control",     "config refusal access accept"),
     ("service",     "config metrics access accept grpc smtp bounce_mail control"),
 ];
 
@@ -38,9 +38,9 @@ const DELIVERY: Arrows = &[
     ("site",       "config job"),
     ("settle",     "judge job metrics site"),
     ("session",    "judge job message connect site settle"),
-    ("sites",      "judge config job metrics site session"),
+    ("sites",      "judge config job metrics connect site session"),
     ("pull",       "judge config job settle sites"),
-    ("inspect",    "job metrics site settle sites pull"),
+    ("inspect",    "job metrics connect site settle sites pull"),
     ("background", "settle"),
     ("service",    "judge config job message metrics connect site settle session sites pull inspect background"),
 ];
