@@ -42,6 +42,7 @@ const ADMIN: &[&str] = &[
     "/postrider.v1.Admin/",
     "/postrider.v1.Operations/",
     "/postrider.v1.Suppressions/",
+    "/postrider.v1.Webhooks/",
 ];
 const REFLECTION: &str = "/grpc.reflection.";
 /// The maximum bytes of a request other than a tenant's submission or import, with and without an
