@@ -1,4 +1,4 @@
-//! Checks that Redis does not evict keys, and that its version has the necessary commands.
+//! Checks how full Redis is, that it does not evict keys, and that its version has the necessary commands.
 
 use redis::InfoDict;
 
@@ -12,6 +12,19 @@ const MIN_MAJOR_VERSION: u32 = 7;
 impl History {
     /// From this [fullness](Self::fullness) on, Redis counts as full. Keys expire all the time, so it rarely stays at 1.
     pub const FULL: f64 = 0.98;
+
+    /// The bytes that Redis uses, and its limit: `maxmemory`, or else the memory of its machine. The limit is `None`
+    /// if Redis reports neither.
+    pub async fn memory(&self) -> Result<(u64, Option<u64>), HistoryError> {
+        let memory: InfoDict = self
+            .inner
+            .link
+            .probe(redis::cmd("INFO").arg("memory"))
+            .await?;
+        let bytes = |field| memory.get::<u64>(field).filter(|bytes| *bytes > 0);
+        let limit = bytes("maxmemory").or(bytes("total_system_memory"));
+        Ok((bytes("used_memory").unwrap_or_default(), limit))
+    }
 
     /// The policy by which Redis drops keys when its memory is full. `None`: it drops none.
     ///

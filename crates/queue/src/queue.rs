@@ -17,10 +17,10 @@ use crate::nats::time;
 use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS};
 use crate::{
-    Backlogs, Blobs, Cancellations, Canceller, ClusterStatus, Decode, Directory, Encode,
+    Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Outboxes, Peers,
     Publisher, Puller, QueueError, Reports, Running, Settings, SetupError, Stage, SuppressionStore,
-    SuppressionUpdate,
+    SuppressionUpdate, Usage,
 };
 
 /// How long a stream may be unavailable, for example during a leader election.
@@ -161,6 +161,16 @@ impl Queue {
     /// The backlog of each lane, and the task that polls it.
     pub fn backlogs(&self) -> (Backlogs, impl Future<Output = ()> + Send + use<>) {
         Backlogs::follow(self.publisher())
+    }
+
+    /// An empty census of the waiting jobs. `summarise` turns the encoded jobs of one message into groups.
+    pub fn census<G>(&self, summarise: fn(Vec<bytes::Bytes>) -> Vec<G>) -> Census<G> {
+        Census::new(self.jetstream().clone(), self.lanes(), summarise)
+    }
+
+    /// How full each stream is, and how far each reader of EVENTS lags behind.
+    pub async fn usage(&self) -> Result<Usage, QueueError> {
+        Usage::measure(self.jetstream()).await
     }
 
     /// Puts jobs into the queue.

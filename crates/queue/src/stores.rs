@@ -12,4 +12,5 @@ mod removals;
 pub(crate) mod reports;
 pub(crate) mod streams;
 pub(crate) mod suppressions;
+pub(crate) mod usage;
 pub(crate) mod webhooks;

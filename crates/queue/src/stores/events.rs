@@ -1,6 +1,7 @@
 //! The EVENTS stream: written in batches, and read from any position.
 
 pub(crate) mod compression;
+pub(crate) mod losses;
 
 use std::time::Duration;
 
@@ -336,7 +337,8 @@ impl EventReader {
         let is_early = move |batch: &Result<RecordedBatch, QueueError>| {
             future::ready(batch.as_ref().is_ok_and(|batch| batch.is_before(since)))
         };
-        let batches = batches.skip_while(is_early).take_until(Box::pin(recreated(
+        let batches = self.clone().without_gaps(batches.skip_while(is_early));
+        let batches = batches.take_until(Box::pin(recreated(
             self.jetstream.clone(),
             EVENTS.to_owned(),
             created_at,
@@ -387,6 +389,7 @@ impl EventReader {
             deliver_policy: DeliverPolicy::All,
             ..pull::Config::default()
         };
+        let before = self.stream_info().await?;
         let consumer: PullConsumer = match self.start {
             None => {
                 self.jetstream
@@ -408,6 +411,7 @@ impl EventReader {
             }
         }
         .map_err(QueueError::from_request)?;
+        losses::report(&before, consumer.cached_info());
         let messages = consumer.stream().max_messages_per_batch(PREFETCH);
         messages.messages().await.map_err(QueueError::from_request)
     }

@@ -110,6 +110,7 @@ impl Jobs {
                 .iter()
                 .map(|status| status.job_id.clone())
                 .collect(),
+            runnable: None,
         };
         ask(&self.queue, &question).await
     }
