@@ -4,6 +4,7 @@ mod egress;
 mod faults;
 mod feedback;
 mod http;
+mod incidents;
 mod limits;
 mod operate;
 mod send;

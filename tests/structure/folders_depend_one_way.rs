@@ -24,7 +24,7 @@ const INGEST: Arrows = &[
     ("http",        "refusal accept grpc"),
     ("smtp",        "config refusal content access accept"),
     ("bounce_mail", "refusal content accept"),
-    ("control",     "config refusal metrics access"),
+    ("control",     "config refusal metrics access accept"),
     ("service",     "config metrics access accept grpc http smtp bounce_mail control"),
 ];
 
@@ -41,9 +41,9 @@ const DELIVERY: Arrows = &[
     ("site",       "config job sources"),
     ("settle",     "judge job metrics site"),
     ("session",    "judge job message connect site settle limiter"),
-    ("sites",      "judge config job sources metrics site session limiter"),
+    ("sites",      "judge config job sources metrics connect site session limiter"),
     ("pull",       "judge config job sources settle sites"),
-    ("inspect",    "job sources metrics site settle sites pull limiter"),
+    ("inspect",    "job sources metrics connect site settle sites pull limiter"),
     ("background", "settle"),
     ("service",    "judge config job message connect sources metrics site settle session sites pull inspect background limiter"),
 ];

@@ -8,6 +8,7 @@ pub(crate) mod probe;
 mod proxy;
 pub(crate) mod setup;
 mod source;
+pub(crate) mod waits;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use self::handshake::{OpenSession, error_chain};
 use self::hosts::Hosts;
 use self::open_files::{FilePermit, Files};
 use self::source::Via;
+use self::waits::{Awaited, Waits};
 use crate::config::{Security, Timeouts, Transport};
 use crate::judge::stage;
 
@@ -45,6 +47,7 @@ pub(crate) struct Connector {
     pub(crate) options: Options,
     pub(crate) hosts: Hosts,
     pub(crate) files: Files,
+    pub(crate) waits: Waits,
 }
 
 /// How many more addresses and sessions an attempt may try.
@@ -222,6 +225,9 @@ impl Connector {
                     continue;
                 }
             };
+            let _wait = self
+                .waits
+                .begin(route.provider(), &exchanger.host, Awaited::Connection);
             let hop = |address| self.hop(route.provider(), &exchanger.host, address);
             match self
                 .connect_to(addresses, transport, hop, &mut budget)
@@ -341,6 +347,9 @@ impl Connector {
             let detail = format!("{} [{address}] must not be dialled: {error}", hop.mx_host);
             return Err(NotConnected::at(hop, BounceClass::Connect, detail));
         }
+        let _wait = self
+            .waits
+            .begin(&hop.provider, &hop.mx_host, Awaited::Greeting);
         match self.open(stream, address, transport, &hop).await {
             Ok(OpenSession { session, used_helo }) => {
                 if let Some(tls) = session.tls() {

@@ -40,6 +40,6 @@ mod site;
 mod sites;
 mod sources;
 
-pub use connect::probe::Probe;
+pub use connect::probe::{Obstacle, Probe};
 pub use service::{Delivery, Deps};
 pub use session::outgoing::Hook;

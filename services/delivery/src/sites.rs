@@ -13,6 +13,7 @@ use runtime::Tasks;
 use throttle::Bottleneck;
 
 use crate::config::{Config, Transport, TransportTable};
+use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
 use crate::job::window::{Stay, Window};
 use crate::judge::Judge;
@@ -75,6 +76,11 @@ impl Sites {
             sender,
             tasks,
         }
+    }
+
+    /// What the connections that are being opened wait for.
+    pub(crate) fn waits(&self) -> &Waits {
+        &self.sender.connector.waits
     }
 
     /// The window for jobs of all streams that stay for long.

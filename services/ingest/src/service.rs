@@ -214,7 +214,7 @@ async fn start_services(
         tasks,
     )
     .await?;
-    let operations = operations(&config, deps, tenants.clone(), tasks).await?;
+    let operations = operations(&config, deps, tenants.clone(), readiness.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
     let webhooks = webhooks::start(&deps.queue, tenants.clone(), sealer, dialable, tasks).await;
     let remover = Remover {
@@ -331,6 +331,7 @@ async fn operations(
     config: &Config,
     deps: &Deps,
     tenants: Tenants,
+    readiness: Readiness,
     tasks: &Tasks,
 ) -> anyhow::Result<OperationsService> {
     let (known, follow) = deps.queue.orders(api::read_order);
@@ -356,6 +357,7 @@ async fn operations(
     );
     Ok(OperationsService {
         overview,
+        readiness,
         orders,
         jobs: Jobs {
             queue: deps.queue.clone(),

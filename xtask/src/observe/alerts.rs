@@ -113,7 +113,8 @@ fn mail_is_stuck() -> Alert {
              transactional mail overtakes them.",
             "`learned_rate`, `learned_connections`, `paused`, `sending_domain`: the provider limits our mail. \
              `postrider limit list` shows its reply.",
-            "`provider`, `circuit_breaker`: see [PostriderProviderDefers](PostriderProviderDefers.md).",
+            "`no_connection`: connecting times out. If all providers have this reason, outbound port 25 is blocked.",
+            "`provider`, `circuit_breaker`, `silent_server`: see [PostriderProviderDefers](PostriderProviderDefers.md).",
             "`no_worker`: see [PostriderNoWorker](PostriderNoWorker.md).",
             "`queued` for all providers: start more workers. For one provider: its server is slow or silent, which \
              `postrider doctor --to DOMAIN` shows.",

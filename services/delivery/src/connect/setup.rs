@@ -14,6 +14,7 @@ use super::Connector;
 use super::hosts::Hosts;
 use super::open_files::Files;
 use super::source::Via;
+use super::waits::Waits;
 use crate::config::{Config, Timeouts, ehlo_name};
 
 /// Builds the connector. Fails if a configured name, file or source address cannot be used.
@@ -84,6 +85,7 @@ pub(crate) fn connector(
         },
         hosts: Hosts::default(),
         files: Files::within(files),
+        waits: Waits::default(),
     })
 }
 

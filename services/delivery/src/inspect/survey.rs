@@ -64,6 +64,9 @@ impl Survey {
             (row.max_site_waiting, row.limit) = (waiting, limit);
             let per_day = |class| site.warm_up_per_day(class).unwrap_or_default();
             row.warm_up_per_day = [Class::Transactional, Class::Bulk].map(per_day);
+        } else if row.limit.0 == Limit::Unspecified && limit.0 == Limit::SilentServer {
+            // All jobs of the site may be in the middle of being sent.
+            row.limit = limit;
         }
     }
 
@@ -179,6 +182,7 @@ impl Survey {
             provider: provider.map(ToString::to_string).unwrap_or_default(),
             sent: row.counts.sent,
             deferred: row.counts.deferred,
+            bounced: row.counts.bounced,
             held: held.collect(),
         }
     }
@@ -186,7 +190,14 @@ impl Survey {
 
 fn provider_row((provider, row): (&Provider, &ProviderRow), tally: &Tally) -> ProviderTraffic {
     let failure = row.last.failure.as_ref();
-    let (limit, detail) = row.limit.clone();
+    let last_failure = failure.filter(|failure| Some(failure.at) > row.last.delivered_at);
+    let silence = last_failure.and_then(|failure| Some((failure.silence?, failure.text.clone())));
+    let (limit, detail) = match (row.limit.0, silence) {
+        (Limit::Unspecified | Limit::CircuitBreaker, Some(silence)) if row.connections == 0 => {
+            silence
+        }
+        _ => row.limit.clone(),
+    };
     ProviderTraffic {
         provider: provider.to_string(),
         label: tally.label(provider).to_owned(),

@@ -25,7 +25,7 @@ use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::job_status::decisive;
 use self::job_status::job_status;
-use self::look_up::{MessageJobs, look_up};
+use self::look_up::{MessageJobs, look_up, unknown_id};
 use self::watch_filter::WatchFilter;
 use crate::access::caller::Caller;
 use crate::access::keys::tenant_of;
@@ -44,9 +44,6 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_UNKNOWN_IDS: u64 = 1000;
 const UNKNOWN_IDS_RETRY: Duration = Duration::from_secs(3600);
 
-/// The error text for an id without a timeline.
-pub(crate) const UNKNOWN_ID: &str = "id: unknown, older than redis.retention, or of another tenant";
-
 /// The service `postrider.v1.Messages`.
 pub(crate) struct MessagesService {
     pub(crate) history: History,
@@ -63,11 +60,12 @@ type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Se
 #[tonic::async_trait]
 impl Messages for MessagesService {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        let tenant = tenant_of(&request)?;
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
         let permits = request.extensions().get::<MessagePermits>().cloned();
-        let GetRequest { id, page_token } = request.into_inner();
-        let Some(found) = self.find(&tenant, message_id(&id)?).await? else {
-            return Err(status(Code::NotFound, "MESSAGE_UNKNOWN", UNKNOWN_ID));
+        let GetRequest { id, page_token, .. } = request.into_inner();
+        let id = message_id(&id)?;
+        let Some(found) = self.find(&tenant, id).await? else {
+            return Err(unknown_id(&self.history, id).await);
         };
         let jobs = jobs_after(&found.jobs, &page_token)?;
         self.acquire_answer_memory(&tenant, permits).await?;
@@ -131,16 +129,12 @@ impl Messages for MessagesService {
     type WatchStream = WatchStream;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
-        let wants_warm_ups =
-            request.get_ref().kinds == [i32::from(api::v1::EventKind::WarmUpChanged)];
-        let tenant = match Caller::of(&request) {
-            caller if wants_warm_ups => caller.check_admin().map(|()| None)?,
-            Caller::Admin => {
-                let problem =
-                    "the admin key can watch only the kind warm_up_changed; use a tenant's API key";
-                return Err(status(Code::PermissionDenied, "TENANT_KEY_NEEDED", problem));
-            }
-            Caller::Tenant(_) | Caller::Nobody => Some(tenant_of(&request)?),
+        let WatchRequest { kinds, tenant, .. } = request.get_ref();
+        let caller = Caller::of(&request);
+        // Warm-ups belong to no tenant.
+        let tenant = match *kinds == [i32::from(api::v1::EventKind::WarmUpChanged)] {
+            true => caller.check_admin().map(|()| None)?,
+            false => Some(caller.one_tenant(tenant)?),
         };
         let request = request.into_inner();
         let until_now = request.until_now;
@@ -303,7 +297,7 @@ fn not_an_id(text: &str) -> String {
     let (problem, remedy) = match text.contains('@') {
         true => (
             "is an email address, not an id",
-            "to find the ids for a recipient, search the output of: postrider events --since 1h -o json",
+            "to find the ids for a recipient, search the output of: postrider events --since 1h",
         ),
         false => (
             "is not an id",

@@ -36,9 +36,10 @@ use crate::config::Config;
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
 /// The services and methods that also accept the admin key.
-const ADMIN: [&str; 8] = [
+const ADMIN: &[&str] = &[
     "/postrider.v1.Admin/",
     "/postrider.v1.Limits/",
+    "/postrider.v1.Messages/Get",
     "/postrider.v1.Messages/Watch",
     "/postrider.v1.Operations/",
     "/postrider.v1.Sources/",

@@ -112,7 +112,7 @@ impl Telemetry {
 
     /// The telemetry settings for `service`. `OTEL_SERVICE_NAME` overrides the name.
     pub fn settings(&self, service: &str) -> Settings {
-        let named = environment("OTEL_SERVICE_NAME").filter(|name| !name.is_empty());
+        let named = environment("OTEL_SERVICE_NAME");
         Settings {
             service: named.unwrap_or_else(|| service.to_owned()),
             instance: process_name(),

@@ -9,7 +9,13 @@ const WAITING: &str = "Waiting";
 const OLDEST: &str = "Oldest";
 /// Reasons that are no fault, and those that need an operator. All others are limits, in orange.
 const PLAIN: [&str; 2] = ["queued", "scheduled"];
-const RED: [&str; 3] = ["no_worker", "circuit_breaker", "provider"];
+const RED: [&str; 5] = [
+    "no_worker",
+    "circuit_breaker",
+    "no_connection",
+    "silent_server",
+    "provider",
+];
 
 impl Panel {
     /// A table of the number of `jobs` and the age of the `oldest`, at the end of the chosen time.

@@ -14,10 +14,11 @@ use tonic::{Code, Status};
 use super::explain::Case;
 use super::forecast::Forecast;
 use super::overview::{Overview, Snapshot, WorkerReports, ask};
+use super::top;
 use crate::access::caller::Caller;
 use crate::control::admin::Tenants;
 use crate::control::messages;
-use crate::control::messages::look_up::{MessageJobs, look_up};
+use crate::control::messages::look_up::{MessageJobs, look_up, unknown_id};
 use crate::refusal::violations::status;
 
 /// The maximum number of jobs that one response explains.
@@ -35,6 +36,7 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
+    /// Explains the jobs of `id`. `backlogs` gives the waiting mail by provider; it is only awaited if a worker has a backlog.
     pub(super) async fn explain(
         &self,
         id: &str,
@@ -48,8 +50,11 @@ impl Jobs {
         let (statuses, _) = messages::page(&self.history, &tenant, shown).await?;
         let reports = self.ask_workers(&statuses).await;
         let reports = reports.map_err(|error| not_asked(&error))?;
-        // Only a forecast needs the count of all waiting mail.
-        let snapshot = match reports.providers.values().any(is_warming_up) {
+        // Only an estimate behind a backlog needs the count of all waiting mail.
+        let is_limited = |provider: &ProviderTraffic| {
+            provider.waiting > 0 || provider.limit() != Limit::Unspecified
+        };
+        let snapshot = match reports.providers.values().any(is_limited) {
             true => overview.current().await.ok(),
             false => None,
         };
@@ -90,8 +95,7 @@ impl Jobs {
                 }
             }
             if Instant::now() >= until {
-                let problem = messages::UNKNOWN_ID;
-                return Err(status(Code::NotFound, "MESSAGE_UNKNOWN", problem));
+                return Err(unknown_id(&self.history, id).await);
             }
             tokio::time::sleep(messages::POLL_INTERVAL).await;
         }
@@ -150,6 +154,8 @@ impl Jobs {
             .map(|pending| api::decode_job(pending.payload.clone()));
         let held_until = held.and_then(|held| held.expires_at.as_ref());
         let expires_at = held_until.and_then(api::timestamp_from_wire);
+        let name = provider.as_ref().map(Provider::as_str);
+        let backlogs = snapshot.map(top::providers).unwrap_or_default();
         let case = Case {
             status,
             last: &last,
@@ -157,8 +163,10 @@ impl Jobs {
             held,
             due_at: pending.and_then(|pending| pending.due_at),
             expires_at: expires_at.or_else(|| Some(job?.ok()?.expires_at)),
-            provider: provider.and_then(|provider| reports.providers.get(provider.as_str())),
+            provider: name.and_then(|name| reports.providers.get(name)),
+            backlog: backlogs.iter().find(|row| Some(row.name.as_str()) == name),
             has_workers: reports.workers + reports.silent > 0,
+            has_silent_workers: reports.silent > 0,
             is_tenant: *caller != Caller::Admin,
             now: self.clock.now(),
         };

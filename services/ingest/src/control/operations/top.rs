@@ -36,6 +36,7 @@ struct Sum<'a> {
     oldest: Option<Timestamp>,
     sent: u64,
     deferred: u64,
+    bounced: u64,
     /// The provider with the most waiting mail, and its count.
     provider: Option<(&'a str, u64)>,
     /// An order that holds some of it back. If there are several, the first to end.
@@ -48,6 +49,7 @@ impl<'a> Sum<'a> {
         Self {
             sent: traffic.sent,
             deferred: traffic.deferred,
+            bounced: traffic.bounced,
             ..Self::default()
         }
     }
@@ -75,6 +77,7 @@ impl<'a> Sum<'a> {
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
         self.sent += other.sent;
         self.deferred += other.deferred;
+        self.bounced += other.bounced;
         if self.provider.map(|(_, waiting)| waiting) < other.provider.map(|(_, waiting)| waiting) {
             self.provider = other.provider;
         }
@@ -101,6 +104,7 @@ impl TopQuery {
             workers: snapshot.reports.workers as u32,
             silent_workers: snapshot.reports.silent as u32,
             suspensions: Vec::new(),
+            problems: Vec::new(),
             as_of: Some(api::timestamp_to_wire(snapshot.as_of)),
             only_seen: false,
             estimated: snapshot.count.is_estimated,
@@ -135,7 +139,7 @@ impl TopQuery {
                 .tenant
                 .as_ref()
                 .is_none_or(|own| own.as_str() == tenant);
-            if is_wanted && sum.waiting + sum.sent + sum.deferred > 0 {
+            if is_wanted && sum.waiting + sum.sent + sum.deferred + sum.bounced > 0 {
                 parts.entry((name, provider)).or_default().add(&sum);
             }
         }
@@ -176,13 +180,19 @@ impl TopQuery {
             oldest: sum.oldest.map(api::timestamp_to_wire),
             sent: sum.sent,
             deferred: sum.deferred,
+            bounced: sum.bounced,
             connections: provider
                 .filter(|_| !is_own && self.by != Grouping::Tenant)
                 .map_or(0, |provider| provider.connections),
             limit: limit.into(),
             // The provider's reply may be about another tenant's mail.
             detail: match limit {
-                Limit::CircuitBreaker | Limit::Provider | Limit::Suspended | Limit::Source
+                Limit::CircuitBreaker
+                | Limit::Provider
+                | Limit::Suspended
+                | Limit::Source
+                | Limit::NoConnection
+                | Limit::SilentServer
                     if is_own =>
                 {
                     String::new()
@@ -213,6 +223,19 @@ impl TopQuery {
     }
 }
 
+/// The rows of all providers, for all tenants.
+pub(super) fn providers(snapshot: &Snapshot) -> Vec<TopRow> {
+    let query = TopQuery {
+        by: Grouping::Provider,
+        order: TopOrder::Name,
+        tenant: None,
+        filter: String::new(),
+        rows: u32::MAX,
+        suspensions: Vec::new(),
+    };
+    query.answer(snapshot).rows
+}
+
 /// The limit on the mail of a row, most of which goes to `provider`.
 fn limit(
     snapshot: &Snapshot,
@@ -238,8 +261,12 @@ fn limit(
     };
     match provider.limit() {
         Limit::CircuitBreaker => (refusal(provider), provider.failure.clone()),
-        Limit::Source => (Limit::Source, provider.detail.clone()),
-        limit @ (Limit::Paused | Limit::Cap | Limit::WarmUp) => (limit, provider.detail.clone()),
+        limit @ (Limit::NoConnection
+        | Limit::SilentServer
+        | Limit::Source
+        | Limit::Paused
+        | Limit::Cap
+        | Limit::WarmUp) => (limit, provider.detail.clone()),
         _ if is_refused => (refusal(provider), provider.failure.clone()),
         Limit::Unspecified => nothing,
         limit => (limit, provider.detail.clone()),
@@ -274,6 +301,7 @@ fn total(rows: &[TopRow]) -> TopRow {
         oldest: oldest.min_by_key(|oldest| (oldest.seconds, oldest.nanos)),
         sent: rows.iter().map(|row| row.sent).sum(),
         deferred: rows.iter().map(|row| row.deferred).sum(),
+        bounced: rows.iter().map(|row| row.bounced).sum(),
         connections: rows.iter().map(|row| row.connections).sum(),
         ..TopRow::default()
     }
