@@ -322,7 +322,9 @@ impl Case<'_> {
         );
         let fault = diagnosis.map(|diagnosis| diagnosis.reason.fault());
         match (self.last.bounce_class, fault) {
-            (Some(class), None) if is_connect_timeout(class, &self.last.detail) => self.blocked_port_remedy(),
+            (Some(class), None) if is_connect_timeout(class, &self.last.detail) => {
+                self.blocked_port_remedy()
+            }
             (Some(BounceClass::Timeout), None) => SILENT_SERVER.to_owned(),
             (Some(BounceClass::Connect), None) => self.connection_remedy(),
             (Some(BounceClass::RateLimited), _) => {
