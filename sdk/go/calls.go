@@ -41,6 +41,19 @@ type AddTenantRequest struct {
 	WithoutBounceMail bool    `json:"without_bounce_mail,omitzero"`
 }
 
+type AddWebhookRequest struct {
+	Name     string           `json:"name,omitzero"`
+	Settings *WebhookSettings `json:"settings,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type AddWebhookResponse struct {
+	// The signing secret: "whsec_...".
+	Secret  string   `json:"secret,omitzero"`
+	Webhook *Webhook `json:"webhook,omitzero"`
+}
+
 // An API key: the bearer token of gRPC, and the password of SMTP submission.
 type APIKey struct {
 	// Not set for a key in the configuration.
@@ -147,6 +160,12 @@ type ChangeKeyParams struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
+type ChangeWebhookParams struct {
+	Settings *WebhookSettings `json:"settings,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
 // The class of a message.
 type Class string
 
@@ -221,7 +240,7 @@ const (
 	DomainStateDegraded DomainState = "degraded"
 )
 
-// Something that happened to one job, or to a sending domain.
+// Something that happened to one job, to a sending domain or to a webhook.
 type Event struct {
 	// When the job was accepted.
 	AcceptedAt time.Time `json:"accepted_at,omitzero"`
@@ -237,6 +256,8 @@ type Event struct {
 	Detail string `json:"detail,omitzero"`
 	// The sending domain, for events about one.
 	Domain string `json:"domain,omitzero"`
+	// The domain of the message's From address.
+	FromDomain string `json:"from_domain,omitzero"`
 	// The connection of the attempt.
 	Hop *Hop `json:"hop,omitzero"`
 	// `<job_id>:<attempt>:<kind>`.
@@ -246,7 +267,9 @@ type Event struct {
 	JobID         string    `json:"job_id,omitzero"`
 	Kind          EventKind `json:"kind,omitzero"`
 	List          string    `json:"list,omitzero"`
-	MessageID     string    `json:"message_id,omitzero"`
+	// Set in the first event of a job: EVENT_KIND_ACCEPTED, or EVENT_KIND_SUPPRESSED with `at_submission`.
+	Message   *MessageSummary `json:"message,omitzero"`
+	MessageID string          `json:"message_id,omitzero"`
 	// Set for EVENT_KIND_DEFERRED, and for EVENT_KIND_ACCEPTED if the message has a `send_at`.
 	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"`
 	OccurredAt    time.Time `json:"occurred_at,omitzero"`
@@ -263,23 +286,27 @@ type Event struct {
 	Tenant string            `json:"tenant,omitzero"`
 	// The trace of the message (W3C Trace Context), if it has one: a reader that traces its own work can link to it.
 	Traceparent string `json:"traceparent,omitzero"`
+	// The name of the webhook, for events about one.
+	Webhook string `json:"webhook,omitzero"`
 }
 
 type EventKind string
 
 const (
-	EventKindAccepted       EventKind = "accepted"
-	EventKindDeferred       EventKind = "deferred"
-	EventKindDelivered      EventKind = "delivered"
-	EventKindBounced        EventKind = "bounced"
-	EventKindExpired        EventKind = "expired"
-	EventKindQuarantined    EventKind = "quarantined"
-	EventKindCancelled      EventKind = "cancelled"
-	EventKindComplained     EventKind = "complained"
-	EventKindUnsubscribed   EventKind = "unsubscribed"
-	EventKindSuppressed     EventKind = "suppressed"
-	EventKindDomainVerified EventKind = "domain_verified"
-	EventKindDomainDegraded EventKind = "domain_degraded"
+	EventKindAccepted        EventKind = "accepted"
+	EventKindDeferred        EventKind = "deferred"
+	EventKindDelivered       EventKind = "delivered"
+	EventKindBounced         EventKind = "bounced"
+	EventKindExpired         EventKind = "expired"
+	EventKindQuarantined     EventKind = "quarantined"
+	EventKindCancelled       EventKind = "cancelled"
+	EventKindComplained      EventKind = "complained"
+	EventKindUnsubscribed    EventKind = "unsubscribed"
+	EventKindSuppressed      EventKind = "suppressed"
+	EventKindDomainVerified  EventKind = "domain_verified"
+	EventKindDomainDegraded  EventKind = "domain_degraded"
+	EventKindWebhookDisabled EventKind = "webhook_disabled"
+	EventKindWebhookTest     EventKind = "webhook_test"
 )
 
 type ExplainMessageParams struct {
@@ -448,6 +475,7 @@ type JobStatus struct {
 	State         JobState  `json:"state,omitzero"`
 }
 
+// In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`.
 type Limit string
 
 const (
@@ -520,6 +548,44 @@ type ListTenantsResponse struct {
 	Tenants       []Tenant `json:"tenants,omitzero"`
 }
 
+type ListWebhookAttemptsParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type ListWebhookAttemptsResponse struct {
+	Attempts []WebhookAttempt `json:"attempts,omitzero"`
+}
+
+type ListWebhooksParams struct {
+	// Empty: all tenants that the key has access to.
+	Tenant string `json:"tenant,omitzero"`
+	// The `next_page_token` of the previous answer.
+	PageToken string `json:"page_token,omitzero"`
+	// The maximum number of webhooks on a page.
+	PageSize int32 `json:"page_size,omitzero"`
+}
+
+type ListWebhooksResponse struct {
+	// Empty on the last page.
+	NextPageToken string    `json:"next_page_token,omitzero"`
+	Webhooks      []Webhook `json:"webhooks,omitzero"`
+}
+
+// What was submitted, and by whom.
+type MessageSummary struct {
+	// The name of the API key.
+	APIKey string `json:"api_key,omitzero"`
+	// The address in From, without its display name.
+	From string `json:"from,omitzero"`
+	// The header field Message-ID, with its angle brackets.
+	HeaderMessageID string `json:"header_message_id,omitzero"`
+	// The size of the message without its signatures and the fields of each recipient.
+	SizeBytes uint64 `json:"size_bytes,omitzero"`
+	// Decoded, without control characters, and cut off after 256 bytes.
+	Subject string `json:"subject,omitzero"`
+}
+
 // The quotas of a tenant. 0: no quota.
 type Quotas struct {
 	// The maximum size of one message, as it is sent.
@@ -590,6 +656,25 @@ type RemoveTenantParams struct {
 
 type RemoveTenantResponse struct{}
 
+type RemoveWebhookParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type RemoveWebhookResponse struct{}
+
+type ReplayWebhookParams struct {
+	// The time of the first event to send.
+	Since time.Time `json:"since,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type ReplayWebhookResponse struct {
+	// The time span.
+	Replay *WebhookReplay `json:"replay,omitzero"`
+}
+
 // One reply of a receiving mail server (RFC 5321 section 4.2).
 type Reply struct {
 	// The three-digit code, 200..=599.
@@ -608,6 +693,10 @@ type ResumeRequest struct {
 type ResumeResponse struct {
 	// The number of waiting messages that are now due within seconds.
 	Due uint64 `json:"due,omitzero"`
+	// Whether the numbers are estimates, as in `TopResponse`.
+	Estimated bool `json:"estimated,omitzero"`
+	// The number of its messages that another suspension still holds back.
+	StillSuspended uint64 `json:"still_suspended,omitzero"`
 	// The suspension that has ended.
 	Suspension *Suspension `json:"suspension,omitzero"`
 }
@@ -630,14 +719,27 @@ type RotateDKIMParams struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
+type RotateWebhookSecretParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type RotateWebhookSecretResponse struct {
+	// Until when requests are also signed with the previous secret.
+	PreviousExpiresAt time.Time `json:"previous_expires_at,omitzero"`
+	// The new signing secret.
+	Secret string `json:"secret,omitzero"`
+}
+
 // What an API key may do.
 type Scope string
 
 const (
-	ScopeSend    Scope = "send"
-	ScopeRead    Scope = "read"
-	ScopeDomains Scope = "domains"
-	ScopeKeys    Scope = "keys"
+	ScopeSend     Scope = "send"
+	ScopeRead     Scope = "read"
+	ScopeDomains  Scope = "domains"
+	ScopeKeys     Scope = "keys"
+	ScopeWebhooks Scope = "webhooks"
 )
 
 // Selects mail.
@@ -691,6 +793,16 @@ type SetReturnPathParams struct {
 	// The revision of the domain as it was read. 0: do not check it.
 	Revision uint64 `json:"revision,omitzero"`
 	// Optional if only one tenant has the domain.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type SetSubjectsParams struct {
+	WithoutSubjects bool `json:"without_subjects,omitzero"`
+}
+
+type SetWebhookEnabledParams struct {
+	Enabled bool `json:"enabled,omitzero"`
+	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
 }
 
@@ -897,6 +1009,13 @@ type Tenant struct {
 	Revision uint64 `json:"revision,omitzero"`
 	// Whether bounce mail is turned off.
 	WithoutBounceMail bool `json:"without_bounce_mail,omitzero"`
+	// Whether its events leave out the subjects of messages.
+	WithoutSubjects bool `json:"without_subjects,omitzero"`
+}
+
+type TestWebhookParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
 }
 
 type TopOrder string
@@ -913,9 +1032,11 @@ const (
 type TopResponse struct {
 	// When the numbers were counted, usually within the last second.
 	AsOf time.Time `json:"as_of,omitzero"`
+	// Whether `waiting` and `oldest` are estimates, because the backlog is very large or a worker did not answer.
+	Estimated bool `json:"estimated,omitzero"`
 	// How many rows `limit` removed.
 	MoreRows int `json:"more_rows,omitzero"`
-	// Whether `waiting` counts only the mail that workers have seen since they started.
+	// Always false: `waiting` counts all mail.
 	OnlySeen bool     `json:"only_seen,omitzero"`
 	Rows     []TopRow `json:"rows,omitzero"`
 	// Workers that are alive but did not answer in time.
@@ -941,11 +1062,11 @@ type TopRow struct {
 	Limit Limit `json:"limit,omitzero"`
 	// The name of the provider, domain or tenant.
 	Name string `json:"name,omitzero"`
-	// When the oldest waiting message was accepted, if known.
+	// When the oldest waiting message was accepted, or its `send_at` if that has passed.
 	Oldest time.Time `json:"oldest,omitzero"`
 	// Messages delivered in the last minute.
 	Sent uint64 `json:"sent,omitzero"`
-	// Messages that wait for any reason, including scheduled ones.
+	// Messages that wait for any reason, including scheduled ones and those that are being sent.
 	Waiting uint64 `json:"waiting,omitzero"`
 }
 
@@ -973,6 +1094,93 @@ type WatchResponse struct {
 	// Sometimes not set: then there is only a new cursor, because the server skipped many events that do not match this call.
 	Event *Event `json:"event,omitzero"`
 }
+
+// An endpoint, and its state.
+type Webhook struct {
+	BatchSize int `json:"batch_size,omitzero"`
+	// Why it is failing or off.
+	Detail string `json:"detail,omitzero"`
+	// When it was added, or last switched on.
+	EnabledAt time.Time     `json:"enabled_at,omitzero"`
+	Format    WebhookFormat `json:"format,omitzero"`
+	// The names of its own header fields.
+	HeaderNames []string `json:"header_names,omitzero"`
+	// Differs from the id of every earlier webhook with this name.
+	ID string `json:"id,omitzero"`
+	// Empty: the default of its format.
+	Kinds []EventKind `json:"kinds,omitzero"`
+	// The time from which events may be missing, because the backlog was full or the webhook was off.
+	MissedSince time.Time `json:"missed_since,omitzero"`
+	// Unique within the tenant: a-z, 0-9 and '-'.
+	Name string `json:"name,omitzero"`
+	// The replay that is running, if any.
+	Replay *WebhookReplay `json:"replay,omitzero"`
+	// A salted digest of all settings, including the secret ones. `postrider apply` compares it.
+	SettingsSHA256 string `json:"settings_sha256,omitzero"`
+	// When it entered this state.
+	Since  time.Time    `json:"since,omitzero"`
+	State  WebhookState `json:"state,omitzero"`
+	Tenant string       `json:"tenant,omitzero"`
+	// Without user and password.
+	URL string `json:"url,omitzero"`
+	// The number of requests that wait to be sent or repeated.
+	WaitingRequests *uint64 `json:"waiting_requests,omitzero"`
+}
+
+// One HTTP request to an endpoint, and its result.
+type WebhookAttempt struct {
+	// The beginning of the answer to a failed request, or why there was no answer.
+	Detail     string `json:"detail,omitzero"`
+	DurationMs int    `json:"duration_ms,omitzero"`
+	// The number of events in the request.
+	Events int `json:"events,omitzero"`
+	// The value of the header field `webhook-id`.
+	RequestID string    `json:"request_id,omitzero"`
+	StartedAt time.Time `json:"started_at,omitzero"`
+	// The HTTP status. 0: there was no answer.
+	Status int `json:"status,omitzero"`
+	// Whether the endpoint answered with a status from 200 to 299.
+	Succeeded bool `json:"succeeded,omitzero"`
+}
+
+// The format of a request's body.
+type WebhookFormat string
+
+const (
+	WebhookFormatStandard WebhookFormat = "standard"
+	WebhookFormatNdjson   WebhookFormat = "ndjson"
+	WebhookFormatListmonk WebhookFormat = "listmonk"
+)
+
+// A time span whose events are sent again.
+type WebhookReplay struct {
+	Since time.Time `json:"since,omitzero"`
+	Until time.Time `json:"until,omitzero"`
+}
+
+// What is sent to an endpoint, and how.
+type WebhookSettings struct {
+	// The maximum number of events in one request, up to 500.
+	BatchSize int           `json:"batch_size,omitzero"`
+	Format    WebhookFormat `json:"format,omitzero"`
+	// More header fields for each request, at most 10.
+	Headers map[string]string `json:"headers,omitzero"`
+	// The kinds of events to send.
+	Kinds []EventKind `json:"kinds,omitzero"`
+	// Your own signing secret: "whsec_" and 24 to 64 bytes in base64.
+	Secret string `json:"secret,omitzero"`
+	// An http or https URL.
+	URL string `json:"url,omitzero"`
+}
+
+// Whether a webhook gets requests.
+type WebhookState string
+
+const (
+	WebhookStateActive   WebhookState = "active"
+	WebhookStateFailing  WebhookState = "failing"
+	WebhookStateDisabled WebhookState = "disabled"
+)
 
 type WhySuppressedResponse struct {
 	// Soft bounces that may lead to a suppression.
@@ -1123,4 +1331,54 @@ func (c *Client) SetBounceMail(ctx context.Context, tenant string, fields SetBou
 // SetQuotas sets the quotas of a tenant.
 func (c *Client) SetQuotas(ctx context.Context, tenant string, fields SetQuotasParams) (*Tenant, error) {
 	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/quotas", fields)
+}
+
+// SetSubjects chooses whether new events have the subjects of messages.
+func (c *Client) SetSubjects(ctx context.Context, tenant string, fields SetSubjectsParams) (*Tenant, error) {
+	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/subjects", fields)
+}
+
+// ListWebhooks returns webhooks in pages, sorted by tenant and name.
+func (c *Client) ListWebhooks(ctx context.Context, fields ListWebhooksParams) iter.Seq2[Webhook, error] {
+	return pages[Webhook](ctx, c, "/v1/webhooks", fields, "webhooks")
+}
+
+// AddWebhook adds a webhook, and returns its secret, which cannot be read again.
+func (c *Client) AddWebhook(ctx context.Context, fields AddWebhookRequest) (*AddWebhookResponse, error) {
+	return call[AddWebhookResponse](ctx, c, "POST", "/v1/webhooks", fields)
+}
+
+// RemoveWebhook removes a webhook and its waiting requests.
+func (c *Client) RemoveWebhook(ctx context.Context, name string, fields RemoveWebhookParams) (*RemoveWebhookResponse, error) {
+	return call[RemoveWebhookResponse](ctx, c, "DELETE", "/v1/webhooks/"+url.PathEscape(name), fields)
+}
+
+// ChangeWebhook replaces all settings of a webhook.
+func (c *Client) ChangeWebhook(ctx context.Context, name string, fields ChangeWebhookParams) (*Webhook, error) {
+	return call[Webhook](ctx, c, "PUT", "/v1/webhooks/"+url.PathEscape(name), fields)
+}
+
+// ListWebhookAttempts returns the last 50 failed and the last 10 successful attempts of the last three days, the newest first.
+func (c *Client) ListWebhookAttempts(ctx context.Context, name string, fields ListWebhookAttemptsParams) iter.Seq2[WebhookAttempt, error] {
+	return pages[WebhookAttempt](ctx, c, "/v1/webhooks/"+url.PathEscape(name)+"/attempts", fields, "attempts")
+}
+
+// SetWebhookEnabled switches a webhook on or off.
+func (c *Client) SetWebhookEnabled(ctx context.Context, name string, fields SetWebhookEnabledParams) (*Webhook, error) {
+	return call[Webhook](ctx, c, "PUT", "/v1/webhooks/"+url.PathEscape(name)+"/enabled", fields)
+}
+
+// ReplayWebhook starts to send the events from a time until now again.
+func (c *Client) ReplayWebhook(ctx context.Context, name string, fields ReplayWebhookParams) (*ReplayWebhookResponse, error) {
+	return call[ReplayWebhookResponse](ctx, c, "POST", "/v1/webhooks/"+url.PathEscape(name)+"/replay", fields)
+}
+
+// RotateWebhookSecret creates a new secret, and returns it.
+func (c *Client) RotateWebhookSecret(ctx context.Context, name string, fields RotateWebhookSecretParams) (*RotateWebhookSecretResponse, error) {
+	return call[RotateWebhookSecretResponse](ctx, c, "POST", "/v1/webhooks/"+url.PathEscape(name)+"/rotate", fields)
+}
+
+// TestWebhook sends one request with the event `webhook.test` now, and returns its result.
+func (c *Client) TestWebhook(ctx context.Context, name string, fields TestWebhookParams) (*WebhookAttempt, error) {
+	return call[WebhookAttempt](ctx, c, "POST", "/v1/webhooks/"+url.PathEscape(name)+"/test", fields)
 }

@@ -32,6 +32,19 @@ export interface AddTenantRequest {
   without_bounce_mail?: boolean;
 }
 
+export interface AddWebhookRequest {
+  name?: string;
+  settings?: WebhookSettings | null;
+  /** The tenant. */
+  tenant?: string;
+}
+
+export interface AddWebhookResponse {
+  /** The signing secret: "whsec_...". */
+  secret: string;
+  webhook: Webhook | null;
+}
+
 /** An API key: the bearer token of gRPC, and the password of SMTP submission. */
 export interface ApiKey {
   /** Not set for a key in the configuration. */
@@ -106,6 +119,12 @@ export interface ChangeKeyParams {
   tenant?: string;
 }
 
+export interface ChangeWebhookParams {
+  settings?: WebhookSettings | null;
+  /** The tenant. */
+  tenant?: string;
+}
+
 /** The class of a message. */
 export type Class = "transactional" | "bulk";
 
@@ -164,7 +183,7 @@ export interface DnsRecord {
 
 export type DomainState = "pending" | "verified" | "degraded";
 
-/** Something that happened to one job, or to a sending domain. */
+/** Something that happened to one job, to a sending domain or to a webhook. */
 export interface Event {
   /** When the job was accepted. */
   accepted_at: string | null;
@@ -180,6 +199,8 @@ export interface Event {
   detail: string;
   /** The sending domain, for events about one. */
   domain: string;
+  /** The domain of the message's From address. */
+  from_domain: string;
   /** The connection of the attempt. */
   hop: Hop | null;
   /** `<job_id>:<attempt>:<kind>`. */
@@ -189,6 +210,8 @@ export interface Event {
   job_id: string;
   kind: EventKind | null;
   list: string;
+  /** Set in the first event of a job: EVENT_KIND_ACCEPTED, or EVENT_KIND_SUPPRESSED with `at_submission`. */
+  message: MessageSummary | null;
   message_id: string;
   /** Set for EVENT_KIND_DEFERRED, and for EVENT_KIND_ACCEPTED if the message has a `send_at`. */
   next_attempt_at: string | null;
@@ -206,9 +229,11 @@ export interface Event {
   tenant: string;
   /** The trace of the message (W3C Trace Context), if it has one: a reader that traces its own work can link to it. */
   traceparent: string;
+  /** The name of the webhook, for events about one. */
+  webhook: string;
 }
 
-export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "domain_verified" | "domain_degraded";
+export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "domain_verified" | "domain_degraded" | "webhook_disabled" | "webhook_test";
 
 export interface ExplainMessageParams {
   /** The tenant of the message. */
@@ -359,6 +384,7 @@ export interface JobStatus {
   state: JobState | null;
 }
 
+/** In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`. */
 export type Limit = "rate" | "connections" | "circuit_breaker" | "provider" | "no_worker" | "suspended" | "time";
 
 export interface ListDomainsParams {
@@ -421,6 +447,44 @@ export interface ListTenantsResponse {
   tenants: Array<Tenant>;
 }
 
+export interface ListWebhookAttemptsParams {
+  /** The tenant. */
+  tenant?: string;
+}
+
+export interface ListWebhookAttemptsResponse {
+  attempts: Array<WebhookAttempt>;
+}
+
+export interface ListWebhooksParams {
+  /** Empty: all tenants that the key has access to. */
+  tenant?: string;
+  /** The `next_page_token` of the previous answer. */
+  page_token?: string;
+  /** The maximum number of webhooks on a page. */
+  page_size?: number;
+}
+
+export interface ListWebhooksResponse {
+  /** Empty on the last page. */
+  next_page_token: string;
+  webhooks: Array<Webhook>;
+}
+
+/** What was submitted, and by whom. */
+export interface MessageSummary {
+  /** The name of the API key. */
+  api_key: string;
+  /** The address in From, without its display name. */
+  from: string;
+  /** The header field Message-ID, with its angle brackets. */
+  header_message_id: string;
+  /** The size of the message without its signatures and the fields of each recipient. */
+  size_bytes: number;
+  /** Decoded, without control characters, and cut off after 256 bytes. */
+  subject: string;
+}
+
 /** The quotas of a tenant. 0: no quota. */
 export interface Quotas {
   /** The maximum size of one message, as it is sent. */
@@ -478,6 +542,26 @@ export interface RemoveTenantParams {
 export interface RemoveTenantResponse {
 }
 
+export interface RemoveWebhookParams {
+  /** The tenant. */
+  tenant?: string;
+}
+
+export interface RemoveWebhookResponse {
+}
+
+export interface ReplayWebhookParams {
+  /** The time of the first event to send. */
+  since?: string | Date | null;
+  /** The tenant. */
+  tenant?: string;
+}
+
+export interface ReplayWebhookResponse {
+  /** The time span. */
+  replay: WebhookReplay | null;
+}
+
 /** One reply of a receiving mail server (RFC 5321 section 4.2). */
 export interface Reply {
   /** The three-digit code, 200..=599. */
@@ -496,6 +580,10 @@ export interface ResumeRequest {
 export interface ResumeResponse {
   /** The number of waiting messages that are now due within seconds. */
   due: number;
+  /** Whether the numbers are estimates, as in `TopResponse`. */
+  estimated: boolean;
+  /** The number of its messages that another suspension still holds back. */
+  still_suspended: number;
   /** The suspension that has ended. */
   suspension: Suspension | null;
 }
@@ -519,8 +607,20 @@ export interface RotateDkimParams {
   tenant?: string;
 }
 
+export interface RotateWebhookSecretParams {
+  /** The tenant. */
+  tenant?: string;
+}
+
+export interface RotateWebhookSecretResponse {
+  /** Until when requests are also signed with the previous secret. */
+  previous_expires_at: string | null;
+  /** The new signing secret. */
+  secret: string;
+}
+
 /** What an API key may do. */
-export type Scope = "send" | "read" | "domains" | "keys";
+export type Scope = "send" | "read" | "domains" | "keys" | "webhooks";
 
 /** Selects mail. */
 export interface Selection {
@@ -573,6 +673,16 @@ export interface SetReturnPathParams {
   /** The revision of the domain as it was read. 0: do not check it. */
   revision?: number;
   /** Optional if only one tenant has the domain. */
+  tenant?: string;
+}
+
+export interface SetSubjectsParams {
+  without_subjects?: boolean;
+}
+
+export interface SetWebhookEnabledParams {
+  enabled?: boolean;
+  /** The tenant. */
   tenant?: string;
 }
 
@@ -759,6 +869,13 @@ export interface Tenant {
   revision: number;
   /** Whether bounce mail is turned off. */
   without_bounce_mail: boolean;
+  /** Whether its events leave out the subjects of messages. */
+  without_subjects: boolean;
+}
+
+export interface TestWebhookParams {
+  /** The tenant. */
+  tenant?: string;
 }
 
 export type TopOrder = "waiting" | "oldest" | "sent" | "deferred" | "connections" | "name";
@@ -766,9 +883,11 @@ export type TopOrder = "waiting" | "oldest" | "sent" | "deferred" | "connections
 export interface TopResponse {
   /** When the numbers were counted, usually within the last second. */
   as_of: string | null;
+  /** Whether `waiting` and `oldest` are estimates, because the backlog is very large or a worker did not answer. */
+  estimated: boolean;
   /** How many rows `limit` removed. */
   more_rows: number;
-  /** Whether `waiting` counts only the mail that workers have seen since they started. */
+  /** Always false: `waiting` counts all mail. */
   only_seen: boolean;
   rows: Array<TopRow>;
   /** Workers that are alive but did not answer in time. */
@@ -794,11 +913,11 @@ export interface TopRow {
   limit: Limit | null;
   /** The name of the provider, domain or tenant. */
   name: string;
-  /** When the oldest waiting message was accepted, if known. */
+  /** When the oldest waiting message was accepted, or its `send_at` if that has passed. */
   oldest: string | null;
   /** Messages delivered in the last minute. */
   sent: number;
-  /** Messages that wait for any reason, including scheduled ones. */
+  /** Messages that wait for any reason, including scheduled ones and those that are being sent. */
   waiting: number;
 }
 
@@ -826,6 +945,81 @@ export interface WatchResponse {
   /** Sometimes not set: then there is only a new cursor, because the server skipped many events that do not match this call. */
   event: Event | null;
 }
+
+/** An endpoint, and its state. */
+export interface Webhook {
+  batch_size: number;
+  /** Why it is failing or off. */
+  detail: string;
+  /** When it was added, or last switched on. */
+  enabled_at: string | null;
+  format: WebhookFormat | null;
+  /** The names of its own header fields. */
+  header_names: Array<string>;
+  /** Differs from the id of every earlier webhook with this name. */
+  id: string;
+  /** Empty: the default of its format. */
+  kinds: Array<EventKind>;
+  /** The time from which events may be missing, because the backlog was full or the webhook was off. */
+  missed_since: string | null;
+  /** Unique within the tenant: a-z, 0-9 and '-'. */
+  name: string;
+  /** The replay that is running, if any. */
+  replay: WebhookReplay | null;
+  /** A salted digest of all settings, including the secret ones. `postrider apply` compares it. */
+  settings_sha256: string;
+  /** When it entered this state. */
+  since: string | null;
+  state: WebhookState | null;
+  tenant: string;
+  /** Without user and password. */
+  url: string;
+  /** The number of requests that wait to be sent or repeated. */
+  waiting_requests?: number | null;
+}
+
+/** One HTTP request to an endpoint, and its result. */
+export interface WebhookAttempt {
+  /** The beginning of the answer to a failed request, or why there was no answer. */
+  detail: string;
+  duration_ms: number;
+  /** The number of events in the request. */
+  events: number;
+  /** The value of the header field `webhook-id`. */
+  request_id: string;
+  started_at: string | null;
+  /** The HTTP status. 0: there was no answer. */
+  status: number;
+  /** Whether the endpoint answered with a status from 200 to 299. */
+  succeeded: boolean;
+}
+
+/** The format of a request's body. */
+export type WebhookFormat = "standard" | "ndjson" | "listmonk";
+
+/** A time span whose events are sent again. */
+export interface WebhookReplay {
+  since: string | null;
+  until: string | null;
+}
+
+/** What is sent to an endpoint, and how. */
+export interface WebhookSettings {
+  /** The maximum number of events in one request, up to 500. */
+  batch_size?: number;
+  format?: WebhookFormat | null;
+  /** More header fields for each request, at most 10. */
+  headers?: Record<string, string>;
+  /** The kinds of events to send. */
+  kinds?: Array<EventKind>;
+  /** Your own signing secret: "whsec_" and 24 to 64 bytes in base64. */
+  secret?: string;
+  /** An http or https URL. */
+  url?: string;
+}
+
+/** Whether a webhook gets requests. */
+export type WebhookState = "active" | "failing" | "disabled";
 
 export interface WhySuppressedResponse {
   /** Soft bounces that may lead to a suppression. */
@@ -892,4 +1086,24 @@ export declare class Calls {
   setBounceMail(tenant: string, fields?: SetBounceMailParams): Promise<Tenant>;
   /** Sets the quotas of a tenant. */
   setQuotas(tenant: string, fields?: SetQuotasParams): Promise<Tenant>;
+  /** Chooses whether new events have the subjects of messages. */
+  setSubjects(tenant: string, fields?: SetSubjectsParams): Promise<Tenant>;
+  /** Returns webhooks in pages, sorted by tenant and name. */
+  listWebhooks(fields?: ListWebhooksParams): AsyncGenerator<Webhook>;
+  /** Adds a webhook, and returns its secret, which cannot be read again. */
+  addWebhook(fields?: AddWebhookRequest): Promise<AddWebhookResponse>;
+  /** Removes a webhook and its waiting requests. */
+  removeWebhook(name: string, fields?: RemoveWebhookParams): Promise<RemoveWebhookResponse>;
+  /** Replaces all settings of a webhook. */
+  changeWebhook(name: string, fields?: ChangeWebhookParams): Promise<Webhook>;
+  /** Returns the last 50 failed and the last 10 successful attempts of the last three days, the newest first. */
+  listWebhookAttempts(name: string, fields?: ListWebhookAttemptsParams): AsyncGenerator<WebhookAttempt>;
+  /** Switches a webhook on or off. */
+  setWebhookEnabled(name: string, fields?: SetWebhookEnabledParams): Promise<Webhook>;
+  /** Starts to send the events from a time until now again. */
+  replayWebhook(name: string, fields?: ReplayWebhookParams): Promise<ReplayWebhookResponse>;
+  /** Creates a new secret, and returns it. */
+  rotateWebhookSecret(name: string, fields?: RotateWebhookSecretParams): Promise<RotateWebhookSecretResponse>;
+  /** Sends one request with the event `webhook.test` now, and returns its result. */
+  testWebhook(name: string, fields?: TestWebhookParams): Promise<WebhookAttempt>;
 }

@@ -31,4 +31,14 @@ export class Calls extends Transport {
   removeTenant(name, fields) { return this._call("DELETE", `/v1/tenants/${encodeURIComponent(name)}`, fields); }
   setBounceMail(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/bounce-mail`, fields); }
   setQuotas(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/quotas`, fields); }
+  setSubjects(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/subjects`, fields); }
+  listWebhooks(fields) { return this._pages(`/v1/webhooks`, fields, "webhooks"); }
+  addWebhook(fields) { return this._call("POST", `/v1/webhooks`, fields); }
+  removeWebhook(name, fields) { return this._call("DELETE", `/v1/webhooks/${encodeURIComponent(name)}`, fields); }
+  changeWebhook(name, fields) { return this._call("PUT", `/v1/webhooks/${encodeURIComponent(name)}`, fields); }
+  listWebhookAttempts(name, fields) { return this._pages(`/v1/webhooks/${encodeURIComponent(name)}/attempts`, fields, "attempts"); }
+  setWebhookEnabled(name, fields) { return this._call("PUT", `/v1/webhooks/${encodeURIComponent(name)}/enabled`, fields); }
+  replayWebhook(name, fields) { return this._call("POST", `/v1/webhooks/${encodeURIComponent(name)}/replay`, fields); }
+  rotateWebhookSecret(name, fields) { return this._call("POST", `/v1/webhooks/${encodeURIComponent(name)}/rotate`, fields); }
+  testWebhook(name, fields) { return this._call("POST", `/v1/webhooks/${encodeURIComponent(name)}/test`, fields); }
 }

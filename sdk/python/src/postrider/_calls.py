@@ -120,3 +120,43 @@ class Calls(Transport):
     def set_quotas(self, tenant: str, **fields: Unpack[types.SetQuotasParams]) -> types.Tenant:
         """Sets the quotas of a tenant."""
         return self._call("PUT", f"/v1/tenants/{segment(tenant)}/quotas", fields)
+
+    def set_subjects(self, tenant: str, **fields: Unpack[types.SetSubjectsParams]) -> types.Tenant:
+        """Chooses whether new events have the subjects of messages."""
+        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/subjects", fields)
+
+    def list_webhooks(self, **fields: Unpack[types.ListWebhooksParams]) -> Iterator[types.Webhook]:
+        """Returns webhooks in pages, sorted by tenant and name."""
+        return self._pages("/v1/webhooks", fields, "webhooks")
+
+    def add_webhook(self, **fields: Unpack[types.AddWebhookRequest]) -> types.AddWebhookResponse:
+        """Adds a webhook, and returns its secret, which cannot be read again."""
+        return self._call("POST", "/v1/webhooks", fields)
+
+    def remove_webhook(self, name: str, **fields: Unpack[types.RemoveWebhookParams]) -> types.RemoveWebhookResponse:
+        """Removes a webhook and its waiting requests."""
+        return self._call("DELETE", f"/v1/webhooks/{segment(name)}", fields)
+
+    def change_webhook(self, name: str, **fields: Unpack[types.ChangeWebhookParams]) -> types.Webhook:
+        """Replaces all settings of a webhook."""
+        return self._call("PUT", f"/v1/webhooks/{segment(name)}", fields)
+
+    def list_webhook_attempts(self, name: str, **fields: Unpack[types.ListWebhookAttemptsParams]) -> Iterator[types.WebhookAttempt]:
+        """Returns the last 50 failed and the last 10 successful attempts of the last three days, the newest first."""
+        return self._pages(f"/v1/webhooks/{segment(name)}/attempts", fields, "attempts")
+
+    def set_webhook_enabled(self, name: str, **fields: Unpack[types.SetWebhookEnabledParams]) -> types.Webhook:
+        """Switches a webhook on or off."""
+        return self._call("PUT", f"/v1/webhooks/{segment(name)}/enabled", fields)
+
+    def replay_webhook(self, name: str, **fields: Unpack[types.ReplayWebhookParams]) -> types.ReplayWebhookResponse:
+        """Starts to send the events from a time until now again."""
+        return self._call("POST", f"/v1/webhooks/{segment(name)}/replay", fields)
+
+    def rotate_webhook_secret(self, name: str, **fields: Unpack[types.RotateWebhookSecretParams]) -> types.RotateWebhookSecretResponse:
+        """Creates a new secret, and returns it."""
+        return self._call("POST", f"/v1/webhooks/{segment(name)}/rotate", fields)
+
+    def test_webhook(self, name: str, **fields: Unpack[types.TestWebhookParams]) -> types.WebhookAttempt:
+        """Sends one request with the event `webhook.test` now, and returns its result."""
+        return self._call("POST", f"/v1/webhooks/{segment(name)}/test", fields)

@@ -27,6 +27,17 @@ AddTenantRequest = TypedDict("AddTenantRequest", {
     "without_bounce_mail": "bool",
 }, total=False)
 
+AddWebhookRequest = TypedDict("AddWebhookRequest", {
+    "name": "str",
+    "settings": "WebhookSettings | None",
+    "tenant": "str",
+}, total=False)
+
+AddWebhookResponse = TypedDict("AddWebhookResponse", {
+    "secret": "str",
+    "webhook": "Webhook | None",
+})
+
 # An API key: the bearer token of gRPC, and the password of SMTP submission.
 ApiKey = TypedDict("ApiKey", {
     "created_at": "str | None",
@@ -83,6 +94,11 @@ ChangeKeyParams = TypedDict("ChangeKeyParams", {
     "tenant": "str",
 }, total=False)
 
+ChangeWebhookParams = TypedDict("ChangeWebhookParams", {
+    "settings": "WebhookSettings | None",
+    "tenant": "str",
+}, total=False)
+
 # The class of a message.
 Class = Literal["transactional", "bulk"]
 
@@ -124,7 +140,7 @@ DnsRecord = TypedDict("DnsRecord", {
 
 DomainState = Literal["pending", "verified", "degraded"]
 
-# Something that happened to one job, or to a sending domain.
+# Something that happened to one job, to a sending domain or to a webhook.
 Event = TypedDict("Event", {
     "accepted_at": "str | None",
     "at_submission": "bool",
@@ -134,12 +150,14 @@ Event = TypedDict("Event", {
     "class": "Class | None",
     "detail": "str",
     "domain": "str",
+    "from_domain": "str",
     "hop": "Hop | None",
     "id": "str",
     "is_dead_address": "bool",
     "job_id": "str",
     "kind": "EventKind | None",
     "list": "str",
+    "message": "MessageSummary | None",
     "message_id": "str",
     "next_attempt_at": "str | None",
     "occurred_at": "str | None",
@@ -151,9 +169,10 @@ Event = TypedDict("Event", {
     "tags": "dict[str, str]",
     "tenant": "str",
     "traceparent": "str",
+    "webhook": "str",
 })
 
-EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "domain_verified", "domain_degraded"]
+EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "domain_verified", "domain_degraded", "webhook_disabled", "webhook_test"]
 
 ExplainMessageParams = TypedDict("ExplainMessageParams", {
     "tenant": "str",
@@ -264,6 +283,7 @@ JobStatus = TypedDict("JobStatus", {
     "state": "JobState | None",
 })
 
+# In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`.
 Limit = Literal["rate", "connections", "circuit_breaker", "provider", "no_worker", "suspended", "time"]
 
 ListDomainsParams = TypedDict("ListDomainsParams", {
@@ -312,6 +332,34 @@ ListTenantsResponse = TypedDict("ListTenantsResponse", {
     "tenants": "list[Tenant]",
 })
 
+ListWebhookAttemptsParams = TypedDict("ListWebhookAttemptsParams", {
+    "tenant": "str",
+}, total=False)
+
+ListWebhookAttemptsResponse = TypedDict("ListWebhookAttemptsResponse", {
+    "attempts": "list[WebhookAttempt]",
+})
+
+ListWebhooksParams = TypedDict("ListWebhooksParams", {
+    "tenant": "str",
+    "page_token": "str",
+    "page_size": "int",
+}, total=False)
+
+ListWebhooksResponse = TypedDict("ListWebhooksResponse", {
+    "next_page_token": "str",
+    "webhooks": "list[Webhook]",
+})
+
+# What was submitted, and by whom.
+MessageSummary = TypedDict("MessageSummary", {
+    "api_key": "str",
+    "from": "str",
+    "header_message_id": "str",
+    "size_bytes": "int",
+    "subject": "str",
+})
+
 # The quotas of a tenant. 0: no quota.
 Quotas = TypedDict("Quotas", {
     "max_message_bytes": "int",
@@ -356,6 +404,22 @@ RemoveTenantParams = TypedDict("RemoveTenantParams", {
 RemoveTenantResponse = TypedDict("RemoveTenantResponse", {
 })
 
+RemoveWebhookParams = TypedDict("RemoveWebhookParams", {
+    "tenant": "str",
+}, total=False)
+
+RemoveWebhookResponse = TypedDict("RemoveWebhookResponse", {
+})
+
+ReplayWebhookParams = TypedDict("ReplayWebhookParams", {
+    "since": "str | datetime | None",
+    "tenant": "str",
+}, total=False)
+
+ReplayWebhookResponse = TypedDict("ReplayWebhookResponse", {
+    "replay": "WebhookReplay | None",
+})
+
 # One reply of a receiving mail server (RFC 5321 section 4.2).
 Reply = TypedDict("Reply", {
     "code": "int",
@@ -369,6 +433,8 @@ ResumeRequest = TypedDict("ResumeRequest", {
 
 ResumeResponse = TypedDict("ResumeResponse", {
     "due": "int",
+    "estimated": "bool",
+    "still_suspended": "int",
     "suspension": "Suspension | None",
 })
 
@@ -386,8 +452,17 @@ RotateDkimParams = TypedDict("RotateDkimParams", {
     "tenant": "str",
 }, total=False)
 
+RotateWebhookSecretParams = TypedDict("RotateWebhookSecretParams", {
+    "tenant": "str",
+}, total=False)
+
+RotateWebhookSecretResponse = TypedDict("RotateWebhookSecretResponse", {
+    "previous_expires_at": "str | None",
+    "secret": "str",
+})
+
 # What an API key may do.
-Scope = Literal["send", "read", "domains", "keys"]
+Scope = Literal["send", "read", "domains", "keys", "webhooks"]
 
 # Selects mail.
 Selection = TypedDict("Selection", {
@@ -424,6 +499,15 @@ SetQuotasParams = TypedDict("SetQuotasParams", {
 SetReturnPathParams = TypedDict("SetReturnPathParams", {
     "label": "str",
     "revision": "int",
+    "tenant": "str",
+}, total=False)
+
+SetSubjectsParams = TypedDict("SetSubjectsParams", {
+    "without_subjects": "bool",
+}, total=False)
+
+SetWebhookEnabledParams = TypedDict("SetWebhookEnabledParams", {
+    "enabled": "bool",
     "tenant": "str",
 }, total=False)
 
@@ -554,12 +638,18 @@ Tenant = TypedDict("Tenant", {
     "quotas": "Quotas | None",
     "revision": "int",
     "without_bounce_mail": "bool",
+    "without_subjects": "bool",
 })
+
+TestWebhookParams = TypedDict("TestWebhookParams", {
+    "tenant": "str",
+}, total=False)
 
 TopOrder = Literal["waiting", "oldest", "sent", "deferred", "connections", "name"]
 
 TopResponse = TypedDict("TopResponse", {
     "as_of": "str | None",
+    "estimated": "bool",
     "more_rows": "int",
     "only_seen": "bool",
     "rows": "list[TopRow]",
@@ -597,6 +687,59 @@ WatchResponse = TypedDict("WatchResponse", {
     "cursor": "str",
     "event": "Event | None",
 })
+
+# An endpoint, and its state.
+Webhook = TypedDict("Webhook", {
+    "batch_size": "int",
+    "detail": "str",
+    "enabled_at": "str | None",
+    "format": "WebhookFormat | None",
+    "header_names": "list[str]",
+    "id": "str",
+    "kinds": "list[EventKind]",
+    "missed_since": "str | None",
+    "name": "str",
+    "replay": "WebhookReplay | None",
+    "settings_sha256": "str",
+    "since": "str | None",
+    "state": "WebhookState | None",
+    "tenant": "str",
+    "url": "str",
+    "waiting_requests": NotRequired["int | None"],
+})
+
+# One HTTP request to an endpoint, and its result.
+WebhookAttempt = TypedDict("WebhookAttempt", {
+    "detail": "str",
+    "duration_ms": "int",
+    "events": "int",
+    "request_id": "str",
+    "started_at": "str | None",
+    "status": "int",
+    "succeeded": "bool",
+})
+
+# The format of a request's body.
+WebhookFormat = Literal["standard", "ndjson", "listmonk"]
+
+# A time span whose events are sent again.
+WebhookReplay = TypedDict("WebhookReplay", {
+    "since": "str | None",
+    "until": "str | None",
+})
+
+# What is sent to an endpoint, and how.
+WebhookSettings = TypedDict("WebhookSettings", {
+    "batch_size": "int",
+    "format": "WebhookFormat | None",
+    "headers": "dict[str, str]",
+    "kinds": "list[EventKind]",
+    "secret": "str",
+    "url": "str",
+}, total=False)
+
+# Whether a webhook gets requests.
+WebhookState = Literal["active", "failing", "disabled"]
 
 WhySuppressedResponse = TypedDict("WhySuppressedResponse", {
     "soft_bounces": "list[SoftBounces]",
