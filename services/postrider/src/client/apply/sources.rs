@@ -129,7 +129,10 @@ impl WantedSources {
             };
             if api.set_source(asking).await?.into_inner().changed {
                 let exists = sources.iter().any(|known| known.name == name(wanted));
-                steps.push(SourceStep::SetSource(Change::of(exists), wanted.clone()));
+                steps.push(SourceStep::SetSource(
+                    Change::of(exists),
+                    wanted.clone().into(),
+                ));
             }
         }
         if let Some(wanted) = &self.warm_ups {
@@ -261,7 +264,7 @@ impl Change {
 /// One step.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum SourceStep {
-    SetSource(Change, SetSourceRequest),
+    SetSource(Change, Box<SetSourceRequest>),
     WarmUp(WarmUpStep),
     SetPool(Change, Pool),
     SetRules(Vec<PoolRule>),
@@ -312,7 +315,7 @@ impl SourceStep {
         let (mut api, revision) = (client.sources(), 0);
         match self {
             Self::WarmUp(step) => step.make(client).await,
-            Self::SetSource(_, request) => api.set_source(request).await.map(drop),
+            Self::SetSource(_, request) => api.set_source(*request).await.map(drop),
             Self::SetPool(_, pool) => {
                 let pool = Some(pool);
                 api.set_pool(SetPoolRequest { pool, revision })
