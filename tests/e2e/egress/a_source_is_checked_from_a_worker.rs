@@ -19,14 +19,14 @@ const SOURCES: [(&str, &str, [&str; 4]); 3] = [
     (
         "local",
         "127.0.0.2",
-        ["PASSED", "UNKNOWN", "UNKNOWN", "PASSED"],
+        ["passed", "unknown", "unknown", "passed"],
     ),
     (
         "named",
         "193.99.144.1",
-        ["FAILED", "PASSED", "PASSED", "PASSED"],
+        ["failed", "passed", "passed", "passed"],
     ),
-    ("wrong", "193.99.144.2", ["FAILED"; 4]),
+    ("wrong", "193.99.144.2", ["failed"; 4]),
 ];
 
 #[tokio::test]
@@ -50,8 +50,8 @@ async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
     cluster.shared_out(&["worker-1"], PATIENCE).await?;
     // DNS and the worker can miss their deadlines on a busy machine.
     for (source, _, results) in SOURCES {
-        let code = i32::from(results.contains(&"FAILED"));
-        let results = results.map(|result| format!("CHECK_RESULT_{result}"));
+        let code = i32::from(results.contains(&"failed"));
+        let results = results.map(str::to_owned);
         let expected = (Some(code), results.to_vec());
         eventually(
             &format!("{source} gives {expected:?}"),
