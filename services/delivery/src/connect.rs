@@ -47,7 +47,8 @@ pub(crate) struct Connector {
     pub(crate) options: Options,
     pub(crate) hosts: Hosts,
     pub(crate) files: Files,
-    pub(crate) waits: Waits,
+    /// Shared by the connectors of all sources.
+    pub(crate) waits: Arc<Waits>,
 }
 
 /// How many more addresses and sessions an attempt may try.

@@ -229,6 +229,7 @@ async fn assemble(
     metrics::observe(&metrics, &throttle, &duplicates);
     let sender = Arc::new(Sender {
         hosts: connector.hosts,
+        waits: connector.waits,
         throttle,
         limiter,
         screen: screen.clone(),

@@ -80,7 +80,7 @@ impl Sites {
 
     /// What the connections that are being opened wait for.
     pub(crate) fn waits(&self) -> &Waits {
-        &self.sender.connector.waits
+        &self.sender.waits
     }
 
     /// The window for jobs of all streams that stay for long.

@@ -132,7 +132,8 @@ impl Probe {
         Err((obstacle, detail))
     }
 
-    async fn greet(&self, route: &Route) -> Result<String, (Obstacle, String)> {
+    /// Like [`Self::greet_within`], without a time limit of its own.
+    pub(crate) async fn greet(&self, route: &Route) -> Result<String, (Obstacle, String)> {
         let transport = Transport {
             security: Security::Opportunistic,
             framing: Framing::Data,

@@ -85,7 +85,7 @@ pub(crate) fn connector(
         },
         hosts: Hosts::default(),
         files: Files::within(files),
-        waits: Waits::default(),
+        waits: Arc::new(Waits::default()),
     })
 }
 

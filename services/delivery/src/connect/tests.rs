@@ -63,7 +63,7 @@ fn connector(port: u16) -> Connector {
         options: Options::new("client.example".parse().unwrap(), tls_settings),
         hosts: Hosts::default(),
         files: Files::within(1024),
-        waits: Waits::default(),
+        waits: Arc::new(Waits::default()),
     }
 }
 

@@ -13,6 +13,7 @@ use verp::Keys;
 use super::outgoing::Hook;
 use super::refusal_warnings::RefusalWarnings;
 use crate::connect::hosts::Hosts;
+use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
 use crate::job::poison::PoisonGuard;
 use crate::job::screen::Screen;
@@ -26,6 +27,7 @@ use crate::settle::{CompletionSignal, Settler};
 /// The shared parts that sessions need to send mail. One per worker.
 pub(crate) struct Sender {
     pub(crate) hosts: Hosts,
+    pub(crate) waits: Arc<Waits>,
     pub(crate) throttle: Throttle,
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) blobs: Blobs,

@@ -70,6 +70,6 @@ impl Sources {
         if record.is_none() {
             result.address = text(probe.source(&route).await);
         }
-        probe.greet(&route).await
+        probe.greet(&route).await.map_err(|(_, detail)| detail)
     }
 }

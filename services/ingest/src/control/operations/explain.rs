@@ -226,11 +226,6 @@ impl Case<'_> {
     /// Describes what limits the mail to a provider, and the remedy.
     fn limited(&self, provider: &ProviderTraffic) -> (String, String) {
         let (name, detail) = (&provider.provider, &provider.detail);
-        let ending = |text: &str| match self.is_tenant || text.is_empty() {
-            true => ".".to_owned(),
-            false => format!(": {text}"),
-        };
-        let (failure, silence) = (ending(&provider.failure), ending(detail));
         let limit = match provider.limit() {
             Limit::CircuitBreaker => refusal(provider),
             Limit::Unspecified if has_failed_last(provider) => refusal(provider),
@@ -277,6 +272,29 @@ impl Case<'_> {
                 format!("Room under a cap: mail to {name} has reached {detail}."),
                 raise("rate"),
             ),
+            Limit::CircuitBreaker | Limit::Source | Limit::NoConnection | Limit::SilentServer | Limit::Provider => {
+                self.failing(provider, limit)
+            }
+            Limit::Unspecified if provider.waiting > 0 && provider.connections == 0 => (
+                format!("A connection to {name}. None is open yet."),
+                "Ask again in a few seconds.".to_owned(),
+            ),
+            Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time | Limit::SendingDomain => (
+                format!("Its turn: earlier mail for {name} is sent first."),
+                self.backlog_remedy().to_owned(),
+            ),
+        }
+    }
+
+    /// Describes why mail to a provider fails, and the remedy.
+    fn failing(&self, provider: &ProviderTraffic, limit: Limit) -> (String, String) {
+        let (name, detail) = (&provider.provider, &provider.detail);
+        let ending = |text: &str| match self.is_tenant || text.is_empty() {
+            true => ".".to_owned(),
+            false => format!(": {text}"),
+        };
+        let (failure, silence) = (ending(&provider.failure), ending(detail));
+        match limit {
             Limit::CircuitBreaker => (
                 format!("A connection to {name}. The last attempt failed{failure}"),
                 self.connection_remedy(),
@@ -297,19 +315,11 @@ impl Case<'_> {
                 format!("{name}, which accepts connections but is silent{silence}"),
                 SILENT_SERVER.to_owned(),
             ),
-            Limit::Provider => (
+            _ => (
                 format!("{name}, which is deferring mail{failure}"),
                 "Fix any problem that the reply names. If it is about the sending rate, see \
                  `postrider limit list`."
                     .to_owned(),
-            ),
-            Limit::Unspecified if provider.waiting > 0 && provider.connections == 0 => (
-                format!("A connection to {name}. None is open yet."),
-                "Ask again in a few seconds.".to_owned(),
-            ),
-            Limit::Unspecified | Limit::NoWorker | Limit::Suspended | Limit::Time | Limit::SendingDomain => (
-                format!("Its turn: earlier mail for {name} is sent first."),
-                self.backlog_remedy().to_owned(),
             ),
         }
     }
