@@ -9,5 +9,5 @@
 -- Reply the number of other slots
 redis.call('ZREM', KEYS[1], ARGV[1])
 local others = redis.call('ZCARD', KEYS[1])
-redis.call('SET', KEYS[1] .. '|refused', math.max(others, 1), 'PX', 1000)
+redis.call('SET', KEYS[1] .. '|refused', math.max(others, 1), 'PX', 3000)
 return others
