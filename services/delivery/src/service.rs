@@ -248,7 +248,6 @@ async fn assemble(
         idle: config.timeouts.idle,
         tasks: tasks.clone(),
     });
-    let sites = Sites::new(config, sender, tasks.clone());
     Ok(Arc::new(Intake {
         routing: connector.routing,
         sources,
@@ -256,7 +255,7 @@ async fn assemble(
         publisher,
         settler,
         judge,
-        sites,
+        sites: Sites::new(config, sender, tasks.clone()),
         duplicates,
         screen,
         clock,
