@@ -96,6 +96,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-1/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+0x90 0+40x60' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-2/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-2/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_source_up{job="PostriderSourceDown-0/postrider",source="mta-1"}', values: '1x5 0x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider",source="mta-1",provider="google",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider",tenant="acme",outcome="delivered"}', values: '0+10x150' }
@@ -108,6 +109,8 @@ tests:
       - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider",stream="EVENTS"}', values: '1x150' }
       - { series: 'postrider_throttle_local{job="PostriderLimitsNotShared-0/postrider",instance="a"}', values: '1x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderJobQuarantined-0/postrider",provider="other",class="bulk",outcome="quarantined"}', values: '0x60 1x90' }
+      - { series: 'postrider_webhooks_endpoints{job="PostriderWebhooksFail-0/postrider",state="failing"}', values: '1x150' }
+      - { series: 'postrider_webhooks_dropped_total{job="PostriderWebhooksFail-1/postrider",instance="a"}', values: '0+10x150' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderRestarts-0/postrider",service="delivery",instance="a"}', values: '1x150' }
     promql_expr_test:
@@ -132,6 +135,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceDown",job="PostriderSourceDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -139,6 +143,8 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCopiesMissing",job="PostriderCopiesMissing-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLimitsNotShared",job="PostriderLimitsNotShared-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderJobQuarantined",job="PostriderJobQuarantined-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
   - name: Scrape, each incident fires its alerts and no others
@@ -692,6 +698,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-1/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+0x90 0+40x60' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-2/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-2/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+10x150' }
+      - { series: 'postrider_delivery_source_up{job="PostriderSourceDown-0/postrider-delivery",source="mta-1"}', values: '1x5 0x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider-delivery",source="mta-1",provider="google",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider-delivery",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+10x150' }
@@ -704,6 +711,8 @@ tests:
       - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider-ingest",stream="EVENTS"}', values: '1x150' }
       - { series: 'postrider_throttle_local{job="PostriderLimitsNotShared-0/postrider-delivery",instance="a"}', values: '1x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderJobQuarantined-0/postrider-delivery",provider="other",class="bulk",outcome="quarantined"}', values: '0x60 1x90' }
+      - { series: 'postrider_webhooks_endpoints{job="PostriderWebhooksFail-0/postrider-delivery",state="failing"}', values: '1x150' }
+      - { series: 'postrider_webhooks_dropped_total{job="PostriderWebhooksFail-1/postrider-delivery",instance="a"}', values: '0+10x150' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider-delivery",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderRestarts-0/postrider-delivery",service="delivery",instance="a"}', values: '1x150' }
     promql_expr_test:
@@ -727,6 +736,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceDown",job="PostriderSourceDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -734,6 +744,8 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCopiesMissing",job="PostriderCopiesMissing-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLimitsNotShared",job="PostriderLimitsNotShared-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderJobQuarantined",job="PostriderJobQuarantined-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
   - name: Otlp, each incident fires its alerts and no others

@@ -166,6 +166,28 @@ type ChangeWebhookParams struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
+type CheckResult string
+
+const (
+	CheckResultPassed  CheckResult = "passed"
+	CheckResultFailed  CheckResult = "failed"
+	CheckResultUnknown CheckResult = "unknown"
+)
+
+type CheckSourceParams struct {
+	// The domain whose mail exchangers are dialled.
+	To string `json:"to,omitzero"`
+}
+
+type CheckSourceResponse struct {
+	// The address that mail leaves from.
+	Address string `json:"address,omitzero"`
+	// The name that the worker has sent in EHLO.
+	EHLOName string          `json:"ehlo_name,omitzero"`
+	Findings []SourceFinding `json:"findings,omitzero"`
+	Source   string          `json:"source,omitzero"`
+}
+
 // The class of a message.
 type Class string
 
@@ -307,6 +329,7 @@ const (
 	EventKindDomainDegraded  EventKind = "domain_degraded"
 	EventKindWebhookDisabled EventKind = "webhook_disabled"
 	EventKindWebhookTest     EventKind = "webhook_test"
+	EventKindWarmUpChanged   EventKind = "warm_up_changed"
 )
 
 type ExplainMessageParams struct {
@@ -358,6 +381,8 @@ type GetDomainParams struct {
 type GetMessageParams struct {
 	// The `next_page_token` of the previous answer.
 	PageToken string `json:"page_token,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
 }
 
 type GetQueueParams struct {
@@ -475,18 +500,80 @@ type JobStatus struct {
 	State         JobState  `json:"state,omitzero"`
 }
 
+// What is known about one source, or one sending domain, at a provider.
+type LearnedLimits struct {
+	Connections int `json:"connections,omitzero"`
+	// The last cut, and the reply that caused it.
+	CutAt                 time.Time `json:"cut_at,omitzero"`
+	MessagesPerConnection int       `json:"messages_per_connection,omitzero"`
+	// The learned values. 0: nothing was learned.
+	MessagesPerSecond float64 `json:"messages_per_second,omitzero"`
+	// Set while nothing is sent, except single messages that test whether the provider accepts mail again.
+	PausedUntil   time.Time `json:"paused_until,omitzero"`
+	Provider      string    `json:"provider,omitzero"`
+	Reply         string    `json:"reply,omitzero"`
+	SendingDomain string    `json:"sending_domain,omitzero"`
+	SentLastDay   int       `json:"sent_last_day,omitzero"`
+	// Attempts that count against caps.
+	SentLastHour int `json:"sent_last_hour,omitzero"`
+	// Either `source` is set, or `tenant` and `sending_domain`.
+	Source string `json:"source,omitzero"`
+	Tenant string `json:"tenant,omitzero"`
+}
+
 // In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`.
 type Limit string
 
 const (
-	LimitRate           Limit = "rate"
-	LimitConnections    Limit = "connections"
-	LimitCircuitBreaker Limit = "circuit_breaker"
-	LimitProvider       Limit = "provider"
-	LimitNoWorker       Limit = "no_worker"
-	LimitSuspended      Limit = "suspended"
-	LimitTime           Limit = "time"
+	LimitRate               Limit = "rate"
+	LimitConnections        Limit = "connections"
+	LimitCircuitBreaker     Limit = "circuit_breaker"
+	LimitProvider           Limit = "provider"
+	LimitNoWorker           Limit = "no_worker"
+	LimitSuspended          Limit = "suspended"
+	LimitTime               Limit = "time"
+	LimitNoConnection       Limit = "no_connection"
+	LimitSilentServer       Limit = "silent_server"
+	LimitSource             Limit = "source"
+	LimitLearnedRate        Limit = "learned_rate"
+	LimitLearnedConnections Limit = "learned_connections"
+	LimitPaused             Limit = "paused"
+	LimitCap                Limit = "cap"
+	LimitSendingDomain      Limit = "sending_domain"
+	LimitWarmUp             Limit = "warm_up"
 )
+
+type LimitOrigin string
+
+const (
+	LimitOriginSet        LimitOrigin = "set"
+	LimitOriginConfigured LimitOrigin = "configured"
+	LimitOriginPublished  LimitOrigin = "published"
+	LimitOriginKumomta    LimitOrigin = "kumomta"
+	LimitOriginGuess      LimitOrigin = "guess"
+)
+
+// What the operator has set.
+type LimitSettings struct {
+	// The ceiling for open connections.
+	Connections *int `json:"connections,omitzero"`
+	// Whether refusals change the limits.
+	Learning *bool `json:"learning,omitzero"`
+	// The ceiling for messages on one connection.
+	MessagesPerConnection *int `json:"messages_per_connection,omitzero"`
+	// The provider, with its name in `Operations.Top`, or "all".
+	Provider string `json:"provider,omitzero"`
+	// Ceilings for messages, at most one for each window: "50/s, 20000/h, 100000/d".
+	Rate *string `json:"rate,omitzero"`
+	// The rate at which learning starts: "10/s".
+	StartRate *string `json:"start_rate,omitzero"`
+}
+
+type LimitValue struct {
+	Origin LimitOrigin `json:"origin,omitzero"`
+	// "50/s", or a number.
+	Value string `json:"value,omitzero"`
+}
 
 type ListDomainsParams struct {
 	// Empty: all tenants that the key has access to.
@@ -518,6 +605,33 @@ type ListKeysResponse struct {
 	NextPageToken string `json:"next_page_token,omitzero"`
 }
 
+type ListLimitsParams struct {
+	// Only this provider.
+	Provider string `json:"provider,omitzero"`
+}
+
+type ListLimitsResponse struct {
+	// What was learned or counted, the latest cut first: up to 1,000 entries.
+	Learned []LearnedLimits `json:"learned,omitzero"`
+	// How many entries are not in `learned`.
+	MoreLearned int `json:"more_learned,omitzero"`
+	// The limits of each provider that has values of its own, and of "all" others.
+	Providers []ProviderLimits `json:"providers,omitzero"`
+	// What was set with `SetLimits`.
+	Settings []LimitSettings `json:"settings,omitzero"`
+}
+
+type ListPoolsResponse struct {
+	Pools []Pool `json:"pools,omitzero"`
+	// Grows with every change of a source, a pool or a rule.
+	Revision uint64     `json:"revision,omitzero"`
+	Rules    []PoolRule `json:"rules,omitzero"`
+}
+
+type ListSourcesResponse struct {
+	Sources []Source `json:"sources,omitzero"`
+}
+
 type ListSuppressionsParams struct {
 	// Empty: all tenants that the key has access to.
 	Tenant string `json:"tenant,omitzero"`
@@ -546,6 +660,10 @@ type ListTenantsResponse struct {
 	// Empty on the last page.
 	NextPageToken string   `json:"next_page_token,omitzero"`
 	Tenants       []Tenant `json:"tenants,omitzero"`
+}
+
+type ListWarmUpsResponse struct {
+	WarmUps []WarmUp `json:"warm_ups,omitzero"`
 }
 
 type ListWebhookAttemptsParams struct {
@@ -586,6 +704,57 @@ type MessageSummary struct {
 	Subject string `json:"subject,omitzero"`
 }
 
+// Sources that are used together.
+type Pool struct {
+	// The source for messages that are not delivered in time, usually a relay.
+	Fallback string `json:"fallback,omitzero"`
+	// How long after its acceptance, or its `send_at`, a message goes to the fallback.
+	FallbackAfter Duration `json:"fallback_after,omitzero"`
+	// 1 to 63 of a-z, 0-9 and "-".
+	Name string `json:"name,omitzero"`
+	// 1 to 256.
+	Sources []PoolMember `json:"sources,omitzero"`
+	// The tenants whose messages may name this pool.
+	Tenants []string `json:"tenants,omitzero"`
+}
+
+type PoolMember struct {
+	// The name of a source, or "default".
+	Source string `json:"source,omitzero"`
+	// The source's share of the mail, relative to the others: 1 to 1,000.
+	Weight int `json:"weight,omitzero"`
+}
+
+// Chooses the pool for mail that matches all fields that are set.
+type PoolRule struct {
+	// CLASS_UNSPECIFIED matches both classes.
+	Class Class `json:"class,omitzero"`
+	// The recipient's domain.
+	Domain string `json:"domain,omitzero"`
+	// The name of a pool, or of a single source.
+	Pool string `json:"pool,omitzero"`
+	// The provider of the recipient's mailbox, with its name in `Operations.Top`.
+	Provider string `json:"provider,omitzero"`
+	// The domain in From.
+	SenderDomain string `json:"sender_domain,omitzero"`
+	Tenant       string `json:"tenant,omitzero"`
+}
+
+// The limits of a provider before learning.
+type ProviderLimits struct {
+	Connections           *LimitValue `json:"connections,omitzero"`
+	Learning              bool        `json:"learning,omitzero"`
+	MessagesPerConnection *LimitValue `json:"messages_per_connection,omitzero"`
+	PerDay                *LimitValue `json:"per_day,omitzero"`
+	PerHour               *LimitValue `json:"per_hour,omitzero"`
+	Provider              string      `json:"provider,omitzero"`
+	// Ceilings.
+	Rate             *LimitValue `json:"rate,omitzero"`
+	StartConnections *LimitValue `json:"start_connections,omitzero"`
+	// Where learning starts.
+	StartRate *LimitValue `json:"start_rate,omitzero"`
+}
+
 // The quotas of a tenant. 0: no quota.
 type Quotas struct {
 	// The maximum size of one message, as it is sent.
@@ -622,6 +791,14 @@ type RefusedAddress struct {
 	Problem string `json:"problem,omitzero"`
 }
 
+type RelayTLS string
+
+const (
+	RelayTLSStarttls      RelayTLS = "starttls"
+	RelayTLSImplicit      RelayTLS = "implicit"
+	RelayTLSOpportunistic RelayTLS = "opportunistic"
+)
+
 type RemoveDomainParams struct {
 	// Optional if only one tenant has the domain.
 	Tenant string `json:"tenant,omitzero"`
@@ -630,6 +807,12 @@ type RemoveDomainParams struct {
 }
 
 type RemoveDomainResponse struct{}
+
+type RemoveLimitsResponse struct{}
+
+type RemovePoolResponse struct{}
+
+type RemoveSourceResponse struct{}
 
 type RemoveSuppressionParams struct {
 	// Needed with the admin key, unless `all_tenants` is set.
@@ -699,6 +882,15 @@ type ResumeResponse struct {
 	StillSuspended uint64 `json:"still_suspended,omitzero"`
 	// The suspension that has ended.
 	Suspension *Suspension `json:"suspension,omitzero"`
+}
+
+type RetryRequest struct {
+	Selection *Selection `json:"selection,omitzero"`
+}
+
+type RetryResponse struct {
+	// The number of messages that are now due.
+	Due uint64 `json:"due,omitzero"`
 }
 
 type RevokeKeyParams struct {
@@ -780,6 +972,28 @@ type SetBounceMailParams struct {
 	WithoutBounceMail bool   `json:"without_bounce_mail,omitzero"`
 }
 
+type SetLimitsRequest struct {
+	Settings *LimitSettings `json:"settings,omitzero"`
+	// Only check the settings, and change nothing.
+	ValidateOnly bool `json:"validate_only,omitzero"`
+}
+
+type SetPoolRequest struct {
+	Pool *Pool `json:"pool,omitzero"`
+	// The `revision` of `ListPools` that the change is based on. 0 skips the check.
+	Revision uint64 `json:"revision,omitzero"`
+}
+
+type SetPoolRulesRequest struct {
+	// The `revision` of `ListPools` that the change is based on. 0 skips the check.
+	Revision uint64     `json:"revision,omitzero"`
+	Rules    []PoolRule `json:"rules,omitzero"`
+}
+
+type SetPoolRulesResponse struct {
+	Rules []PoolRule `json:"rules,omitzero"`
+}
+
 type SetQuotasParams struct {
 	// All quotas: a value of 0 removes the quota.
 	Quotas *Quotas `json:"quotas,omitzero"`
@@ -796,8 +1010,29 @@ type SetReturnPathParams struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
+type SetSourceRequest struct {
+	// The password for `source.username`, at most 1,024 bytes (255 for a proxy).
+	Password string  `json:"password,omitzero"`
+	Source   *Source `json:"source,omitzero"`
+	// Check the request and report `changed`, but store nothing.
+	ValidateOnly bool `json:"validate_only,omitzero"`
+}
+
+type SetSourceResponse struct {
+	// Whether the source is new, or differs from the stored one in a field or in its password.
+	Changed bool    `json:"changed,omitzero"`
+	Source  *Source `json:"source,omitzero"`
+}
+
 type SetSubjectsParams struct {
 	WithoutSubjects bool `json:"without_subjects,omitzero"`
+}
+
+type SetWarmUpParams struct {
+	// The stage at which each provider begins.
+	FirstStage int `json:"first_stage,omitzero"`
+	// The daily caps: 1 to 100 numbers from 10, none lower than the one before.
+	Schedule []int `json:"schedule,omitzero"`
 }
 
 type SetWebhookEnabledParams struct {
@@ -825,6 +1060,50 @@ type SoftBounces struct {
 	RecipientKey []byte    `json:"recipient_key,omitzero"`
 	Tenant       string    `json:"tenant,omitzero"`
 }
+
+// A way out for mail: a local address (`address`), a SOCKS5 proxy (`proxy`) or a relay (`relay`).
+type Source struct {
+	// The IPv4 or IPv6 address that mail leaves from.
+	Address string `json:"address,omitzero"`
+	// The name in EHLO: the reverse DNS name of the address.
+	EHLOName string `json:"ehlo_name,omitzero"`
+	// 1 to 63 of a-z, 0-9 and "-".
+	Name string `json:"name,omitzero"`
+	// Output only.
+	Outage *SourceOutage `json:"outage,omitzero"`
+	// A SOCKS5 proxy, as "host:port".
+	Proxy string `json:"proxy,omitzero"`
+	// An SMTP server that takes mail for all domains, as "host:port".
+	Relay string `json:"relay,omitzero"`
+	// How the connection to the relay is encrypted.
+	TLS RelayTLS `json:"tls,omitzero"`
+	// The user name for the proxy or the relay.
+	Username string `json:"username,omitzero"`
+	// Output only.
+	WarmUp *WarmUp `json:"warm_up,omitzero"`
+}
+
+// The result of one check of a source.
+type SourceFinding struct {
+	// What was checked: "port 25", "reverse dns", "ehlo name", "spf", "address" or "relay".
+	Check string `json:"check,omitzero"`
+	// What was found, for people.
+	Found string `json:"found,omitzero"`
+	// What to do about it.
+	Remedy string      `json:"remedy,omitzero"`
+	Result CheckResult `json:"result,omitzero"`
+}
+
+// Why a source does not work.
+type SourceOutage struct {
+	// When a worker last confirmed it.
+	CheckedAt time.Time `json:"checked_at,omitzero"`
+	// The error: "login refused: 535 5.7.8 Authentication failed".
+	Problem string    `json:"problem,omitzero"`
+	Since   time.Time `json:"since,omitzero"`
+}
+
+type StopWarmUpResponse struct{}
 
 type SubmitBatchRequest struct {
 	// 1 to 500.
@@ -870,6 +1149,8 @@ type SubmitRequest struct {
 	LifetimeSeconds int `json:"lifetime_seconds,omitzero"`
 	// The mailing list of the message.
 	List string `json:"list,omitzero"`
+	// The IP pool to send from.
+	Pool string `json:"pool,omitzero"`
 	// A complete RFC 5322 message: the header section (at most 1 MiB) and the body.
 	Raw []byte `json:"raw,omitzero"`
 	// The recipients (RFC 5321 RCPT TO), 1 to 1,000 addresses: "ann@example.com".
@@ -1037,7 +1318,9 @@ type TopResponse struct {
 	// How many rows `limit` removed.
 	MoreRows int `json:"more_rows,omitzero"`
 	// Always false: `waiting` counts all mail.
-	OnlySeen bool     `json:"only_seen,omitzero"`
+	OnlySeen bool `json:"only_seen,omitzero"`
+	// Problems of the whole installation, each as a sentence: Redis does not answer, or the queue is full.
+	Problems []string `json:"problems,omitzero"`
 	Rows     []TopRow `json:"rows,omitzero"`
 	// Workers that are alive but did not answer in time.
 	SilentWorkers int `json:"silent_workers,omitzero"`
@@ -1050,6 +1333,8 @@ type TopResponse struct {
 }
 
 type TopRow struct {
+	// Messages that were refused permanently in the last minute.
+	Bounced uint64 `json:"bounced,omitzero"`
 	// Open connections.
 	Connections int `json:"connections,omitzero"`
 	// Attempts that failed temporarily in the last minute.
@@ -1075,6 +1360,39 @@ type VerifyDomainParams struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
+// The warm-up of one source.
+type WarmUp struct {
+	// The stage at which each provider begins, from 1.
+	FirstStage int `json:"first_stage,omitzero"`
+	// The providers that have had mail from the source, sorted by name.
+	Providers []WarmUpProgress `json:"providers,omitzero"`
+	// The messages a day to each provider, for each stage.
+	Schedule []int  `json:"schedule,omitzero"`
+	Source   string `json:"source,omitzero"`
+}
+
+// The warm-up of one source at one provider. "Today" is the day in UTC.
+type WarmUpProgress struct {
+	// Today's refusals because of the sender's reputation.
+	Blocks uint64 `json:"blocks,omitzero"`
+	// Complaints that have arrived today.
+	Complaints uint64 `json:"complaints,omitzero"`
+	// The messages that it may send in a day. 0 if it is warm: then there is no cap, and nothing is counted.
+	DailyCap int `json:"daily_cap,omitzero"`
+	// Today's bounces of addresses that do not exist.
+	DeadAddresses uint64 `json:"dead_addresses,omitzero"`
+	// Messages that the provider has accepted today.
+	Delivered uint64 `json:"delivered,omitzero"`
+	// The last decision, for people: "stepped back because of complaints".
+	LastStep string `json:"last_step,omitzero"`
+	// The provider's name.
+	Provider string `json:"provider,omitzero"`
+	// Attempts that it has refused today, for any reason.
+	Refused uint64 `json:"refused,omitzero"`
+	// The stage, from 1.
+	Stage int `json:"stage,omitzero"`
+}
+
 type WatchEventsParams struct {
 	// Only events of this message or job.
 	ID string `json:"id,omitzero"`
@@ -1086,6 +1404,8 @@ type WatchEventsParams struct {
 	Since time.Time `json:"since,omitzero"`
 	// Whether the call ends after the events that were recorded before it.
 	UntilNow bool `json:"until_now,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
 }
 
 type WatchResponse struct {
@@ -1243,9 +1563,29 @@ func (c *Client) ChangeKey(ctx context.Context, name string, fields ChangeKeyPar
 	return call[APIKey](ctx, c, "PUT", "/v1/keys/"+url.PathEscape(name), fields)
 }
 
+// ListLimits returns the limits in force with the origin of each value, and what was learned from refusals.
+func (c *Client) ListLimits(ctx context.Context, fields ListLimitsParams) (*ListLimitsResponse, error) {
+	return call[ListLimitsResponse](ctx, c, "GET", "/v1/limits", fields)
+}
+
+// SetLimits replaces the settings of a provider.
+func (c *Client) SetLimits(ctx context.Context, fields SetLimitsRequest) (*LimitSettings, error) {
+	return call[LimitSettings](ctx, c, "POST", "/v1/limits", fields)
+}
+
+// RemoveLimits removes the settings of a provider, so that the configuration and the defaults apply again.
+func (c *Client) RemoveLimits(ctx context.Context, provider string) (*RemoveLimitsResponse, error) {
+	return call[RemoveLimitsResponse](ctx, c, "DELETE", "/v1/limits/"+url.PathEscape(provider), struct{}{})
+}
+
 // CancelMessages cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet.
 func (c *Client) CancelMessages(ctx context.Context, fields CancelSelectedRequest) (*CancelSelectedResponse, error) {
 	return call[CancelSelectedResponse](ctx, c, "POST", "/v1/messages/cancel", fields)
+}
+
+// RetryMessages makes the selected mail due now, if it is deferred or was put off because its provider is slow.
+func (c *Client) RetryMessages(ctx context.Context, fields RetryRequest) (*RetryResponse, error) {
+	return call[RetryResponse](ctx, c, "POST", "/v1/messages/retry", fields)
 }
 
 // GetMessage returns a message with all its recipients, or one recipient's job, by its id.
@@ -1263,9 +1603,49 @@ func (c *Client) ExplainMessage(ctx context.Context, id string, fields ExplainMe
 	return call[ExplainResponse](ctx, c, "GET", "/v1/messages/"+url.PathEscape(id)+"/explain", fields)
 }
 
+// SetPoolRules replaces all rules.
+func (c *Client) SetPoolRules(ctx context.Context, fields SetPoolRulesRequest) (*SetPoolRulesResponse, error) {
+	return call[SetPoolRulesResponse](ctx, c, "PUT", "/v1/pool-rules", fields)
+}
+
+// ListPools returns all pools, sorted by name, and the rules in their order.
+func (c *Client) ListPools(ctx context.Context) (*ListPoolsResponse, error) {
+	return call[ListPoolsResponse](ctx, c, "GET", "/v1/pools", struct{}{})
+}
+
+// SetPool adds a pool, or replaces the one with this name.
+func (c *Client) SetPool(ctx context.Context, fields SetPoolRequest) (*Pool, error) {
+	return call[Pool](ctx, c, "POST", "/v1/pools", fields)
+}
+
+// RemovePool removes a pool.
+func (c *Client) RemovePool(ctx context.Context, name string) (*RemovePoolResponse, error) {
+	return call[RemovePoolResponse](ctx, c, "DELETE", "/v1/pools/"+url.PathEscape(name), struct{}{})
+}
+
 // GetQueue returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant.
 func (c *Client) GetQueue(ctx context.Context, fields GetQueueParams) (*TopResponse, error) {
 	return call[TopResponse](ctx, c, "GET", "/v1/queue", fields)
+}
+
+// ListSources returns all sources, sorted by name.
+func (c *Client) ListSources(ctx context.Context) iter.Seq2[Source, error] {
+	return pages[Source](ctx, c, "/v1/sources", struct{}{}, "sources")
+}
+
+// SetSource adds a source, or replaces the one with this name.
+func (c *Client) SetSource(ctx context.Context, fields SetSourceRequest) (*SetSourceResponse, error) {
+	return call[SetSourceResponse](ctx, c, "POST", "/v1/sources", fields)
+}
+
+// RemoveSource removes a source, and its warm-up.
+func (c *Client) RemoveSource(ctx context.Context, name string) (*RemoveSourceResponse, error) {
+	return call[RemoveSourceResponse](ctx, c, "DELETE", "/v1/sources/"+url.PathEscape(name), struct{}{})
+}
+
+// CheckSource checks what receivers check: the reverse DNS name, the EHLO name and SPF.
+func (c *Client) CheckSource(ctx context.Context, name string, fields CheckSourceParams) (*CheckSourceResponse, error) {
+	return call[CheckSourceResponse](ctx, c, "POST", "/v1/sources/"+url.PathEscape(name)+"/check", fields)
 }
 
 // ListSuppressions returns the current suppressions in pages, in no particular order.
@@ -1336,6 +1716,21 @@ func (c *Client) SetQuotas(ctx context.Context, tenant string, fields SetQuotasP
 // SetSubjects chooses whether new events have the subjects of messages.
 func (c *Client) SetSubjects(ctx context.Context, tenant string, fields SetSubjectsParams) (*Tenant, error) {
 	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/subjects", fields)
+}
+
+// ListWarmUps returns all warm-ups with their progress, sorted by source.
+func (c *Client) ListWarmUps(ctx context.Context) iter.Seq2[WarmUp, error] {
+	return pages[WarmUp](ctx, c, "/v1/warm-ups", struct{}{}, "warm_ups")
+}
+
+// StopWarmUp ends the warm-up of a source, and forgets its progress.
+func (c *Client) StopWarmUp(ctx context.Context, source string) (*StopWarmUpResponse, error) {
+	return call[StopWarmUpResponse](ctx, c, "DELETE", "/v1/warm-ups/"+url.PathEscape(source), struct{}{})
+}
+
+// SetWarmUp starts the warm-up of a source, or changes it.
+func (c *Client) SetWarmUp(ctx context.Context, source string, fields SetWarmUpParams) (*WarmUp, error) {
+	return call[WarmUp](ctx, c, "PUT", "/v1/warm-ups/"+url.PathEscape(source), fields)
 }
 
 // ListWebhooks returns webhooks in pages, sorted by tenant and name.

@@ -125,6 +125,22 @@ export interface ChangeWebhookParams {
   tenant?: string;
 }
 
+export type CheckResult = "passed" | "failed" | "unknown";
+
+export interface CheckSourceParams {
+  /** The domain whose mail exchangers are dialled. */
+  to?: string;
+}
+
+export interface CheckSourceResponse {
+  /** The address that mail leaves from. */
+  address: string;
+  /** The name that the worker has sent in EHLO. */
+  ehlo_name: string;
+  findings: Array<SourceFinding>;
+  source: string;
+}
+
 /** The class of a message. */
 export type Class = "transactional" | "bulk";
 
@@ -233,7 +249,7 @@ export interface Event {
   webhook: string;
 }
 
-export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "domain_verified" | "domain_degraded" | "webhook_disabled" | "webhook_test";
+export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "domain_verified" | "domain_degraded" | "webhook_disabled" | "webhook_test" | "warm_up_changed";
 
 export interface ExplainMessageParams {
   /** The tenant of the message. */
@@ -284,6 +300,8 @@ export interface GetDomainParams {
 export interface GetMessageParams {
   /** The `next_page_token` of the previous answer. */
   page_token?: string;
+  /** The tenant. */
+  tenant?: string;
 }
 
 export interface GetQueueParams {
@@ -384,8 +402,53 @@ export interface JobStatus {
   state: JobState | null;
 }
 
+/** What is known about one source, or one sending domain, at a provider. */
+export interface LearnedLimits {
+  connections: number;
+  /** The last cut, and the reply that caused it. */
+  cut_at: string | null;
+  messages_per_connection: number;
+  /** The learned values. 0: nothing was learned. */
+  messages_per_second: number;
+  /** Set while nothing is sent, except single messages that test whether the provider accepts mail again. */
+  paused_until: string | null;
+  provider: string;
+  reply: string;
+  sending_domain: string;
+  sent_last_day: number;
+  /** Attempts that count against caps. */
+  sent_last_hour: number;
+  /** Either `source` is set, or `tenant` and `sending_domain`. */
+  source: string;
+  tenant: string;
+}
+
 /** In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`. */
-export type Limit = "rate" | "connections" | "circuit_breaker" | "provider" | "no_worker" | "suspended" | "time";
+export type Limit = "rate" | "connections" | "circuit_breaker" | "provider" | "no_worker" | "suspended" | "time" | "no_connection" | "silent_server" | "source" | "learned_rate" | "learned_connections" | "paused" | "cap" | "sending_domain" | "warm_up";
+
+export type LimitOrigin = "set" | "configured" | "published" | "kumomta" | "guess";
+
+/** What the operator has set. */
+export interface LimitSettings {
+  /** The ceiling for open connections. */
+  connections?: number | null;
+  /** Whether refusals change the limits. */
+  learning?: boolean | null;
+  /** The ceiling for messages on one connection. */
+  messages_per_connection?: number | null;
+  /** The provider, with its name in `Operations.Top`, or "all". */
+  provider?: string;
+  /** Ceilings for messages, at most one for each window: "50/s, 20000/h, 100000/d". */
+  rate?: string | null;
+  /** The rate at which learning starts: "10/s". */
+  start_rate?: string | null;
+}
+
+export interface LimitValue {
+  origin: LimitOrigin | null;
+  /** "50/s", or a number. */
+  value: string;
+}
 
 export interface ListDomainsParams {
   /** Empty: all tenants that the key has access to. */
@@ -417,6 +480,33 @@ export interface ListKeysResponse {
   next_page_token: string;
 }
 
+export interface ListLimitsParams {
+  /** Only this provider. */
+  provider?: string;
+}
+
+export interface ListLimitsResponse {
+  /** What was learned or counted, the latest cut first: up to 1,000 entries. */
+  learned: Array<LearnedLimits>;
+  /** How many entries are not in `learned`. */
+  more_learned: number;
+  /** The limits of each provider that has values of its own, and of "all" others. */
+  providers: Array<ProviderLimits>;
+  /** What was set with `SetLimits`. */
+  settings: Array<LimitSettings>;
+}
+
+export interface ListPoolsResponse {
+  pools: Array<Pool>;
+  /** Grows with every change of a source, a pool or a rule. */
+  revision: number;
+  rules: Array<PoolRule>;
+}
+
+export interface ListSourcesResponse {
+  sources: Array<Source>;
+}
+
 export interface ListSuppressionsParams {
   /** Empty: all tenants that the key has access to. */
   tenant?: string;
@@ -445,6 +535,10 @@ export interface ListTenantsResponse {
   /** Empty on the last page. */
   next_page_token: string;
   tenants: Array<Tenant>;
+}
+
+export interface ListWarmUpsResponse {
+  warm_ups: Array<WarmUp>;
 }
 
 export interface ListWebhookAttemptsParams {
@@ -485,6 +579,57 @@ export interface MessageSummary {
   subject: string;
 }
 
+/** Sources that are used together. */
+export interface Pool {
+  /** The source for messages that are not delivered in time, usually a relay. */
+  fallback?: string;
+  /** How long after its acceptance, or its `send_at`, a message goes to the fallback. */
+  fallback_after?: string | null;
+  /** 1 to 63 of a-z, 0-9 and "-". */
+  name?: string;
+  /** 1 to 256. */
+  sources?: Array<PoolMember>;
+  /** The tenants whose messages may name this pool. */
+  tenants?: Array<string>;
+}
+
+export interface PoolMember {
+  /** The name of a source, or "default". */
+  source?: string;
+  /** The source's share of the mail, relative to the others: 1 to 1,000. */
+  weight?: number;
+}
+
+/** Chooses the pool for mail that matches all fields that are set. */
+export interface PoolRule {
+  /** CLASS_UNSPECIFIED matches both classes. */
+  class?: Class | null;
+  /** The recipient's domain. */
+  domain?: string;
+  /** The name of a pool, or of a single source. */
+  pool?: string;
+  /** The provider of the recipient's mailbox, with its name in `Operations.Top`. */
+  provider?: string;
+  /** The domain in From. */
+  sender_domain?: string;
+  tenant?: string;
+}
+
+/** The limits of a provider before learning. */
+export interface ProviderLimits {
+  connections: LimitValue | null;
+  learning: boolean;
+  messages_per_connection: LimitValue | null;
+  per_day: LimitValue | null;
+  per_hour: LimitValue | null;
+  provider: string;
+  /** Ceilings. */
+  rate: LimitValue | null;
+  start_connections: LimitValue | null;
+  /** Where learning starts. */
+  start_rate: LimitValue | null;
+}
+
 /** The quotas of a tenant. 0: no quota. */
 export interface Quotas {
   /** The maximum size of one message, as it is sent. */
@@ -506,6 +651,8 @@ export interface RefusedAddress {
   problem: string;
 }
 
+export type RelayTls = "starttls" | "implicit" | "opportunistic";
+
 export interface RemoveDomainParams {
   /** Optional if only one tenant has the domain. */
   tenant?: string;
@@ -514,6 +661,15 @@ export interface RemoveDomainParams {
 }
 
 export interface RemoveDomainResponse {
+}
+
+export interface RemoveLimitsResponse {
+}
+
+export interface RemovePoolResponse {
+}
+
+export interface RemoveSourceResponse {
 }
 
 export interface RemoveSuppressionParams {
@@ -588,6 +744,15 @@ export interface ResumeResponse {
   suspension: Suspension | null;
 }
 
+export interface RetryRequest {
+  selection?: Selection | null;
+}
+
+export interface RetryResponse {
+  /** The number of messages that are now due. */
+  due: number;
+}
+
 export interface RevokeKeyParams {
   /** The tenant. */
   tenant?: string;
@@ -660,6 +825,28 @@ export interface SetBounceMailParams {
   without_bounce_mail?: boolean;
 }
 
+export interface SetLimitsRequest {
+  settings?: LimitSettings | null;
+  /** Only check the settings, and change nothing. */
+  validate_only?: boolean;
+}
+
+export interface SetPoolRequest {
+  pool?: Pool | null;
+  /** The `revision` of `ListPools` that the change is based on. 0 skips the check. */
+  revision?: number;
+}
+
+export interface SetPoolRulesRequest {
+  /** The `revision` of `ListPools` that the change is based on. 0 skips the check. */
+  revision?: number;
+  rules?: Array<PoolRule>;
+}
+
+export interface SetPoolRulesResponse {
+  rules: Array<PoolRule>;
+}
+
 export interface SetQuotasParams {
   /** All quotas: a value of 0 removes the quota. */
   quotas?: Quotas | null;
@@ -676,8 +863,29 @@ export interface SetReturnPathParams {
   tenant?: string;
 }
 
+export interface SetSourceRequest {
+  /** The password for `source.username`, at most 1,024 bytes (255 for a proxy). */
+  password?: string;
+  source?: Source | null;
+  /** Check the request and report `changed`, but store nothing. */
+  validate_only?: boolean;
+}
+
+export interface SetSourceResponse {
+  /** Whether the source is new, or differs from the stored one in a field or in its password. */
+  changed: boolean;
+  source: Source | null;
+}
+
 export interface SetSubjectsParams {
   without_subjects?: boolean;
+}
+
+export interface SetWarmUpParams {
+  /** The stage at which each provider begins. */
+  first_stage?: number;
+  /** The daily caps: 1 to 100 numbers from 10, none lower than the one before. */
+  schedule?: Array<number>;
 }
 
 export interface SetWebhookEnabledParams {
@@ -704,6 +912,51 @@ export interface SoftBounces {
   delivered_at: string | null;
   recipient_key: string;
   tenant: string;
+}
+
+/** A way out for mail: a local address (`address`), a SOCKS5 proxy (`proxy`) or a relay (`relay`). */
+export interface Source {
+  /** The IPv4 or IPv6 address that mail leaves from. */
+  address?: string;
+  /** The name in EHLO: the reverse DNS name of the address. */
+  ehlo_name?: string;
+  /** 1 to 63 of a-z, 0-9 and "-". */
+  name?: string;
+  /** Output only. */
+  outage?: SourceOutage | null;
+  /** A SOCKS5 proxy, as "host:port". */
+  proxy?: string;
+  /** An SMTP server that takes mail for all domains, as "host:port". */
+  relay?: string;
+  /** How the connection to the relay is encrypted. */
+  tls?: RelayTls | null;
+  /** The user name for the proxy or the relay. */
+  username?: string;
+  /** Output only. */
+  warm_up?: WarmUp | null;
+}
+
+/** The result of one check of a source. */
+export interface SourceFinding {
+  /** What was checked: "port 25", "reverse dns", "ehlo name", "spf", "address" or "relay". */
+  check: string;
+  /** What was found, for people. */
+  found: string;
+  /** What to do about it. */
+  remedy: string;
+  result: CheckResult | null;
+}
+
+/** Why a source does not work. */
+export interface SourceOutage {
+  /** When a worker last confirmed it. */
+  checked_at?: string | Date | null;
+  /** The error: "login refused: 535 5.7.8 Authentication failed". */
+  problem?: string;
+  since?: string | Date | null;
+}
+
+export interface StopWarmUpResponse {
 }
 
 export interface SubmitBatchRequest {
@@ -750,6 +1003,8 @@ export interface SubmitRequest {
   lifetime_seconds?: number;
   /** The mailing list of the message. */
   list?: string;
+  /** The IP pool to send from. */
+  pool?: string;
   /** A complete RFC 5322 message: the header section (at most 1 MiB) and the body. */
   raw?: string | Uint8Array;
   /** The recipients (RFC 5321 RCPT TO), 1 to 1,000 addresses: "ann@example.com". */
@@ -889,6 +1144,8 @@ export interface TopResponse {
   more_rows: number;
   /** Always false: `waiting` counts all mail. */
   only_seen: boolean;
+  /** Problems of the whole installation, each as a sentence: Redis does not answer, or the queue is full. */
+  problems: Array<string>;
   rows: Array<TopRow>;
   /** Workers that are alive but did not answer in time. */
   silent_workers: number;
@@ -901,6 +1158,8 @@ export interface TopResponse {
 }
 
 export interface TopRow {
+  /** Messages that were refused permanently in the last minute. */
+  bounced: number;
   /** Open connections. */
   connections: number;
   /** Attempts that failed temporarily in the last minute. */
@@ -926,6 +1185,39 @@ export interface VerifyDomainParams {
   tenant?: string;
 }
 
+/** The warm-up of one source. */
+export interface WarmUp {
+  /** The stage at which each provider begins, from 1. */
+  first_stage?: number;
+  /** The providers that have had mail from the source, sorted by name. */
+  providers?: Array<WarmUpProgress>;
+  /** The messages a day to each provider, for each stage. */
+  schedule?: Array<number>;
+  source?: string;
+}
+
+/** The warm-up of one source at one provider. "Today" is the day in UTC. */
+export interface WarmUpProgress {
+  /** Today's refusals because of the sender's reputation. */
+  blocks?: number;
+  /** Complaints that have arrived today. */
+  complaints?: number;
+  /** The messages that it may send in a day. 0 if it is warm: then there is no cap, and nothing is counted. */
+  daily_cap?: number;
+  /** Today's bounces of addresses that do not exist. */
+  dead_addresses?: number;
+  /** Messages that the provider has accepted today. */
+  delivered?: number;
+  /** The last decision, for people: "stepped back because of complaints". */
+  last_step?: string;
+  /** The provider's name. */
+  provider?: string;
+  /** Attempts that it has refused today, for any reason. */
+  refused?: number;
+  /** The stage, from 1. */
+  stage?: number;
+}
+
 export interface WatchEventsParams {
   /** Only events of this message or job. */
   id?: string;
@@ -937,6 +1229,8 @@ export interface WatchEventsParams {
   since?: string | Date;
   /** Whether the call ends after the events that were recorded before it. */
   until_now?: boolean;
+  /** The tenant. */
+  tenant?: string;
 }
 
 export interface WatchResponse {
@@ -1050,16 +1344,40 @@ export declare class Calls {
   revokeKey(name: string, fields?: RevokeKeyParams): Promise<RevokeKeyResponse>;
   /** Changes what an API key may do. */
   changeKey(name: string, fields?: ChangeKeyParams): Promise<ApiKey>;
+  /** Returns the limits in force with the origin of each value, and what was learned from refusals. */
+  listLimits(fields?: ListLimitsParams): Promise<ListLimitsResponse>;
+  /** Replaces the settings of a provider. */
+  setLimits(fields?: SetLimitsRequest): Promise<LimitSettings>;
+  /** Removes the settings of a provider, so that the configuration and the defaults apply again. */
+  removeLimits(provider: string): Promise<RemoveLimitsResponse>;
   /** Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet. */
   cancelMessages(fields?: CancelSelectedRequest): Promise<CancelSelectedResponse>;
+  /** Makes the selected mail due now, if it is deferred or was put off because its provider is slow. */
+  retryMessages(fields?: RetryRequest): Promise<RetryResponse>;
   /** Returns a message with all its recipients, or one recipient's job, by its id. */
   getMessage(id: string, fields?: GetMessageParams): Promise<GetResponse>;
   /** Cancels a message for all its recipients, or one recipient's job, if it is not sent yet. */
   cancelMessage(id: string): Promise<CancelResponse>;
   /** Explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up. */
   explainMessage(id: string, fields?: ExplainMessageParams): Promise<ExplainResponse>;
+  /** Replaces all rules. */
+  setPoolRules(fields?: SetPoolRulesRequest): Promise<SetPoolRulesResponse>;
+  /** Returns all pools, sorted by name, and the rules in their order. */
+  listPools(): Promise<ListPoolsResponse>;
+  /** Adds a pool, or replaces the one with this name. */
+  setPool(fields?: SetPoolRequest): Promise<Pool>;
+  /** Removes a pool. */
+  removePool(name: string): Promise<RemovePoolResponse>;
   /** Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant. */
   getQueue(fields?: GetQueueParams): Promise<TopResponse>;
+  /** Returns all sources, sorted by name. */
+  listSources(): AsyncGenerator<Source>;
+  /** Adds a source, or replaces the one with this name. */
+  setSource(fields?: SetSourceRequest): Promise<SetSourceResponse>;
+  /** Removes a source, and its warm-up. */
+  removeSource(name: string): Promise<RemoveSourceResponse>;
+  /** Checks what receivers check: the reverse DNS name, the EHLO name and SPF. */
+  checkSource(name: string, fields?: CheckSourceParams): Promise<CheckSourceResponse>;
   /** Returns the current suppressions in pages, in no particular order. */
   listSuppressions(fields?: ListSuppressionsParams): AsyncGenerator<Suppression>;
   /** Suppresses an address, and returns the suppression. */
@@ -1088,6 +1406,12 @@ export declare class Calls {
   setQuotas(tenant: string, fields?: SetQuotasParams): Promise<Tenant>;
   /** Chooses whether new events have the subjects of messages. */
   setSubjects(tenant: string, fields?: SetSubjectsParams): Promise<Tenant>;
+  /** Returns all warm-ups with their progress, sorted by source. */
+  listWarmUps(): AsyncGenerator<WarmUp>;
+  /** Ends the warm-up of a source, and forgets its progress. */
+  stopWarmUp(source: string): Promise<StopWarmUpResponse>;
+  /** Starts the warm-up of a source, or changes it. */
+  setWarmUp(source: string, fields?: SetWarmUpParams): Promise<WarmUp>;
   /** Returns webhooks in pages, sorted by tenant and name. */
   listWebhooks(fields?: ListWebhooksParams): AsyncGenerator<Webhook>;
   /** Adds a webhook, and returns its secret, which cannot be read again. */

@@ -13,11 +13,23 @@ export class Calls extends Transport {
   createKey(fields) { return this._call("POST", `/v1/keys`, fields); }
   revokeKey(name, fields) { return this._call("DELETE", `/v1/keys/${encodeURIComponent(name)}`, fields); }
   changeKey(name, fields) { return this._call("PUT", `/v1/keys/${encodeURIComponent(name)}`, fields); }
+  listLimits(fields) { return this._call("GET", `/v1/limits`, fields); }
+  setLimits(fields) { return this._call("POST", `/v1/limits`, fields); }
+  removeLimits(provider, fields) { return this._call("DELETE", `/v1/limits/${encodeURIComponent(provider)}`, fields); }
   cancelMessages(fields) { return this._call("POST", `/v1/messages/cancel`, fields); }
+  retryMessages(fields) { return this._call("POST", `/v1/messages/retry`, fields); }
   getMessage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}`, fields); }
   cancelMessage(id, fields) { return this._call("POST", `/v1/messages/${encodeURIComponent(id)}/cancel`, fields); }
   explainMessage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}/explain`, fields); }
+  setPoolRules(fields) { return this._call("PUT", `/v1/pool-rules`, fields); }
+  listPools(fields) { return this._call("GET", `/v1/pools`, fields); }
+  setPool(fields) { return this._call("POST", `/v1/pools`, fields); }
+  removePool(name, fields) { return this._call("DELETE", `/v1/pools/${encodeURIComponent(name)}`, fields); }
   getQueue(fields) { return this._call("GET", `/v1/queue`, fields); }
+  listSources(fields) { return this._pages(`/v1/sources`, fields, "sources"); }
+  setSource(fields) { return this._call("POST", `/v1/sources`, fields); }
+  removeSource(name, fields) { return this._call("DELETE", `/v1/sources/${encodeURIComponent(name)}`, fields); }
+  checkSource(name, fields) { return this._call("POST", `/v1/sources/${encodeURIComponent(name)}/check`, fields); }
   listSuppressions(fields) { return this._pages(`/v1/suppressions`, fields, "suppressions"); }
   addSuppression(fields) { return this._call("POST", `/v1/suppressions`, fields); }
   importSuppressions(fields) { return this._call("POST", `/v1/suppressions/import`, fields); }
@@ -32,6 +44,9 @@ export class Calls extends Transport {
   setBounceMail(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/bounce-mail`, fields); }
   setQuotas(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/quotas`, fields); }
   setSubjects(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/subjects`, fields); }
+  listWarmUps(fields) { return this._pages(`/v1/warm-ups`, fields, "warm_ups"); }
+  stopWarmUp(source, fields) { return this._call("DELETE", `/v1/warm-ups/${encodeURIComponent(source)}`, fields); }
+  setWarmUp(source, fields) { return this._call("PUT", `/v1/warm-ups/${encodeURIComponent(source)}`, fields); }
   listWebhooks(fields) { return this._pages(`/v1/webhooks`, fields, "webhooks"); }
   addWebhook(fields) { return this._call("POST", `/v1/webhooks`, fields); }
   removeWebhook(name, fields) { return this._call("DELETE", `/v1/webhooks/${encodeURIComponent(name)}`, fields); }

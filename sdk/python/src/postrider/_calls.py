@@ -49,9 +49,25 @@ class Calls(Transport):
         """Changes what an API key may do."""
         return self._call("PUT", f"/v1/keys/{segment(name)}", fields)
 
+    def list_limits(self, **fields: Unpack[types.ListLimitsParams]) -> types.ListLimitsResponse:
+        """Returns the limits in force with the origin of each value, and what was learned from refusals."""
+        return self._call("GET", "/v1/limits", fields)
+
+    def set_limits(self, **fields: Unpack[types.SetLimitsRequest]) -> types.LimitSettings:
+        """Replaces the settings of a provider."""
+        return self._call("POST", "/v1/limits", fields)
+
+    def remove_limits(self, provider: str) -> types.RemoveLimitsResponse:
+        """Removes the settings of a provider, so that the configuration and the defaults apply again."""
+        return self._call("DELETE", f"/v1/limits/{segment(provider)}", {})
+
     def cancel_messages(self, **fields: Unpack[types.CancelSelectedRequest]) -> types.CancelSelectedResponse:
         """Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet."""
         return self._call("POST", "/v1/messages/cancel", fields)
+
+    def retry_messages(self, **fields: Unpack[types.RetryRequest]) -> types.RetryResponse:
+        """Makes the selected mail due now, if it is deferred or was put off because its provider is slow."""
+        return self._call("POST", "/v1/messages/retry", fields)
 
     def get_message(self, id: str, **fields: Unpack[types.GetMessageParams]) -> types.GetResponse:
         """Returns a message with all its recipients, or one recipient's job, by its id."""
@@ -65,9 +81,41 @@ class Calls(Transport):
         """Explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up."""
         return self._call("GET", f"/v1/messages/{segment(id)}/explain", fields)
 
+    def set_pool_rules(self, **fields: Unpack[types.SetPoolRulesRequest]) -> types.SetPoolRulesResponse:
+        """Replaces all rules."""
+        return self._call("PUT", "/v1/pool-rules", fields)
+
+    def list_pools(self) -> types.ListPoolsResponse:
+        """Returns all pools, sorted by name, and the rules in their order."""
+        return self._call("GET", "/v1/pools", {})
+
+    def set_pool(self, **fields: Unpack[types.SetPoolRequest]) -> types.Pool:
+        """Adds a pool, or replaces the one with this name."""
+        return self._call("POST", "/v1/pools", fields)
+
+    def remove_pool(self, name: str) -> types.RemovePoolResponse:
+        """Removes a pool."""
+        return self._call("DELETE", f"/v1/pools/{segment(name)}", {})
+
     def get_queue(self, **fields: Unpack[types.GetQueueParams]) -> types.TopResponse:
         """Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant."""
         return self._call("GET", "/v1/queue", fields)
+
+    def list_sources(self) -> Iterator[types.Source]:
+        """Returns all sources, sorted by name."""
+        return self._pages("/v1/sources", {}, "sources")
+
+    def set_source(self, **fields: Unpack[types.SetSourceRequest]) -> types.SetSourceResponse:
+        """Adds a source, or replaces the one with this name."""
+        return self._call("POST", "/v1/sources", fields)
+
+    def remove_source(self, name: str) -> types.RemoveSourceResponse:
+        """Removes a source, and its warm-up."""
+        return self._call("DELETE", f"/v1/sources/{segment(name)}", {})
+
+    def check_source(self, name: str, **fields: Unpack[types.CheckSourceParams]) -> types.CheckSourceResponse:
+        """Checks what receivers check: the reverse DNS name, the EHLO name and SPF."""
+        return self._call("POST", f"/v1/sources/{segment(name)}/check", fields)
 
     def list_suppressions(self, **fields: Unpack[types.ListSuppressionsParams]) -> Iterator[types.Suppression]:
         """Returns the current suppressions in pages, in no particular order."""
@@ -124,6 +172,18 @@ class Calls(Transport):
     def set_subjects(self, tenant: str, **fields: Unpack[types.SetSubjectsParams]) -> types.Tenant:
         """Chooses whether new events have the subjects of messages."""
         return self._call("PUT", f"/v1/tenants/{segment(tenant)}/subjects", fields)
+
+    def list_warm_ups(self) -> Iterator[types.WarmUp]:
+        """Returns all warm-ups with their progress, sorted by source."""
+        return self._pages("/v1/warm-ups", {}, "warm_ups")
+
+    def stop_warm_up(self, source: str) -> types.StopWarmUpResponse:
+        """Ends the warm-up of a source, and forgets its progress."""
+        return self._call("DELETE", f"/v1/warm-ups/{segment(source)}", {})
+
+    def set_warm_up(self, source: str, **fields: Unpack[types.SetWarmUpParams]) -> types.WarmUp:
+        """Starts the warm-up of a source, or changes it."""
+        return self._call("PUT", f"/v1/warm-ups/{segment(source)}", fields)
 
     def list_webhooks(self, **fields: Unpack[types.ListWebhooksParams]) -> Iterator[types.Webhook]:
         """Returns webhooks in pages, sorted by tenant and name."""

@@ -99,6 +99,19 @@ ChangeWebhookParams = TypedDict("ChangeWebhookParams", {
     "tenant": "str",
 }, total=False)
 
+CheckResult = Literal["passed", "failed", "unknown"]
+
+CheckSourceParams = TypedDict("CheckSourceParams", {
+    "to": "str",
+}, total=False)
+
+CheckSourceResponse = TypedDict("CheckSourceResponse", {
+    "address": "str",
+    "ehlo_name": "str",
+    "findings": "list[SourceFinding]",
+    "source": "str",
+})
+
 # The class of a message.
 Class = Literal["transactional", "bulk"]
 
@@ -172,7 +185,7 @@ Event = TypedDict("Event", {
     "webhook": "str",
 })
 
-EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "domain_verified", "domain_degraded", "webhook_disabled", "webhook_test"]
+EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "domain_verified", "domain_degraded", "webhook_disabled", "webhook_test", "warm_up_changed"]
 
 ExplainMessageParams = TypedDict("ExplainMessageParams", {
     "tenant": "str",
@@ -209,6 +222,7 @@ GetDomainParams = TypedDict("GetDomainParams", {
 
 GetMessageParams = TypedDict("GetMessageParams", {
     "page_token": "str",
+    "tenant": "str",
 }, total=False)
 
 GetQueueParams = TypedDict("GetQueueParams", {
@@ -283,8 +297,41 @@ JobStatus = TypedDict("JobStatus", {
     "state": "JobState | None",
 })
 
+# What is known about one source, or one sending domain, at a provider.
+LearnedLimits = TypedDict("LearnedLimits", {
+    "connections": "int",
+    "cut_at": "str | None",
+    "messages_per_connection": "int",
+    "messages_per_second": "float",
+    "paused_until": "str | None",
+    "provider": "str",
+    "reply": "str",
+    "sending_domain": "str",
+    "sent_last_day": "int",
+    "sent_last_hour": "int",
+    "source": "str",
+    "tenant": "str",
+})
+
 # In lower case and without its prefix, a name is also a `reason` of the metric `postrider.queue.waiting`.
-Limit = Literal["rate", "connections", "circuit_breaker", "provider", "no_worker", "suspended", "time"]
+Limit = Literal["rate", "connections", "circuit_breaker", "provider", "no_worker", "suspended", "time", "no_connection", "silent_server", "source", "learned_rate", "learned_connections", "paused", "cap", "sending_domain", "warm_up"]
+
+LimitOrigin = Literal["set", "configured", "published", "kumomta", "guess"]
+
+# What the operator has set.
+LimitSettings = TypedDict("LimitSettings", {
+    "connections": "int | None",
+    "learning": "bool | None",
+    "messages_per_connection": "int | None",
+    "provider": "str",
+    "rate": "str | None",
+    "start_rate": "str | None",
+}, total=False)
+
+LimitValue = TypedDict("LimitValue", {
+    "origin": "LimitOrigin | None",
+    "value": "str",
+})
 
 ListDomainsParams = TypedDict("ListDomainsParams", {
     "tenant": "str",
@@ -306,6 +353,27 @@ ListKeysParams = TypedDict("ListKeysParams", {
 ListKeysResponse = TypedDict("ListKeysResponse", {
     "keys": "list[ApiKey]",
     "next_page_token": "str",
+})
+
+ListLimitsParams = TypedDict("ListLimitsParams", {
+    "provider": "str",
+}, total=False)
+
+ListLimitsResponse = TypedDict("ListLimitsResponse", {
+    "learned": "list[LearnedLimits]",
+    "more_learned": "int",
+    "providers": "list[ProviderLimits]",
+    "settings": "list[LimitSettings]",
+})
+
+ListPoolsResponse = TypedDict("ListPoolsResponse", {
+    "pools": "list[Pool]",
+    "revision": "int",
+    "rules": "list[PoolRule]",
+})
+
+ListSourcesResponse = TypedDict("ListSourcesResponse", {
+    "sources": "list[Source]",
 })
 
 ListSuppressionsParams = TypedDict("ListSuppressionsParams", {
@@ -330,6 +398,10 @@ ListTenantsParams = TypedDict("ListTenantsParams", {
 ListTenantsResponse = TypedDict("ListTenantsResponse", {
     "next_page_token": "str",
     "tenants": "list[Tenant]",
+})
+
+ListWarmUpsResponse = TypedDict("ListWarmUpsResponse", {
+    "warm_ups": "list[WarmUp]",
 })
 
 ListWebhookAttemptsParams = TypedDict("ListWebhookAttemptsParams", {
@@ -360,6 +432,44 @@ MessageSummary = TypedDict("MessageSummary", {
     "subject": "str",
 })
 
+# Sources that are used together.
+Pool = TypedDict("Pool", {
+    "fallback": "str",
+    "fallback_after": "str | timedelta | None",
+    "name": "str",
+    "sources": "list[PoolMember]",
+    "tenants": "list[str]",
+}, total=False)
+
+PoolMember = TypedDict("PoolMember", {
+    "source": "str",
+    "weight": "int",
+}, total=False)
+
+# Chooses the pool for mail that matches all fields that are set.
+PoolRule = TypedDict("PoolRule", {
+    "class": "Class | None",
+    "class_": "Class | None",
+    "domain": "str",
+    "pool": "str",
+    "provider": "str",
+    "sender_domain": "str",
+    "tenant": "str",
+}, total=False)
+
+# The limits of a provider before learning.
+ProviderLimits = TypedDict("ProviderLimits", {
+    "connections": "LimitValue | None",
+    "learning": "bool",
+    "messages_per_connection": "LimitValue | None",
+    "per_day": "LimitValue | None",
+    "per_hour": "LimitValue | None",
+    "provider": "str",
+    "rate": "LimitValue | None",
+    "start_connections": "LimitValue | None",
+    "start_rate": "LimitValue | None",
+})
+
 # The quotas of a tenant. 0: no quota.
 Quotas = TypedDict("Quotas", {
     "max_message_bytes": "int",
@@ -377,12 +487,23 @@ RefusedAddress = TypedDict("RefusedAddress", {
     "problem": "str",
 })
 
+RelayTls = Literal["starttls", "implicit", "opportunistic"]
+
 RemoveDomainParams = TypedDict("RemoveDomainParams", {
     "tenant": "str",
     "revision": "int",
 }, total=False)
 
 RemoveDomainResponse = TypedDict("RemoveDomainResponse", {
+})
+
+RemoveLimitsResponse = TypedDict("RemoveLimitsResponse", {
+})
+
+RemovePoolResponse = TypedDict("RemovePoolResponse", {
+})
+
+RemoveSourceResponse = TypedDict("RemoveSourceResponse", {
 })
 
 RemoveSuppressionParams = TypedDict("RemoveSuppressionParams", {
@@ -438,6 +559,14 @@ ResumeResponse = TypedDict("ResumeResponse", {
     "suspension": "Suspension | None",
 })
 
+RetryRequest = TypedDict("RetryRequest", {
+    "selection": "Selection | None",
+}, total=False)
+
+RetryResponse = TypedDict("RetryResponse", {
+    "due": "int",
+})
+
 RevokeKeyParams = TypedDict("RevokeKeyParams", {
     "tenant": "str",
     "revision": "int",
@@ -491,6 +620,25 @@ SetBounceMailParams = TypedDict("SetBounceMailParams", {
     "without_bounce_mail": "bool",
 }, total=False)
 
+SetLimitsRequest = TypedDict("SetLimitsRequest", {
+    "settings": "LimitSettings | None",
+    "validate_only": "bool",
+}, total=False)
+
+SetPoolRequest = TypedDict("SetPoolRequest", {
+    "pool": "Pool | None",
+    "revision": "int",
+}, total=False)
+
+SetPoolRulesRequest = TypedDict("SetPoolRulesRequest", {
+    "revision": "int",
+    "rules": "list[PoolRule]",
+}, total=False)
+
+SetPoolRulesResponse = TypedDict("SetPoolRulesResponse", {
+    "rules": "list[PoolRule]",
+})
+
 SetQuotasParams = TypedDict("SetQuotasParams", {
     "quotas": "Quotas | None",
     "revision": "int",
@@ -502,8 +650,24 @@ SetReturnPathParams = TypedDict("SetReturnPathParams", {
     "tenant": "str",
 }, total=False)
 
+SetSourceRequest = TypedDict("SetSourceRequest", {
+    "password": "str",
+    "source": "Source | None",
+    "validate_only": "bool",
+}, total=False)
+
+SetSourceResponse = TypedDict("SetSourceResponse", {
+    "changed": "bool",
+    "source": "Source | None",
+})
+
 SetSubjectsParams = TypedDict("SetSubjectsParams", {
     "without_subjects": "bool",
+}, total=False)
+
+SetWarmUpParams = TypedDict("SetWarmUpParams", {
+    "first_stage": "int",
+    "schedule": "list[int]",
 }, total=False)
 
 SetWebhookEnabledParams = TypedDict("SetWebhookEnabledParams", {
@@ -525,6 +689,37 @@ SoftBounces = TypedDict("SoftBounces", {
     "delivered_at": "str | None",
     "recipient_key": "str",
     "tenant": "str",
+})
+
+# A way out for mail: a local address (`address`), a SOCKS5 proxy (`proxy`) or a relay (`relay`).
+Source = TypedDict("Source", {
+    "address": "str",
+    "ehlo_name": "str",
+    "name": "str",
+    "outage": "SourceOutage | None",
+    "proxy": "str",
+    "relay": "str",
+    "tls": "RelayTls | None",
+    "username": "str",
+    "warm_up": "WarmUp | None",
+}, total=False)
+
+# The result of one check of a source.
+SourceFinding = TypedDict("SourceFinding", {
+    "check": "str",
+    "found": "str",
+    "remedy": "str",
+    "result": "CheckResult | None",
+})
+
+# Why a source does not work.
+SourceOutage = TypedDict("SourceOutage", {
+    "checked_at": "str | datetime | None",
+    "problem": "str",
+    "since": "str | datetime | None",
+}, total=False)
+
+StopWarmUpResponse = TypedDict("StopWarmUpResponse", {
 })
 
 SubmitBatchRequest = TypedDict("SubmitBatchRequest", {
@@ -556,6 +751,7 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "idempotency_key": "str",
     "lifetime_seconds": "int",
     "list": "str",
+    "pool": "str",
     "raw": "str | bytes",
     "recipients": "list[str]",
     "reply_to": "str",
@@ -652,6 +848,7 @@ TopResponse = TypedDict("TopResponse", {
     "estimated": "bool",
     "more_rows": "int",
     "only_seen": "bool",
+    "problems": "list[str]",
     "rows": "list[TopRow]",
     "silent_workers": "int",
     "suspensions": "list[Suspension]",
@@ -660,6 +857,7 @@ TopResponse = TypedDict("TopResponse", {
 })
 
 TopRow = TypedDict("TopRow", {
+    "bounced": "int",
     "connections": "int",
     "deferred": "int",
     "detail": "str",
@@ -675,12 +873,34 @@ VerifyDomainParams = TypedDict("VerifyDomainParams", {
     "tenant": "str",
 }, total=False)
 
+# The warm-up of one source.
+WarmUp = TypedDict("WarmUp", {
+    "first_stage": "int",
+    "providers": "list[WarmUpProgress]",
+    "schedule": "list[int]",
+    "source": "str",
+}, total=False)
+
+# The warm-up of one source at one provider. "Today" is the day in UTC.
+WarmUpProgress = TypedDict("WarmUpProgress", {
+    "blocks": "int",
+    "complaints": "int",
+    "daily_cap": "int",
+    "dead_addresses": "int",
+    "delivered": "int",
+    "last_step": "str",
+    "provider": "str",
+    "refused": "int",
+    "stage": "int",
+}, total=False)
+
 WatchEventsParams = TypedDict("WatchEventsParams", {
     "id": "str",
     "kinds": "list[EventKind]",
     "after_cursor": "str",
     "since": "str | datetime",
     "until_now": "bool",
+    "tenant": "str",
 }, total=False)
 
 WatchResponse = TypedDict("WatchResponse", {
