@@ -181,7 +181,10 @@ fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
     let throttled = remedy(BounceClass::RateLimited, Some("too many messages"), "");
     assert!(throttled.contains("postrider limit list"), "{throttled}");
     let greylisted = remedy(BounceClass::Greylisted, Some("4.7.1 Greylisted"), "");
-    assert!(greylisted.contains("To retry now"), "{greylisted}");
+    assert!(!greylisted.contains("postrider retry"), "{greylisted}");
+    let other = remedy(BounceClass::TransientSystem, Some("4.3.0 Try later"), "");
+    let advice = "To retry now: postrider retry --domain";
+    assert!(other.contains(advice), "{other}");
 }
 
 #[test]
