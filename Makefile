@@ -184,10 +184,10 @@ fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 bench: bench-tools ## Compare the throughput with Postfix: target/bench/throughput.json
 	target/production/bench
 
-bench-quick: bench-tools ## Like `bench`, in 7 minutes instead of 30
+bench-quick: bench-tools ## Like `bench`, with fewer and shorter runs
 	target/production/bench --quick
 
-bench-compare: bench-tools ## Compare real mail with the binary BEFORE=path, in 5 minutes
+bench-compare: bench-tools ## Compare real mail with the binary BEFORE=path
 	target/production/bench --only real --only campaign --alone --runs 2 --before "$(BEFORE)"
 
 bench-limits: tools ## Send against hidden limits, in 7 minutes. ARGS="--row closing --time 90s" shortens it
