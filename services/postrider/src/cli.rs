@@ -69,7 +69,7 @@ enum Verb {
 /// The commands that read the configuration. Most run until they get a signal.
 #[derive(Debug, Subcommand)]
 enum Service {
-    /// Accept messages over gRPC and SMTP. This is the ingest service.
+    /// Accept messages over HTTP, gRPC and SMTP. This is the ingest service.
     Ingest,
     /// Send queued messages over SMTP. This is a delivery worker.
     Delivery,
