@@ -93,7 +93,7 @@ impl Endpoints {
                 "the tenant {tenant} has {MAX_WEBHOOKS} webhooks, which is the limit; remove one"
             );
             return Err(status(
-                Code::ResourceExhausted,
+                Code::FailedPrecondition,
                 "TOO_MANY_WEBHOOKS",
                 &problem,
             ));
