@@ -115,6 +115,8 @@ fn mail_is_stuck() -> Alert {
              `postrider limit list` shows its reply.",
             "`no_connection`: connecting times out. If all providers have this reason, outbound port 25 is blocked.",
             "`provider`, `circuit_breaker`, `silent_server`: see [PostriderProviderDefers](PostriderProviderDefers.md).",
+            "`source`: see [PostriderSourceDown](PostriderSourceDown.md).",
+            "`warm_up`: the cap of a warm-up is used up. Add a warm source or a relay to the pool.",
             "`no_worker`: see [PostriderNoWorker](PostriderNoWorker.md).",
             "`queued` for all providers: start more workers. For one provider: its server is slow or silent, which \
              `postrider doctor --to DOMAIN` shows.",

@@ -9,12 +9,13 @@ const WAITING: &str = "Waiting";
 const OLDEST: &str = "Oldest";
 /// Reasons that are no fault, and those that need an operator. All others are limits, in orange.
 const PLAIN: [&str; 2] = ["queued", "scheduled"];
-const RED: [&str; 5] = [
+const RED: [&str; 6] = [
     "no_worker",
     "circuit_breaker",
     "no_connection",
     "silent_server",
     "provider",
+    "source",
 ];
 
 impl Panel {
