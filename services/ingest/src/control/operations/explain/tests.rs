@@ -182,7 +182,7 @@ fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
     assert!(throttled.contains("postrider limit list"), "{throttled}");
     let greylisted = remedy(BounceClass::Greylisted, Some("4.7.1 Greylisted"), "");
     assert!(!greylisted.contains("postrider retry"), "{greylisted}");
-    let other = remedy(BounceClass::TransientSystem, Some("4.3.0 Try later"), "");
+    let other = remedy(BounceClass::RemoteSystem, Some("4.3.0 Try later"), "");
     let advice = "To retry now: postrider retry --domain";
     assert!(other.contains(advice), "{other}");
 }
