@@ -19,6 +19,10 @@ await assert.rejects(client.send({ ...message("gone"), to: GONE }), RecipientsRe
 // @ts-expect-error: the compiler refuses it too.
 const misspelt = client.send({ ...message("misspelt"), class: "blk" });
 await assert.rejects(misspelt, (error) => error instanceof ApiError && error.status === 400 && error.errors[0].field === "class");
+const camelCase = { ...message("gone"), to: GONE, idempotencyKey: "typescript" };
+await assert.rejects(client.send(camelCase), { idempotencyKey: "typescript" });
+// @ts-expect-error: there is no second argument.
+await assert.rejects(client.send(message("options"), { idempotencyKey: "typescript" }), TypeError);
 const results = await client.sendBatch([message("batch0"), message("batch1"), {}]);
 assert.deepEqual(results.map(Object.keys), [["accepted"], ["accepted"], ["refused"]]);
 

@@ -12,7 +12,8 @@ const TEMPORARY_CODES = [4, 8, 13, 14];
 const TOLERANCE = 300;
 
 export class Client extends Calls {
-  async send(message) {
+  async send(message, options) {
+    refuseKeyIn(options);
     const keyed = withKey(message);
     try {
       const response = await this.#submit("/v1/messages", keyed, recipientErrors);
@@ -24,7 +25,8 @@ export class Client extends Calls {
     }
   }
 
-  async sendBatch(messages) {
+  async sendBatch(messages, options) {
+    refuseKeyIn(options);
     const errorsOf = ({ results }) => results.flatMap((one) => one.refused ?? recipientErrors(one.accepted));
     return (await this.#submit("/v1/messages/batch", { messages: messages.map(withKey) }, errorsOf)).results;
   }
@@ -70,8 +72,14 @@ export class Client extends Calls {
   }
 }
 
-function withKey(message) {
-  return { ...message, idempotency_key: message.idempotency_key || randomUUID() };
+/** The server reads `idempotencyKey` too, so a random key must not replace it. */
+function withKey({ idempotencyKey, ...message }) {
+  return { ...message, idempotency_key: message.idempotency_key || idempotencyKey || randomUUID() };
+}
+
+/** Other services' SDKs take the key in a second argument. Ignoring it would send duplicates. */
+function refuseKeyIn(options) {
+  if (options?.idempotencyKey || options?.idempotency_key) throw new TypeError("idempotency_key: is a field of each message; move it there");
 }
 
 function recipientErrors(response) {

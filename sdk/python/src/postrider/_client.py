@@ -76,7 +76,10 @@ class Client(Calls):
 
 
 def with_key(message: Mapping[str, Any]) -> dict[str, Any]:
-    return without_aliases(message) | {"idempotency_key": message.get("idempotency_key") or str(uuid.uuid4())}
+    fields = without_aliases(message)
+    # The server reads this spelling too, so a random key must not replace it.
+    camel_case = fields.pop("idempotencyKey", None)
+    return fields | {"idempotency_key": fields.get("idempotency_key") or camel_case or str(uuid.uuid4())}
 
 
 def recipient_errors(response: types.SubmitResponse) -> list[types.SubmitError]:
