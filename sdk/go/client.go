@@ -176,7 +176,10 @@ func (c *Client) open(ctx context.Context, method, path string, fields any) (*ht
 	request.URL.RawQuery = query.Encode()
 	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(c.APIKey))
 	request.Header.Set("Content-Type", "application/json")
-	response, err := cmp.Or(c.HTTPClient, http.DefaultClient).Do(request)
+	// A redirect turns POST and DELETE into GET, whose answer would look like a success.
+	client := *cmp.Or(c.HTTPClient, http.DefaultClient)
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	response, err := client.Do(request)
 	if err != nil {
 		return nil, &TransportError{err}
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"slices"
 	"sync"
@@ -53,6 +54,11 @@ func refusals() {
 	check(errors.As(err, &refused) && refused.Status == 400 && refused.Errors[0].Field == "class", err)
 	results := must(client.SendBatch(ctx, []postrider.SubmitRequest{message("batch0"), message("batch1"), {}}))
 	check(results[0].Accepted != nil && results[1].Accepted != nil && results[2].Refused != nil, results)
+	redirect := httptest.NewServer(http.RedirectHandler(client.Server+"/v1/suppressions", http.StatusMovedPermanently))
+	defer redirect.Close()
+	moved := postrider.Client{Server: redirect.URL, APIKey: client.APIKey}
+	_, err = moved.AddSuppression(ctx, postrider.AddSuppressionRequest{Recipient: gone})
+	check(errors.As(err, &refused) && refused.Status == http.StatusMovedPermanently, err)
 }
 
 func lists() {
