@@ -23,6 +23,7 @@ const camelCase = { ...message("gone"), to: GONE, idempotencyKey: "typescript" }
 await assert.rejects(client.send(camelCase), { idempotencyKey: "typescript" });
 // @ts-expect-error: there is no second argument.
 await assert.rejects(client.send(message("options"), { idempotencyKey: "typescript" }), TypeError);
+await assert.rejects(client.send({ ...message("date"), send_at: new Date("tomorrow") }), TypeError);
 const results = await client.sendBatch([message("batch0"), message("batch1"), {}]);
 assert.deepEqual(results.map(Object.keys), [["accepted"], ["accepted"], ["refused"]]);
 

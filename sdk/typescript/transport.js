@@ -62,7 +62,7 @@ export class Transport {
 
   async _open(method, path, fields, signal) {
     const url = new URL(this.#server + path);
-    let body = JSON.stringify(fields, withBase64);
+    let body = JSON.stringify(fields, toJson);
     if (method === "GET" || method === "DELETE") {
       for (const [name, value] of Object.entries(JSON.parse(body))) {
         for (const item of [value ?? []].flat()) url.searchParams.append(name, item);
@@ -81,7 +81,8 @@ export class Transport {
   }
 }
 
-/** It reads `this[name]`, because a Buffer has already turned `value` into a list of numbers. */
-function withBase64(name, value) {
+/** It reads `this[name]`, because `value` is already a list of numbers for a Buffer, and null for an invalid Date. */
+function toJson(name, value) {
+  if (this[name] instanceof Date && value === null) throw new TypeError(`${name}: is an invalid Date`);
   return this[name] instanceof Uint8Array ? Buffer.from(this[name]).toString("base64") : value;
 }
