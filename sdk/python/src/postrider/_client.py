@@ -77,6 +77,9 @@ class Client(Calls):
 
 def with_key(message: Mapping[str, Any]) -> dict[str, Any]:
     fields = without_aliases(message)
+    for name in ("subject", "text", "html"):
+        if isinstance(fields.get(name), bytes):
+            raise TypeError(f"{name}: must be a str; decode the bytes")
     # The server reads this spelling too, so a random key must not replace it.
     camel_case = fields.pop("idempotencyKey", None)
     return fields | {"idempotency_key": fields.get("idempotency_key") or camel_case or str(uuid.uuid4())}
