@@ -13,7 +13,7 @@ assert(sent.every((one) => one.replayed));
 assert.equal((await client.getMessage(sent[0].message_id)).jobs[0].recipient, "typescript-0@gmail.example");
 
 const attachments = [{ filename: "a.bin", content: Buffer.from([0, 255]) }];
-const partial = await client.send({ ...message("partial"), bcc: GONE, attachments, send_at: new Date() });
+const partial = await client.send({ ...message("partial"), bcc: GONE, subject: "😊".slice(0, 1), attachments, send_at: new Date() });
 assert.deepEqual(partial.recipients.map((one) => one.error?.reason), [undefined, "SUPPRESSED"]);
 await assert.rejects(client.send({ ...message("gone"), to: GONE }), RecipientsRefusedError);
 // @ts-expect-error: the compiler refuses it too.

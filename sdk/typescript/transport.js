@@ -84,5 +84,7 @@ export class Transport {
 /** It reads `this[name]`, because `value` is already a list of numbers for a Buffer, and null for an invalid Date. */
 function toJson(name, value) {
   if (this[name] instanceof Date && value === null) throw new TypeError(`${name}: is an invalid Date`);
+  // A string that was cut inside an emoji is not Unicode, and the server would refuse the whole request.
+  if (typeof value === "string") return value.toWellFormed();
   return this[name] instanceof Uint8Array ? Buffer.from(this[name]).toString("base64") : value;
 }
