@@ -4,6 +4,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ApiError, PostriderError, TransportError } from "./errors.js";
 
 const TEMPORARY_STATUSES = [408, 429, 500, 502, 503, 504];
+// Node's codes for a certificate that does not verify.
+const CERTIFICATE_ERROR = /CERT|UNABLE_TO_VERIFY/;
 // If the server asks to wait more seconds than this, the caller gets the error.
 const MAX_WAIT = 60;
 
@@ -45,7 +47,8 @@ export class Transport {
 
   /** Waits for the next retry. Returns false if there is none. */
   async _waitAfter(error, retries) {
-    const isTemporary = error instanceof TransportError || TEMPORARY_STATUSES.includes(error.status);
+    const isLost = error instanceof TransportError && !CERTIFICATE_ERROR.test(error.cause?.cause?.code);
+    const isTemporary = isLost || TEMPORARY_STATUSES.includes(error.status);
     return isTemporary && this._wait(retries, error.retryAfter ?? 0);
   }
 
