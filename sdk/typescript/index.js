@@ -100,7 +100,8 @@ async function* serverSent(body) {
 }
 
 export function verifyWebhook(body, headers, secret) {
-  const key = Buffer.from(secret.trim().replace(/^whsec_/, ""), "base64");
+  if (typeof body !== "string" && !ArrayBuffer.isView(body)) throw new TypeError("body: pass it unparsed, as a Buffer or a string; in Express, use express.raw() before express.json()");
+  const key = Buffer.from((secret ?? "").trim().replace(/^whsec_/, ""), "base64");
   if (key.length === 0) throw new TypeError("secret: is empty; pass the webhook's secret, which begins with whsec_");
   const known = typeof headers.get === "function" ? headers : new Headers(Object.entries(headers).filter(([name]) => /^webhook-/i.test(name)));
   const [id, timestamp, signatures] = ["id", "timestamp", "signature"].map((name) => known.get(`webhook-${name}`) ?? "");

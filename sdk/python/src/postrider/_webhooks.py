@@ -21,6 +21,8 @@ class WebhookEvent(TypedDict):
 
 def verify_webhook(body: bytes, headers: Mapping[str, str], secret: str) -> list[WebhookEvent]:
     """Returns the events of a request, or raises WebhookError. `body` must be exactly the bytes that arrived."""
+    if not isinstance(body, (bytes, bytearray)):
+        raise TypeError("body: pass the bytes that arrived, such as request.get_data() in Flask or request.body in Django")
     key = base64.b64decode(secret.strip().removeprefix("whsec_"), validate=True)
     if not key:
         raise ValueError("secret: is empty; pass the webhook's secret, which begins with whsec_")
