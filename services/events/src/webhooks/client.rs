@@ -17,6 +17,7 @@ use prost::Message as _;
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Response, redirect};
 use routing::Dialable;
+use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use signing::Sealer;
@@ -188,8 +189,24 @@ impl Client {
             Some(error) if error.is_timeout() => {
                 format!("no answer within {} s", self.settings.timeout.as_secs())
             }
-            Some(_) | None => error.root_cause().to_string(),
+            Some(_) | None => format!("{}{}", error.root_cause(), tls_remedy(error.root_cause())),
         }
+    }
+}
+
+/// What to append to an error of TLS whose own text names no remedy. Empty for other errors.
+fn tls_remedy(error: &(dyn std::error::Error + 'static)) -> &'static str {
+    // `source` skips the error that an I/O error wraps.
+    let io_error = error.downcast_ref::<std::io::Error>();
+    if let Some(inner) = io_error.and_then(std::io::Error::get_ref) {
+        return tls_remedy(inner);
+    }
+    match error.downcast_ref::<rustls::Error>() {
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::Other(_),
+        )) => "; serve a full chain, from a public authority or one in events.webhooks.ca_file",
+        Some(rustls::Error::InvalidMessage(_)) => "; check that the URL's port speaks HTTPS",
+        Some(_) | None => "",
     }
 }
 
@@ -250,6 +267,14 @@ mod tests {
                 .count()
         };
         assert_eq!((count(99), count(100)), (2, 1));
+    }
+
+    #[test]
+    fn an_untrusted_certificate_has_a_remedy() {
+        let untrusted = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        let wrapped = std::io::Error::other(std::io::Error::other(untrusted));
+        assert!(tls_remedy(&wrapped).contains("ca_file"));
+        assert_eq!(tls_remedy(&std::io::Error::other("refused")), "");
     }
 
     #[test]
