@@ -132,7 +132,8 @@ async fn a_failing_endpoint_is_retried_and_then_switched_off() -> anyhow::Result
     );
     eventually("the attempts are listed", PATIENCE, async || {
         let attempts = webhook(&cluster, "attempts moved").await?;
-        Ok((attempts.matches(" 307 ").count() == 2 && attempts.contains("thanks")).then_some(()))
+        let has_detail = attempts.contains("/elsewhere") && attempts.contains("thanks");
+        Ok((attempts.matches(" 307 ").count() == 2 && has_detail).then_some(()))
     })
     .await?;
 

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use model::{Clock, Packing, Timestamp};
 use prost::Message as _;
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::header::{CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use reqwest::{Response, redirect};
 use routing::Dialable;
 use rustls::CertificateError;
@@ -134,9 +134,11 @@ impl Client {
                     .headers()
                     .get(RETRY_AFTER)
                     .and_then(|value| delay(value.to_str().ok()?, now));
+                let note = redirect_note(&answer).unwrap_or_default();
                 let body = beginning(answer).await;
                 if !attempt.succeeded {
-                    attempt.detail = short_line(&String::from_utf8_lossy(&body));
+                    let body = String::from_utf8_lossy(&body);
+                    attempt.detail = short_line(&format!("{note}{body}"));
                 }
             }
             Err(error) => attempt.detail = short_line(&self.explain(&error)),
@@ -192,6 +194,13 @@ impl Client {
             Some(_) | None => format!("{}{}", error.root_cause(), tls_remedy(error.root_cause())),
         }
     }
+}
+
+/// Says where an answer redirects to, if it does.
+fn redirect_note(answer: &Response) -> Option<String> {
+    let location = answer.headers().get(LOCATION)?.to_str().ok()?;
+    let note = format!("the redirect to {location} is not followed. ");
+    answer.status().is_redirection().then_some(note)
 }
 
 /// What to append to an error of TLS whose own text names no remedy. Empty for other errors.
