@@ -13,12 +13,17 @@ assert(sent.every((one) => one.replayed));
 assert.equal((await client.getMessage(sent[0].message_id)).jobs[0].recipient, "typescript-0@gmail.example");
 
 const attachments = [{ filename: "a.bin", content: Buffer.from([0, 255]) }];
-const partial = await client.send({ ...message("partial"), bcc: GONE, attachments, send_at: new Date() });
+const partial = await client.send({ ...message("partial"), bcc: GONE, subject: "😊".slice(0, 1), attachments, send_at: new Date() });
 assert.deepEqual(partial.recipients.map((one) => one.error?.reason), [undefined, "SUPPRESSED"]);
 await assert.rejects(client.send({ ...message("gone"), to: GONE }), RecipientsRefusedError);
 // @ts-expect-error: the compiler refuses it too.
 const misspelt = client.send({ ...message("misspelt"), class: "blk" });
 await assert.rejects(misspelt, (error) => error instanceof ApiError && error.status === 400 && error.errors[0].field === "class");
+const camelCase = { ...message("gone"), to: GONE, idempotencyKey: "typescript" };
+await assert.rejects(client.send(camelCase), { idempotencyKey: "typescript" });
+// @ts-expect-error: there is no second argument.
+await assert.rejects(client.send(message("options"), { idempotencyKey: "typescript" }), TypeError);
+await assert.rejects(client.send({ ...message("date"), send_at: new Date("tomorrow") }), TypeError);
 const results = await client.sendBatch([message("batch0"), message("batch1"), {}]);
 assert.deepEqual(results.map(Object.keys), [["accepted"], ["accepted"], ["refused"]]);
 

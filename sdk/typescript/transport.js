@@ -4,6 +4,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ApiError, PostriderError, TransportError } from "./errors.js";
 
 const TEMPORARY_STATUSES = [408, 429, 500, 502, 503, 504];
+// Node's codes for a certificate that does not verify.
+const CERTIFICATE_ERROR = /CERT|UNABLE_TO_VERIFY/;
 // If the server asks to wait more seconds than this, the caller gets the error.
 const MAX_WAIT = 60;
 
@@ -45,7 +47,8 @@ export class Transport {
 
   /** Waits for the next retry. Returns false if there is none. */
   async _waitAfter(error, retries) {
-    const isTemporary = error instanceof TransportError || TEMPORARY_STATUSES.includes(error.status);
+    const isLost = error instanceof TransportError && !CERTIFICATE_ERROR.test(error.cause?.cause?.code);
+    const isTemporary = isLost || TEMPORARY_STATUSES.includes(error.status);
     return isTemporary && this._wait(retries, error.retryAfter ?? 0);
   }
 
@@ -62,7 +65,7 @@ export class Transport {
 
   async _open(method, path, fields, signal) {
     const url = new URL(this.#server + path);
-    let body = JSON.stringify(fields, withBase64);
+    let body = JSON.stringify(fields, toJson);
     if (method === "GET" || method === "DELETE") {
       for (const [name, value] of Object.entries(JSON.parse(body))) {
         for (const item of [value ?? []].flat()) url.searchParams.append(name, item);
@@ -81,7 +84,10 @@ export class Transport {
   }
 }
 
-/** It reads `this[name]`, because a Buffer has already turned `value` into a list of numbers. */
-function withBase64(name, value) {
+/** It reads `this[name]`, because `value` is already a list of numbers for a Buffer, and null for an invalid Date. */
+function toJson(name, value) {
+  if (this[name] instanceof Date && value === null) throw new TypeError(`${name}: is an invalid Date`);
+  // A string that was cut inside an emoji is not Unicode, and the server would refuse the whole request.
+  if (typeof value === "string") return value.toWellFormed();
   return this[name] instanceof Uint8Array ? Buffer.from(this[name]).toString("base64") : value;
 }
