@@ -7,10 +7,9 @@ use crate::observe::query::of;
 use crate::observe::rules::{Alert, Severity};
 
 pub(super) fn source_is_down() -> Alert {
-    let up = of(&SOURCE_UP).now();
     Alert {
         name: "PostriderSourceDown",
-        query: format!("min by (job, source) ({up}) == 0"),
+        query: format!("{} == 0", of(&SOURCE_UP).min(&["source"])),
         after: "5m",
         severity: Severity::Warning,
         summary: "The source or relay {{ $labels.source }} does not work",
