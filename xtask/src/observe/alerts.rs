@@ -30,6 +30,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         capacity::domain_is_degraded(),
         processes::process_is_down(),
         processes::no_feedback(),
+        processes::no_events(),
         provider_defers(),
         sources::source_is_down(),
         source_is_blocked(),

@@ -101,6 +101,7 @@ fn installed(recording: &Recording, namespace: &str, transport: Transport) -> Re
             Transport::Scrape => "",
             Transport::Otlp if INGEST_WORDS.into_iter().any(has) => "-ingest",
             Transport::Otlp if has("feedback") => "-feedback",
+            Transport::Otlp if has("\"events\"") => "-events",
             Transport::Otlp => "-delivery",
         };
         let job = format!("{{job=\"{namespace}/postrider{suffix}\",");

@@ -21,7 +21,8 @@ pub(super) fn events_are_lost() -> Alert {
         severity: Severity::Critical,
         summary: "The reader {{ $labels.reader }} loses events",
         meaning: "Events were removed before this reader applied them. Mail is still sent. If the reader is `timelines`, \
-             `postrider status` lacks these events. If it is `suppressions`, their dead addresses and complaints are not suppressed.",
+             `postrider status` lacks these events. If it is `suppressions`, their dead addresses and complaints are not suppressed. \
+             If it is `webhooks`, applications do not get them.",
         look: &[
             "Dashboard Queue and brokers: since when does the reader lag, and how far back do events go?",
             "See [PostriderReaderLags](PostriderReaderLags.md) for the cause.",
@@ -98,6 +99,7 @@ pub(super) fn reader_lags() -> Alert {
         look: &[
             "Dashboard Queue and brokers: compare the lag with how far back events go.",
             "`timelines` and `suppressions` run in ingest, whose log says why they fail. `timelines` needs Redis.",
+            "`webhooks` runs in `postrider events-service`.",
             "`nats consumer info EVENTS READER` shows whether any process pulls from it.",
         ],
         act: &[

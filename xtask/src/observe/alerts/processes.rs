@@ -100,6 +100,28 @@ pub(super) fn no_feedback() -> Alert {
     }
 }
 
+pub(super) fn no_events() -> Alert {
+    Alert {
+        name: "PostriderNoEventsService",
+        // The service is optional, so only installations that have run it are expected to.
+        query: none_ready("events", of(&READY).only("service", "events")),
+        after: "5m",
+        severity: Severity::Warning,
+        summary: "No process of the events service is ready",
+        meaning: "No webhook is sent. Mail is not affected. The service catches up when it runs again, as far as \
+             [events are kept](../observe.md#how-long-events-are-kept).",
+        look: &[
+            "Is `postrider events-service` running? If not, its last log lines say why it ended.",
+            "Ask its health port: `curl http://HOST:7925/readyz` says why it cannot work.",
+        ],
+        act: &[
+            "Start the process, or repair what `/readyz` names.",
+            "If you removed the service on purpose, silence the alert for a day. Then it ends.",
+        ],
+        faults: vec![readiness("events", "0x150"), readiness("events", "1x100")],
+    }
+}
+
 pub(super) fn no_metrics() -> Alert {
     Alert {
         name: "PostriderNoMetrics",
