@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use opentelemetry::KeyValue;
-use opentelemetry_otlp::{LogExporter, MetricExporter, SpanExporter, WithExportConfig};
+use opentelemetry_otlp::tonic_types::transport::ClientTlsConfig;
+use opentelemetry_otlp::{
+    LogExporter, MetricExporter, SpanExporter, WithExportConfig, WithTonicConfig,
+};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::SdkLoggerProvider;
 use opentelemetry_sdk::metrics::{PeriodicReader, SdkMeterProvider};
@@ -99,11 +102,19 @@ impl Exporters {
         })
     }
 
-    fn over_grpc<B: WithExportConfig>(&self, builder: B) -> B {
-        match &self.collector {
-            Collector::At(url) => builder.with_endpoint(url),
-            Collector::FromEnvironment | Collector::None => builder,
-        }
+    /// By default the library trusts no certificate authority. Its default remains for a machine without a list of
+    /// authorities, and for a Unix socket: both refuse the TLS settings, even if the address needs no TLS.
+    fn over_grpc<B: WithExportConfig + WithTonicConfig, T, E>(
+        &self,
+        builder: impl Fn() -> B,
+        build: impl Fn(B) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let addressed = || match &self.collector {
+            Collector::At(url) => builder().with_endpoint(url),
+            Collector::FromEnvironment | Collector::None => builder(),
+        };
+        let tls = ClientTlsConfig::new().with_enabled_roots();
+        build(addressed().with_tls_config(tls)).or_else(|_| build(addressed()))
     }
 
     /// The library appends the signal's path only to an address from the environment.
@@ -133,10 +144,12 @@ impl Exporters {
         &self,
         protocol: Protocol,
     ) -> anyhow::Result<PeriodicReader<Watched<MetricExporter>>> {
-        let builder = MetricExporter::builder();
+        let builder = MetricExporter::builder;
         let exporter = self.build(|| match protocol {
-            Protocol::Grpc => self.over_grpc(builder.with_tonic()).build(),
-            Protocol::Http => self.over_http(builder.with_http(), Signal::Metrics).build(),
+            Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
+            Protocol::Http => self
+                .over_http(builder().with_http(), Signal::Metrics)
+                .build(),
         })?;
         Ok(PeriodicReader::builder(exporter).build())
     }
@@ -146,10 +159,12 @@ impl Exporters {
         protocol: Protocol,
         resource: Resource,
     ) -> anyhow::Result<SdkTracerProvider> {
-        let builder = SpanExporter::builder();
+        let builder = SpanExporter::builder;
         let exporter = self.build(|| match protocol {
-            Protocol::Grpc => self.over_grpc(builder.with_tonic()).build(),
-            Protocol::Http => self.over_http(builder.with_http(), Signal::Traces).build(),
+            Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
+            Protocol::Http => self
+                .over_http(builder().with_http(), Signal::Traces)
+                .build(),
         })?;
         let provider = SdkTracerProvider::builder().with_resource(resource);
         Ok(provider.with_batch_exporter(exporter).build())
@@ -160,10 +175,10 @@ impl Exporters {
         protocol: Protocol,
         resource: Resource,
     ) -> anyhow::Result<SdkLoggerProvider> {
-        let builder = LogExporter::builder();
+        let builder = LogExporter::builder;
         let exporter = self.build(|| match protocol {
-            Protocol::Grpc => self.over_grpc(builder.with_tonic()).build(),
-            Protocol::Http => self.over_http(builder.with_http(), Signal::Logs).build(),
+            Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
+            Protocol::Http => self.over_http(builder().with_http(), Signal::Logs).build(),
         })?;
         let provider = SdkLoggerProvider::builder().with_resource(resource);
         Ok(provider.with_batch_exporter(exporter).build())
