@@ -62,6 +62,8 @@ pub(super) struct Snapshot {
     pub(super) took: Duration,
     pub(super) count: Count,
     pub(super) reports: WorkerReports,
+    /// Taken for the metrics. It is never fresh, because a caller must see its last submission, unless it is watching.
+    pub(super) is_background: bool,
 }
 
 /// The combined responses of the workers.
@@ -178,11 +180,27 @@ async fn take_snapshots(
         collector.publish(taken.as_ref().ok());
         let fresh_time = taken.as_ref().map_or(Duration::ZERO, Snapshot::fresh_time);
         metrics_due = Instant::now() + IDLE_INTERVAL.max(fresh_time);
-        // A caller must not get numbers from before its last submission, unless it is watching.
         if is_wanted {
             snapshots.send_replace(Some(taken.map(Arc::new).map_err(Arc::new)));
+        } else {
+            renew_fallback(&snapshots, taken);
         }
     }
+}
+
+/// Replaces the snapshot that callers get when a new one takes too long. Otherwise it would be as old as the last
+/// call, perhaps days. Wakes no caller.
+fn renew_fallback(snapshots: &watch::Sender<Option<Taken>>, taken: Result<Snapshot, QueueError>) {
+    let renewed = taken.ok().map(|snapshot| Snapshot {
+        is_background: true,
+        ..snapshot
+    });
+    snapshots.send_if_modified(|last| {
+        if matches!(last, Some(Ok(_))) {
+            *last = renewed.map(Arc::new).map(Ok);
+        }
+        false
+    });
 }
 
 impl Collector {
@@ -222,6 +240,7 @@ impl Collector {
             took: began.elapsed(),
             count,
             reports,
+            is_background: false,
         })
     }
 
@@ -234,7 +253,7 @@ impl Collector {
 
 impl Snapshot {
     fn is_fresh(&self) -> bool {
-        self.taken_at.elapsed() < self.fresh_time()
+        !self.is_background && self.taken_at.elapsed() < self.fresh_time()
     }
 
     fn fresh_time(&self) -> Duration {
@@ -358,6 +377,7 @@ impl Snapshot {
                 workers,
                 ..WorkerReports::default()
             },
+            is_background: false,
         }
     }
 }
@@ -390,5 +410,7 @@ mod tests {
         };
         let (found, ()) = tokio::join!(shown(), taking);
         assert_eq!(found, (2, Duration::ZERO));
+        renew_fallback(&snapshots, Ok(Snapshot::of_workers(3)));
+        assert_eq!(shown().await, (3, REFRESH_TIMEOUT), "only a fallback");
     }
 }
