@@ -42,6 +42,12 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
             tracing::warn!(%error, name = READER, "projection of events interrupted, resuming");
             tokio::time::sleep(RETRY_DELAY).await;
         }
+        // A webhook gets no events from before it was switched on, so the position is of no use now.
+        if enabled.get().is_empty()
+            && let Err(error) = shared.reader.retire(READER).await
+        {
+            tracing::debug!(%error, "reader not removed; another process may have removed it");
+        }
     }
 }
 

@@ -7,8 +7,15 @@ use futures_util::{Stream, TryStreamExt as _};
 use super::{EventReader, RecordedBatch, Since};
 use crate::QueueError;
 use crate::stores::cursor::Cursor;
+use crate::stores::streams::EVENTS;
 
 impl EventReader {
+    /// Removes the shared reader `name`, so that it does not seem to lag and to lose events while nobody needs it.
+    pub async fn retire(&self, name: &str) -> Result<(), QueueError> {
+        let removed = self.jetstream.delete_consumer_from_stream(name, EVENTS);
+        removed.await.map(drop).map_err(QueueError::from_request)
+    }
+
     /// Gives an error in place of a batch if the ones before it were removed before they were read.
     pub(super) fn without_gaps<S>(self, batches: S) -> impl Stream<Item = S::Item> + Send + use<S>
     where
