@@ -26,6 +26,8 @@ use crate::{
 /// How long a stream may be unavailable, for example during a leader election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The subject of the heartbeats of the events service.
+const WEBHOOK_SENDERS: &str = "webhooks.senders";
 
 /// A connection to the queue; cheap to clone.
 #[derive(Debug, Clone)]
@@ -324,8 +326,13 @@ impl Queue {
         let warm_up = Duration::from_millis(1500);
         (
             senders,
-            heartbeats::exchange(self.client.clone(), "webhooks.senders", "", warm_up, report),
+            heartbeats::exchange(self.client.clone(), WEBHOOK_SENDERS, "", warm_up, report),
         )
+    }
+
+    /// Whether a process sends webhooks. If none does, this takes five seconds.
+    pub async fn has_webhook_sender(&self) -> Result<bool, QueueError> {
+        heartbeats::is_heard(&self.client, WEBHOOK_SENDERS).await
     }
 
     /// The stored suppression list.

@@ -40,6 +40,7 @@ async fn applications_receive_events() -> anyhow::Result<()> {
         untested.err.contains("no events service is running"),
         "{untested:?}"
     );
+    doctor_misses_the_service(&mut cluster).await?;
     add_other_formats(&cluster, &receiver).await?;
     start_events(&mut cluster, "events").await?;
 
@@ -94,6 +95,17 @@ async fn applications_receive_events() -> anyhow::Result<()> {
     a_tenant_sees_only_its_own(&cluster).await?;
     apply_manages_webhooks(&cluster, &receiver).await?;
     cluster.finish().await
+}
+
+async fn doctor_misses_the_service(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let config = cluster.stack()?.config_file();
+    let (config, verbs) = (config.to_string_lossy(), cluster.verbs()?);
+    let doctor = ["doctor", "--config", &config, "--to", "gmail.example"];
+    eventually("doctor names the service", PATIENCE, async || {
+        let printed = verbs.run(&doctor).await?;
+        Ok(printed.out.contains("events-service").then_some(()))
+    })
+    .await
 }
 
 async fn add_other_formats(cluster: &Cluster, receiver: &Receiver) -> anyhow::Result<()> {

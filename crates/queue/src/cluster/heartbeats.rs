@@ -9,7 +9,9 @@ use async_nats::Client;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+
+use crate::QueueError;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a process counts as running after its last heartbeat.
@@ -36,6 +38,14 @@ impl Running {
         };
         self.last_seen.keys().max_by_key(weight) == Some(&self.own_id)
     }
+}
+
+/// Whether any process sends heartbeats on `subject`. If none does, this takes [`HEARTBEAT_TTL`].
+pub(crate) async fn is_heard(client: &Client, subject: &'static str) -> Result<bool, QueueError> {
+    let heartbeats = client.subscribe(subject).await;
+    let mut heartbeats = heartbeats.map_err(QueueError::from_request)?;
+    let heard = timeout(HEARTBEAT_TTL, heartbeats.next()).await;
+    Ok(matches!(heard, Ok(Some(_))))
 }
 
 /// Exchanges heartbeats on `subject`, forever. Each is the process's id, followed by `mark`. After it has listened for

@@ -1,9 +1,7 @@
 //! Counts the running ingest processes. They share a tenant's quota while Redis does not answer.
 
 use async_nats::Client;
-use futures_util::StreamExt as _;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::heartbeats::{self, HEARTBEAT_TTL, Running};
 use crate::nats::ingest_heartbeat::{READS_COMPRESSED, SUBJECT};
@@ -27,9 +25,6 @@ pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output
 impl Queue {
     /// Whether an ingest process is running. If none is, this takes five seconds.
     pub async fn has_ingest(&self) -> Result<bool, QueueError> {
-        let heartbeats = self.client().subscribe(SUBJECT).await;
-        let mut heartbeats = heartbeats.map_err(QueueError::from_request)?;
-        let heard = timeout(HEARTBEAT_TTL, heartbeats.next()).await;
-        Ok(matches!(heard, Ok(Some(_))))
+        heartbeats::is_heard(self.client(), SUBJECT).await
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that ingest, a worker and the feedback service are running, on any machine.
+//! Checks that ingest, a worker, the feedback service and the events service are running, on any machine.
 
 use std::time::Duration;
 
@@ -11,6 +11,8 @@ use crate::config::Config;
 /// A service that is starting or busy can miss a question, so it is asked this often.
 const ATTEMPTS: usize = 3;
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long reading the webhooks may take. The check of NATS reports why it failed.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Finds nothing if the queue cannot be reached or is not set up. The check of NATS reports that.
 pub(super) async fn check(config: &Config) -> Vec<Finding> {
@@ -20,13 +22,15 @@ pub(super) async fn check(config: &Config) -> Vec<Finding> {
         if queue.replica_status().await.ok()?.streams == 0 {
             return None;
         }
-        let (ingest, workers, feedback) = tokio::join!(
+        let (ingest, workers, feedback, events) = tokio::join!(
             ingest(&queue),
             patiently(async || workers(&queue).await),
             patiently(async || feedback(config, &queue).await),
+            events(&queue),
         );
         queue.close().await;
-        Some([ingest, workers, feedback].into_iter().flatten().collect())
+        let findings = [ingest, workers, feedback].into_iter().flatten();
+        Some(findings.chain(events).collect())
     };
     let checked = timeout(CHECK_TIMEOUT, checking).await;
     checked.ok().flatten().unwrap_or_default()
@@ -91,6 +95,32 @@ async fn feedback(config: &Config, queue: &Queue) -> Result<Finding, QueueError>
             Grade::Bad,
             "not running, so bounces and complaints that arrive by mail are lost",
             "Start `postrider feedback` on the machines of domains.return_path_host.",
+        ),
+    })
+}
+
+/// Finds nothing while no webhook is switched on, because the service is not needed then.
+async fn events(queue: &Queue) -> Option<Finding> {
+    let (directory, follow) = queue.webhooks(api::read_webhook);
+    tokio::select! {
+        () = directory.loaded() => {}
+        () = follow => {}
+        () = sleep(READ_TIMEOUT) => {}
+    }
+    let is_needed = directory
+        .list(&api::webhook_prefix(None))
+        .into_iter()
+        .any(|(_, record)| record.value.is_ok_and(|webhook| webhook.is_enabled()));
+    if !is_needed {
+        return None;
+    }
+    Some(match queue.has_webhook_sender().await.ok()? {
+        true => Finding::fine("events", "running"),
+        false => Finding::new(
+            "events",
+            Grade::Bad,
+            "not running, so no webhook is sent",
+            "Start `postrider events-service`.",
         ),
     })
 }
