@@ -31,6 +31,9 @@ pub(super) async fn record_outcome(
     };
     let refusal = match outcome {
         Outcome::Refused(refusal) if refusal.by == Party::Us => return false,
+        Outcome::Refused(_) if !speaks_for(&connection.hop.mx_host, &connection.hop.provider) => {
+            return false;
+        }
         Outcome::Refused(refusal) => {
             let limited = limited(
                 sender,
@@ -91,7 +94,9 @@ pub(super) async fn record_failure(
     began: Timestamp,
 ) -> bool {
     let refusal = failure.refused_at.zip(failure.reply.as_ref());
-    let Some((stage, reply)) = refusal.filter(|_| slot.is_learning()) else {
+    let hop = failure.hop.as_ref();
+    let is_provider = hop.is_none_or(|hop| speaks_for(&hop.mx_host, &hop.provider));
+    let Some((stage, reply)) = refusal.filter(|_| slot.is_learning() && is_provider) else {
         return false;
     };
     match limited(sender, site.provider(), stage, reply) {
@@ -129,4 +134,32 @@ fn limited(
 ) -> Option<Limited> {
     let refusal = Refusal::from_reply(stage, reply, provider);
     sender.judge.classifier.limited(&refusal)
+}
+
+/// Whether the refusals of `host` may limit `provider`. Unrelated mail exchangers are named after one of them, so
+/// anybody can list their own server beside another's, and get that name.
+fn speaks_for(host: &str, provider: &Provider) -> bool {
+    let (host, name) = (Provider::new(host), provider.as_str());
+    let labels = host.as_str().strip_suffix(name);
+    // A name without a dot is given only if all hosts are that provider's.
+    !name.contains('.') || labels.is_some_and(|labels| labels.is_empty() || labels.ends_with('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_providers_own_hosts_speak_for_it() {
+        for (host, provider, expected) in [
+            ("aspmx.l.google.com", "google", true),
+            ("mx.example.net", "mx.example.net", true),
+            ("mx2.example.net", "example.net", true),
+            ("mx.stranger.test", "mx.example.net", false),
+            ("notexample.net", "example.net", false),
+        ] {
+            let speaks = speaks_for(host, &Provider::new(provider));
+            assert_eq!(speaks, expected, "{host} for {provider}");
+        }
+    }
 }
