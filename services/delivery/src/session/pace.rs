@@ -4,7 +4,7 @@
 //! no circuit breaker and no other mail exchanger: the limit applies to all of them.
 
 use classify::{Limited, Refusal, SmtpStage};
-use model::{Provider, Reply, Timestamp};
+use model::{Address, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
 use throttle::{Answer, Limits, SlotGuard};
 
@@ -35,12 +35,14 @@ pub(super) async fn record_outcome(
             return false;
         }
         Outcome::Refused(refusal) => {
-            let limited = limited(
-                sender,
-                &connection.hop.provider,
-                stage(refusal.verb),
-                &refusal.reply,
-            );
+            let (provider, job) = (&connection.hop.provider, &active.job);
+            let read = |reply: &Reply| limited(sender, provider, stage(refusal.verb), reply);
+            let limited = read(&refusal.reply);
+            let addresses = job.sender.iter().chain([&job.recipient]);
+            // Servers quote addresses, and a tenant can write "rate limited" into one.
+            if limited.is_some() && read(&without(addresses, &refusal.reply)) != limited {
+                return false;
+            }
             limited.map(|limited| (limited, &refusal.reply))
         }
         Outcome::Delivered(_) => None,
@@ -145,9 +147,42 @@ fn speaks_for(host: &str, provider: &Provider) -> bool {
     !name.contains('.') || labels.is_some_and(|labels| labels.is_empty() || labels.ends_with('.'))
 }
 
+/// `reply` without those parts of `addresses` that can be read as several words.
+fn without<'a>(addresses: impl Iterator<Item = &'a Address>, reply: &Reply) -> Reply {
+    let mut text = reply.text().to_owned();
+    for address in addresses {
+        let unquoted = address.local().replace(['"', '\\'], "");
+        let domain = address.domain().as_str();
+        for part in [address.local(), unquoted.as_str(), domain] {
+            if part.contains(|c: char| !c.is_alphanumeric() && c != '.') {
+                text = text.replace(part, "x");
+            }
+        }
+    }
+    Reply::new(reply.code(), reply.enhanced(), &text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_words_of_an_address_are_not_the_servers() {
+        for (address, said, left) in [
+            (
+                r#""slow down"@a.test"#,
+                r#"<"slow down"@a.test>"#,
+                "<x@a.test>",
+            ),
+            (r#""slow down"@a.test"#, "<slow down@a.test>", "<x@a.test>"),
+            ("ann@slow-down.test", "no slow-down.test", "no x"),
+            ("slow@a.test", "slow down", "slow down"),
+        ] {
+            let address = Address::accept(address).unwrap();
+            let reply = without([&address].into_iter(), &Reply::new(450, None, said));
+            assert_eq!(reply.text(), left);
+        }
+    }
 
     #[test]
     fn only_a_providers_own_hosts_speak_for_it() {
