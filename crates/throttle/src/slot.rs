@@ -193,6 +193,15 @@ impl SlotGuard {
         self.has_served.store(true, Ordering::Relaxed);
     }
 
+    /// Says that the last token led to no attempt, so that it does not count against the caps.
+    pub fn refund(&self) {
+        let OwnedSlot { throttle, gate, .. } = &self.slot;
+        for gate in std::iter::once(gate).chain(gate.group()) {
+            gate.tracker().refund();
+            throttle.inner.mark_active(gate);
+        }
+    }
+
     /// Learns from the answer to an attempt that got its token at `began`.
     pub async fn record(&self, answer: Answer<'_>, began: Timestamp) {
         let OwnedSlot { throttle, gate, .. } = &self.slot;

@@ -285,6 +285,7 @@ async fn wait_for_message(
         if let Some(outgoing) = first_sendable(sender, site, encoding, slot, turn).await {
             return Some(outgoing);
         }
+        slot.refund();
     }
 }
 
@@ -321,8 +322,14 @@ async fn try_next_message(
     }
     let turn = site.turn()?;
     slot.take(&claim.source().limits()).await.ok()?;
-    let active = turn.take()?;
-    prepare_or_dispose(sender, site, encoding, active).await
+    let outgoing = match turn.take() {
+        Some(active) => prepare_or_dispose(sender, site, encoding, active).await,
+        None => None,
+    };
+    if outgoing.is_none() {
+        slot.refund();
+    }
+    outgoing
 }
 
 async fn prepare_or_dispose(

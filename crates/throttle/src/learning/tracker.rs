@@ -33,6 +33,8 @@ pub(crate) struct Tracker {
     allowance: Allowance,
     /// The size of the next allowance: twice what was used of the last one.
     demand: u32,
+    /// Attempts that were spent since the last change, and not made.
+    refunded: u32,
 }
 
 /// Attempts that are counted against the caps already, and that this worker may make.
@@ -49,6 +51,7 @@ pub(crate) struct Allowance {
 pub(crate) struct Change {
     pub(crate) news: News,
     unused: Allowance,
+    refunded: u32,
     /// The class of the mail that needs a new allowance.
     wanted: Option<Class>,
 }
@@ -59,7 +62,7 @@ impl Change {
             valid_from: self.news.valid_from,
             ..News::default()
         };
-        self.news == nothing && self.unused.left == 0 && self.wanted.is_none()
+        self.news == nothing && self.unused.left == 0 && self.refunded == 0 && self.wanted.is_none()
     }
 }
 
@@ -71,6 +74,7 @@ impl Tracker {
             news: News::default(),
             allowance: Allowance::default(),
             demand: 1,
+            refunded: 0,
         }
     }
 
@@ -123,6 +127,11 @@ impl Tracker {
         has_allowance || self.given.caps.is_empty()
     }
 
+    /// Takes back a [`spend`](Self::spend) with the next change.
+    pub(crate) fn refund(&mut self) {
+        self.refunded += u32::from(!self.given.caps.is_empty());
+    }
+
     /// Notes the answer to an attempt that began at `began`. Returns whether the other workers must know at once.
     pub(crate) fn record(&mut self, answer: Answer<'_>, began: Timestamp) -> bool {
         if self.given.start.is_none() || seconds(began) < self.state.pace.valid_from() {
@@ -166,6 +175,7 @@ impl Tracker {
         is_needed.then_some(Change {
             news,
             unused,
+            refunded: std::mem::take(&mut self.refunded),
             wanted,
         })
     }
@@ -177,6 +187,7 @@ impl Tracker {
         state.changed_at = now;
         state.observe(&change.news, &self.given, now);
         state.sent.give_back(change.unused.left, change.unused.at);
+        state.sent.give_back(change.refunded, now);
         let Some(class) = change.wanted else {
             return (state, Allowance::default());
         };
@@ -212,5 +223,34 @@ impl Tracker {
         if self.state.pace.valid_from() > before {
             self.news.replies = super::pace::Replies::default();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Path, Provider};
+
+    use super::*;
+
+    #[test]
+    fn an_attempt_that_was_not_made_leaves_its_room_under_the_cap() {
+        let path = Path {
+            provider: Provider::new("google"),
+            source: "eu-1".parse().unwrap(),
+        };
+        let (class, now) = (Class::Transactional, 1e9);
+        let one_an_hour = Limits::new(None, 1).with_warm_up(12);
+        let mut tracker = Tracker::new(Scope::Path(path), one_an_hour);
+        let share = |tracker: &mut Tracker, wanted: Option<Class>| {
+            let change = tracker.take_change(wanted).unwrap();
+            assert!(!change.is_empty());
+            let proposal = tracker.propose(&change, 1, now);
+            tracker.commit(proposal, now);
+        };
+        share(&mut tracker, Some(class));
+        assert!(tracker.spend(class) && tracker.stop(class, now).is_some());
+        tracker.refund();
+        share(&mut tracker, None);
+        assert!(tracker.stop(class, now).is_none());
     }
 }
