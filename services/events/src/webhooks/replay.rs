@@ -54,6 +54,10 @@ async fn queue_from(
             while !shared.room.reserve_if_idle(&outbox, &payloads).await? {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
+            // A removal empties the outbox, and so ends the wait. Nobody would send or erase these requests.
+            if shared.current(webhook).is_none() {
+                break;
+            }
             shared.outboxes.add(&outbox, &payloads).await?;
         }
         *position = Since::Cursor(batch.cursor);
