@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// How long the sizes of the outboxes are used before they are read again.
 const MAX_AGE: Duration = Duration::from_millis(500);
-/// A divisor of the capacity. An outbox that holds less has room, however much the others hold.
+/// A divisor of the capacity. An outbox that holds less has room, however much other tenants hold.
 const MIN_SHARE: u64 = 1024;
 
 /// Decides which requests may be stored.
@@ -58,7 +58,7 @@ impl Room {
         payloads: &[Bytes],
     ) -> Result<bool, QueueError> {
         let mut usage = self.usage().await?;
-        let is_idle = usage.is_nearly_empty(outbox);
+        let is_idle = usage.has_min_share(outbox);
         if is_idle {
             payloads
                 .iter()
@@ -99,19 +99,21 @@ impl Usage {
         self.sizes.outboxes.get(outbox).map_or(0, |size| size.bytes)
     }
 
-    fn is_nearly_empty(&self, outbox: &Outbox) -> bool {
+    fn tenant_bytes(&self, tenant: &Tenant) -> u64 {
+        self.tenants.get(tenant).copied().unwrap_or_default()
+    }
+
+    /// Whether the outbox is nearly empty. Its tenant has a limit too, because removed webhooks can leave requests behind.
+    fn has_min_share(&self, outbox: &Outbox) -> bool {
         self.bytes(outbox) < self.sizes.capacity / MIN_SHARE
+            && self.tenant_bytes(&outbox.tenant) < self.sizes.capacity / 2
     }
 
     fn reserve(&mut self, outbox: &Outbox, bytes: usize) -> bool {
         let tenants_share = self.sizes.capacity.saturating_sub(self.total) / 2;
-        let tenant = self
-            .tenants
-            .get(&outbox.tenant)
-            .copied()
-            .unwrap_or_default();
-        let fits = self.bytes(outbox) < tenants_share.saturating_sub(tenant)
-            || self.is_nearly_empty(outbox);
+        let tenant = self.tenant_bytes(&outbox.tenant);
+        let fits =
+            self.bytes(outbox) < tenants_share.saturating_sub(tenant) || self.has_min_share(outbox);
         if fits {
             self.add(outbox, bytes);
         }
@@ -148,5 +150,17 @@ mod tests {
         assert!(hostile.iter().sum::<f64>() < 35.0, "{hostile:?}");
         let others: f64 = (0..10).map(|number| fill(&format!("t{number}"))).sum();
         assert!(others < 60.0 && fill("last") > 1.0, "{others}");
+    }
+
+    #[test]
+    fn ever_new_webhooks_of_one_tenant_do_not_fill_the_stream() {
+        const CAPACITY: u64 = 1 << 20;
+        let mut usage = Usage::default();
+        usage.sizes.capacity = CAPACITY;
+        for _ in 0..1000 {
+            let (tenant, webhook) = ("hostile".parse().unwrap(), model::WebhookId::fresh());
+            usage.reserve(&Outbox { tenant, webhook }, 4000);
+        }
+        assert!(usage.total < CAPACITY * 51 / 100, "{}", usage.total);
     }
 }
