@@ -14,6 +14,9 @@ use runtime::Tasks;
 use super::body;
 use super::client::{Client, ClientSettings};
 
+/// The maximum number of running tests of one tenant. A test outlasts its caller and its webhook.
+const MAX_TESTS: usize = 16;
+
 /// Runs each test in its own task, and one at a time for each webhook's name.
 pub(super) async fn answer(
     tests: impl Stream<Item = WebhookTest>,
@@ -44,10 +47,7 @@ async fn run(
         StoredWebhook::decode(test.webhook.clone())?,
         Client::new(settings)?,
     );
-    anyhow::ensure!(
-        running.lock().insert(webhook.key()),
-        "another test of this webhook is running; wait for its result"
-    );
+    begin(&mut running.lock(), &webhook)?;
     let posted = client
         .post(
             &webhook,
@@ -56,4 +56,19 @@ async fn run(
         .await;
     running.lock().remove(&webhook.key());
     Ok(posted.attempt)
+}
+
+/// Adds the webhook's key to those of the `running` tests, or refuses.
+fn begin(running: &mut HashSet<String>, webhook: &StoredWebhook) -> anyhow::Result<()> {
+    let prefix = api::webhook_prefix(Some(&webhook.tenant));
+    let own = running.iter().filter(|key| key.starts_with(&prefix));
+    anyhow::ensure!(
+        own.count() < MAX_TESTS,
+        "{MAX_TESTS} tests of this tenant are running; wait for their results"
+    );
+    anyhow::ensure!(
+        running.insert(webhook.key()),
+        "another test of this webhook is running; wait for its result"
+    );
+    Ok(())
 }
