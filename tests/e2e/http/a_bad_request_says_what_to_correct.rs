@@ -54,6 +54,10 @@ async fn a_bad_request_says_what_to_correct() -> anyhow::Result<()> {
         HttpAnswer::to(http.request(SEND)?.body(many)).await?.status,
         413
     );
+    let long = format!("{SEND}?recipients={}", "a@b.example,".repeat(100));
+    let answer = HttpAnswer::to(http.request(&long)?).await?;
+    let detail = answer.json["detail"].as_str().unwrap_or_default();
+    assert!(detail.contains("too long a query"), "{answer:?}");
     // These are answered although their bodies never come.
     assert_eq!(status_of_head(&cluster, "no such key", 1000).await?, "401");
     assert_eq!(

@@ -22,6 +22,8 @@ const FORWARDED: [HeaderName; 2] = [
     HeaderName::from_static("traceparent"),
 ];
 const KEY_FIELD: &str = "idempotency_key";
+/// The maximum bytes of the query of a call with a body. Such a call is charged memory only for its body.
+const MAX_QUERY_BYTES: usize = 256;
 
 type Object = Map<String, Value>;
 
@@ -100,6 +102,11 @@ impl Head {
     fn query(&self) -> Result<Object, JsonError> {
         let (mut object, request) = (Object::new(), self.endpoint.call.input());
         let query = self.uri.query().unwrap_or_default();
+        if self.endpoint.has_body() && query.len() > MAX_QUERY_BYTES {
+            let field = String::new();
+            let problem = "has too long a query; give the fields in the JSON body".to_owned();
+            return Err(JsonError { field, problem });
+        }
         for (name, text) in url::form_urlencoded::parse(query.as_bytes()) {
             let value = match request.get_field_by_name(&name) {
                 Some(field) if field.is_list() => {
