@@ -1,7 +1,7 @@
 //! The networks that are not part of the public Internet.
 //!
-//! The data comes from the IANA special-purpose address registries (RFC 6890), with the multicast, reserved and
-//! deprecated ranges from other documents. Each row has a network, its purpose and the document that reserves it.
+//! The data comes from the IANA special-purpose address registries (RFC 6890), with the multicast, reserved,
+//! deprecated and cloud-internal ranges from other documents. Each row has a network, its purpose and the document that reserves it.
 //! Ranges inside another row's range (192.0.0.0/29, 2001:20::/28) have no row of their own, even if they are globally
 //! reachable: there are no mail servers in them. IPv4-mapped addresses are checked as the IPv4 address that they
 //! contain.
@@ -71,6 +71,7 @@ pub(crate) const SPECIAL: &[Special] = &[
     v4([10, 0, 0, 0], 8, "private use", "RFC 1918"),
     v4([100, 64, 0, 0], 10, "shared address space", "RFC 6598"),
     v4([127, 0, 0, 0], 8, "loopback", "RFC 1122 section 3.2.1.3"),
+    v4([168, 63, 129, 16], 32, "the host's services on Azure", "Microsoft's documentation of this address"),
     v4([169, 254, 0, 0], 16, "link-local", "RFC 3927"),
     v4([172, 16, 0, 0], 12, "private use", "RFC 1918"),
     v4([192, 0, 0, 0], 24, "IETF protocol assignments", "RFC 6890 section 2.1"),
