@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::internal::{ProviderTraffic, WorkerQuestion};
-use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit};
+use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit, TopRow};
 use classify::Classifier;
 use history::History;
 use model::{Clock, Event, JobId, Order, Provider, Selectable, Tenant};
@@ -36,7 +36,7 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Explains the jobs of `id`. `backlogs` gives the waiting mail by provider; it is only awaited if a worker has a backlog.
+    /// Explains the jobs of `id`. `overview` is asked for the waiting mail only if a worker has a backlog.
     pub(super) async fn explain(
         &self,
         id: &str,
@@ -58,10 +58,18 @@ impl Jobs {
             true => overview.current().await.ok(),
             false => None,
         };
+        let backlogs = snapshot.as_deref().map(top::providers).unwrap_or_default();
         let mut jobs = Vec::new();
         for status in &statuses {
             let explained = self
-                .explain_one(status, caller, suspensions, &reports, snapshot.as_deref())
+                .explain_one(
+                    status,
+                    caller,
+                    suspensions,
+                    &reports,
+                    snapshot.as_deref(),
+                    &backlogs,
+                )
                 .await;
             jobs.extend(explained.map_err(|error| not_asked(&error))?);
         }
@@ -126,6 +134,7 @@ impl Jobs {
         suspensions: &[Arc<Order>],
         reports: &WorkerReports,
         snapshot: Option<&Snapshot>,
+        backlogs: &[TopRow],
     ) -> Result<Option<Explanation>, QueueError> {
         let last = messages::decisive(&status.events).cloned();
         let last = last.and_then(|event: WireEvent| api::event_from_wire(event).ok());
@@ -155,7 +164,6 @@ impl Jobs {
         let held_until = held.and_then(|held| held.expires_at.as_ref());
         let expires_at = held_until.and_then(api::timestamp_from_wire);
         let name = provider.as_ref().map(Provider::as_str);
-        let backlogs = snapshot.map(top::providers).unwrap_or_default();
         let case = Case {
             status,
             last: &last,
