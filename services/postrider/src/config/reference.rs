@@ -30,14 +30,18 @@ pub fn reference() -> String {
 /// The keys that hold several plain values, such as "nats.servers".
 pub fn list_keys() -> Vec<String> {
     let schema = schema_for!(RawConfig).to_value();
+    lists_below(&schema, &schema, "")
+}
+
+/// The keys of the plain lists in `table` and below, each with `prefix`.
+fn lists_below(schema: &Value, table: &Value, prefix: &str) -> Vec<String> {
     let mut keys = Vec::new();
-    for (section, property) in properties(&schema) {
-        for (name, property) in properties(resolve(&schema, property)) {
-            let items = resolve(&schema, property).get("items");
-            let is_plain = |items| resolve(&schema, items).get("properties").is_none();
-            if items.is_some_and(is_plain) {
-                keys.push(format!("{section}.{name}"));
-            }
+    for (name, property) in properties(table) {
+        let (key, target) = (format!("{prefix}{name}"), resolve(schema, property));
+        keys.extend(lists_below(schema, target, &format!("{key}.")));
+        let items = target.get("items").map(|items| resolve(schema, items));
+        if items.is_some_and(|items| items.get("properties").is_none()) {
+            keys.push(key);
         }
     }
     keys
@@ -142,6 +146,7 @@ mod tests {
             "nats.servers",
             "delivery.retry_delays",
             "delivery.trusted_roots",
+            "events.webhooks.allowed_networks",
         ] {
             assert!(keys.iter().any(|known| known == key), "{key} in {keys:?}");
         }
