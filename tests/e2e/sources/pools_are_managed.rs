@@ -82,6 +82,11 @@ async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {
             "relay set ses smtp.example.com:25 --username ann --tls opportunistic",
             "needs verified TLS",
         ),
+        // The login stays if the command does not name one.
+        (
+            "relay set ses smtp.example.com:465 --tls opportunistic",
+            "needs verified TLS",
+        ),
     ] {
         let refused = format!("{:?}", cluster.administer(command).await.err());
         assert!(refused.contains(expected), "{command}: {refused}");

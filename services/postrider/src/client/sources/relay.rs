@@ -129,11 +129,23 @@ async fn set(
         ehlo_name: args.ehlo_name.clone().unwrap_or_default(),
         relay: args.relay.clone(),
         tls: args.tls.map(RelayTls::from).unwrap_or_default().into(),
-        username: args.login.username.clone().unwrap_or_default(),
+        username: username(client, args).await?,
         ..Source::default()
     };
     let relay = source::set(client, relay, password).await?;
     Ok((relay, put_to_use(client, args).await?))
+}
+
+/// The user name that was given, or else the stored one for the same server. So adding a rule does not erase the login.
+async fn username(client: &ApiClient, args: &SetArgs) -> Result<String, Status> {
+    if let Some(given) = &args.login.username {
+        return Ok(given.clone());
+    }
+    let sources = source::list(client).await?;
+    let stored = sources
+        .into_iter()
+        .find(|one| one.name == args.name && one.relay.eq_ignore_ascii_case(&args.relay));
+    Ok(stored.map(|one| one.username).unwrap_or_default())
 }
 
 async fn put_to_use(client: &ApiClient, args: &SetArgs) -> Result<String, Status> {
