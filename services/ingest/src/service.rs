@@ -229,14 +229,14 @@ async fn start_services(
     tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let (queue, clock, metrics) = (&deps.queue, &deps.clock, &deps.metrics);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
-    let limits = LimitsService::new(deps.queue.clone(), directory.clone())?;
+    let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
     let services = Routes::new(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
         .add_service(submission(agent.clone(), largest_call, tasks))
-        .add_service(sources(deps, directory.clone(), warm_ups.clone()))
+        .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
-        .add_service(LimitsServer::new(limits))
+        .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, tasks).await?)
         .add_service(AdminServer::new(AdminService {
             domains,
@@ -374,6 +374,7 @@ fn sources(
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
     warm_ups: WarmUpService,
+    limits: &Arc<LimitsService>,
 ) -> SourcesServer<SourcesService> {
     let publishing = deps.domains.publishing.as_ref();
     let checker = Checker {
@@ -384,6 +385,7 @@ fn sources(
     SourcesServer::new(SourcesService {
         checker,
         warm_ups,
+        limits: Arc::clone(limits),
         directory,
         sealer: deps.domains.sealer.clone(),
         clock: Arc::clone(&deps.clock),

@@ -75,6 +75,10 @@ async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {
             "rule 2 can never match",
         ),
         (
+            "pool add-rule ses --provider gmial",
+            "there is no provider gmial",
+        ),
+        (
             "relay set ses evil.example:465 --username ann",
             "password: is missing",
         ),

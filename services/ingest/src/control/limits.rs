@@ -131,21 +131,34 @@ impl LimitsService {
             return Ok(provider);
         }
         let problem = match named.find(|other| !other.is_empty()) {
-            Some(other) => format!(
-                "{name} is a recipients' domain, and its provider is {other}; use that name"
-            ),
+            Some(other) => is_a_domain(name, other),
             None if answers.is_empty() => {
                 let problem = format!(
                     "{name} is not built in, and no worker has answered whether it exists; start a worker"
                 );
                 return Err(status(Code::Unavailable, "NO_WORKER", &problem));
             }
-            None => format!(
-                "there is no provider {name}; use a built-in name such as google, yahoo, outlook or microsoft365, one \
-                 that `postrider top` shows, or one from delivery.providers"
-            ),
+            None => is_unknown(name),
         };
         Err(invalid("provider", &problem))
+    }
+
+    /// Says why no mail can have `provider`, if the workers know that. A host that has had no mail yet passes, and so
+    /// does any name while no worker answers.
+    pub(super) async fn mistake_in(&self, provider: &Provider) -> Option<String> {
+        let name = provider.as_str();
+        if self.built_in.names().any(|known| known == name) {
+            return None;
+        }
+        let answers = self.ask(Some(provider)).await.ok()?;
+        if answers.is_empty() || answers.iter().any(|answer| answer.provider == name) {
+            return None;
+        }
+        match answers.iter().find(|answer| !answer.provider.is_empty()) {
+            Some(answer) => Some(is_a_domain(name, &answer.provider)),
+            None if name.contains('.') => None,
+            None => Some(is_unknown(name)),
+        }
     }
 
     /// Asks the workers for their limits.
@@ -164,6 +177,17 @@ impl LimitsService {
             .filter_map(|part| WorkerAnswer::decode(part).ok())
             .collect())
     }
+}
+
+fn is_a_domain(name: &str, provider: &str) -> String {
+    format!("{name} is a recipients' domain, and its provider is {provider}; use that name")
+}
+
+fn is_unknown(name: &str) -> String {
+    format!(
+        "there is no provider {name}; use a built-in name such as google, yahoo, outlook or microsoft365, one \
+         that `postrider top` shows, or one from delivery.providers"
+    )
 }
 
 fn provider(name: &str) -> Result<Provider, Status> {

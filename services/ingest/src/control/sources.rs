@@ -15,13 +15,16 @@ use api::v1::{
     RemoveSourceRequest, RemoveSourceResponse, SetPoolRequest, SetPoolRulesRequest,
     SetPoolRulesResponse, SetSourceRequest, SetSourceResponse,
 };
-use model::{Clock, DirectoryRecord, PoolName, Source, SourcePlan, SourceRecord, Way, outage_key};
+use model::{
+    Clock, DirectoryRecord, PoolName, PoolRule, Source, SourcePlan, SourceRecord, Way, outage_key,
+};
 use queue::Directory;
 use signing::Sealer;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::check::Checker;
 pub(crate) use self::plan::forget_tenant;
+use super::limits::LimitsService;
 use super::warm_up::WarmUpService;
 use crate::access::caller::Caller;
 use crate::refusal::violations::{Violations, status};
@@ -40,6 +43,8 @@ pub(crate) struct SourcesService {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) checker: Checker,
     pub(crate) warm_ups: WarmUpService,
+    /// Knows the names of providers.
+    pub(crate) limits: Arc<LimitsService>,
 }
 
 #[tonic::async_trait]
@@ -168,6 +173,7 @@ impl Sources for SourcesService {
         };
         let rules = rules.iter().enumerate().map(check);
         let rules = rules.collect::<Result<Vec<_>, _>>()?;
+        self.check_providers(&rules).await?;
         let set = |plan: &mut SourcePlan| {
             plan.rules.clone_from(&rules);
             Ok(())
@@ -180,6 +186,22 @@ impl Sources for SourcesService {
 }
 
 impl SourcesService {
+    /// Refuses a new provider in `rules` that no mail can have, such as "gmail" for "google".
+    async fn check_providers(&self, rules: &[PoolRule]) -> Result<(), Status> {
+        let (stored, _) = plan::read(&self.directory)?;
+        for (index, rule) in rules.iter().enumerate() {
+            let mut checked = stored.rules.iter().chain(&rules[..index]);
+            let is_new = !checked.any(|other| other.provider == rule.provider);
+            let Some(provider) = rule.provider.as_ref().filter(|_| is_new) else {
+                continue;
+            };
+            if let Some(problem) = self.limits.mistake_in(provider).await {
+                return Err(refuse(&format!("rules[{index}].provider"), problem));
+            }
+        }
+        Ok(())
+    }
+
     fn show(&self, source: &SourceRecord) -> v1::Source {
         let outage = self.directory.outage(&source.name, self.clock.now());
         v1::Source {
