@@ -44,6 +44,12 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
         "nothing to change\n"
     );
 
+    // A relay can be limited before its first mail.
+    cluster
+        .administer("limit set smtp.example.com --rate 14/s")
+        .await?;
+    cluster.administer("limit remove smtp.example.com").await?;
+
     conflicts_are_refused(&cluster).await?;
     messages_name_the_pool(&cluster).await?;
 

@@ -3,6 +3,8 @@
 //! Settings are records in the directory. The workers say what is in force, because only they know their
 //! configuration.
 
+use std::net::Ipv4Addr;
+
 use api::internal::{WorkerAnswer, WorkerQuestion};
 use api::v1::limits_server::Limits;
 use api::v1::{
@@ -10,7 +12,7 @@ use api::v1::{
     SetLimitsRequest,
 };
 use model::{
-    ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, limits_key,
+    ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, Way, limits_key,
 };
 use prost::Message as _;
 use queue::{Directory, Queue};
@@ -122,7 +124,8 @@ impl LimitsService {
     async fn known_provider(&self, name: &str) -> Result<Provider, Status> {
         let provider = provider(name)?;
         let is_built_in = name == ALL_PROVIDERS || self.built_in.names().any(|known| known == name);
-        if is_built_in || self.directory.get(&limits_key(&provider)).is_some() {
+        let has_limits = self.directory.get(&limits_key(&provider)).is_some();
+        if is_built_in || has_limits || self.is_relay(&provider) {
             return Ok(provider);
         }
         let answers = self.ask(Some(&provider)).await?;
@@ -141,6 +144,15 @@ impl LimitsService {
             None => is_unknown(name),
         };
         Err(invalid("provider", &problem))
+    }
+
+    /// Whether `provider` is named after a relay's host. Workers know that name only while they have mail for it.
+    fn is_relay(&self, provider: &Provider) -> bool {
+        let (plan, _) = self.directory.source_plan().unwrap_or_default();
+        plan.sources.values().any(|source| match &source.way {
+            Way::Relay { endpoint, .. } => Provider::new(endpoint.host()) == *provider,
+            Way::Local(_) | Way::Proxy { .. } => false,
+        })
     }
 
     /// Says why no mail can have `provider`, if the workers know that. A host that has had no mail yet passes, and so
@@ -192,7 +204,8 @@ fn is_unknown(name: &str) -> String {
 
 fn provider(name: &str) -> Result<Provider, Status> {
     let provider = Provider::new(name);
-    let is_key = !name.is_empty() && (!name.contains('.') || name.parse::<Domain>().is_ok());
+    let is_host = name.parse::<Domain>().is_ok() || name.parse::<Ipv4Addr>().is_ok();
+    let is_key = !name.is_empty() && (!name.contains('.') || is_host);
     if provider.as_str() == name && is_key && !name.ends_with('.') {
         return Ok(provider);
     }
