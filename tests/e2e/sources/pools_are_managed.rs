@@ -44,6 +44,12 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
         "nothing to change\n"
     );
 
+    // A relay can be limited before its first mail.
+    cluster
+        .administer("limit set smtp.example.com --rate 14/s")
+        .await?;
+    cluster.administer("limit remove smtp.example.com").await?;
+
     conflicts_are_refused(&cluster).await?;
     messages_name_the_pool(&cluster).await?;
 
@@ -75,11 +81,20 @@ async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {
             "rule 2 can never match",
         ),
         (
+            "pool add-rule ses --provider gmial",
+            "there is no provider gmial",
+        ),
+        (
             "relay set ses evil.example:465 --username ann",
             "password: is missing",
         ),
         (
             "relay set ses smtp.example.com:25 --username ann --tls opportunistic",
+            "needs verified TLS",
+        ),
+        // The login stays if the command does not name one.
+        (
+            "relay set ses smtp.example.com:465 --tls opportunistic",
             "needs verified TLS",
         ),
     ] {

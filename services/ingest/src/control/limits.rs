@@ -3,6 +3,8 @@
 //! Settings are records in the directory. The workers say what is in force, because only they know their
 //! configuration.
 
+use std::net::Ipv4Addr;
+
 use api::internal::{WorkerAnswer, WorkerQuestion};
 use api::v1::limits_server::Limits;
 use api::v1::{
@@ -10,7 +12,7 @@ use api::v1::{
     SetLimitsRequest,
 };
 use model::{
-    ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, limits_key,
+    ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, Way, limits_key,
 };
 use prost::Message as _;
 use queue::{Directory, Queue};
@@ -122,7 +124,8 @@ impl LimitsService {
     async fn known_provider(&self, name: &str) -> Result<Provider, Status> {
         let provider = provider(name)?;
         let is_built_in = name == ALL_PROVIDERS || self.built_in.names().any(|known| known == name);
-        if is_built_in || self.directory.get(&limits_key(&provider)).is_some() {
+        let has_limits = self.directory.get(&limits_key(&provider)).is_some();
+        if is_built_in || has_limits || self.is_relay(&provider) {
             return Ok(provider);
         }
         let answers = self.ask(Some(&provider)).await?;
@@ -131,21 +134,43 @@ impl LimitsService {
             return Ok(provider);
         }
         let problem = match named.find(|other| !other.is_empty()) {
-            Some(other) => format!(
-                "{name} is a recipients' domain, and its provider is {other}; use that name"
-            ),
+            Some(other) => is_a_domain(name, other),
             None if answers.is_empty() => {
                 let problem = format!(
                     "{name} is not built in, and no worker has answered whether it exists; start a worker"
                 );
                 return Err(status(Code::Unavailable, "NO_WORKER", &problem));
             }
-            None => format!(
-                "there is no provider {name}; use a built-in name such as google, yahoo, outlook or microsoft365, one \
-                 that `postrider top` shows, or one from delivery.providers"
-            ),
+            None => is_unknown(name),
         };
         Err(invalid("provider", &problem))
+    }
+
+    /// Whether `provider` is named after a relay's host. Workers know that name only while they have mail for it.
+    fn is_relay(&self, provider: &Provider) -> bool {
+        let (plan, _) = self.directory.source_plan().unwrap_or_default();
+        plan.sources.values().any(|source| match &source.way {
+            Way::Relay { endpoint, .. } => Provider::new(endpoint.host()) == *provider,
+            Way::Local(_) | Way::Proxy { .. } => false,
+        })
+    }
+
+    /// Says why no mail can have `provider`, if the workers know that. A host that has had no mail yet passes, and so
+    /// does any name while no worker answers.
+    pub(super) async fn mistake_in(&self, provider: &Provider) -> Option<String> {
+        let name = provider.as_str();
+        if self.built_in.names().any(|known| known == name) {
+            return None;
+        }
+        let answers = self.ask(Some(provider)).await.ok()?;
+        if answers.is_empty() || answers.iter().any(|answer| answer.provider == name) {
+            return None;
+        }
+        match answers.iter().find(|answer| !answer.provider.is_empty()) {
+            Some(answer) => Some(is_a_domain(name, &answer.provider)),
+            None if name.contains('.') => None,
+            None => Some(is_unknown(name)),
+        }
     }
 
     /// Asks the workers for their limits.
@@ -166,9 +191,21 @@ impl LimitsService {
     }
 }
 
+fn is_a_domain(name: &str, provider: &str) -> String {
+    format!("{name} is a recipients' domain, and its provider is {provider}; use that name")
+}
+
+fn is_unknown(name: &str) -> String {
+    format!(
+        "there is no provider {name}; use a built-in name such as google, yahoo, outlook or microsoft365, one \
+         that `postrider top` shows, or one from delivery.providers"
+    )
+}
+
 fn provider(name: &str) -> Result<Provider, Status> {
     let provider = Provider::new(name);
-    let is_key = !name.is_empty() && (!name.contains('.') || name.parse::<Domain>().is_ok());
+    let is_host = name.parse::<Domain>().is_ok() || name.parse::<Ipv4Addr>().is_ok();
+    let is_key = !name.is_empty() && (!name.contains('.') || is_host);
     if provider.as_str() == name && is_key && !name.ends_with('.') {
         return Ok(provider);
     }
