@@ -162,7 +162,9 @@ async fn mail_above_the_cap_waits_also_after_redis_is_flushed() -> anyhow::Resul
 async fn warm_sources_take_the_rest_and_small_providers_share_a_cap() -> anyhow::Result<()> {
     let file = r#"pools = [{ name = "default", sources = ["cold", "warm=1000"] }]
         warm_ups = [{ source = "cold", schedule = [240] }]"#;
-    let cluster = start(setup(), file, &["worker-1", "worker-2"]).await?;
+    // The workers' own source has the same name, and no warm-up.
+    let setup = setup().configured(|config| config.delivery.source = "cold".into());
+    let cluster = start(setup, file, &["worker-1", "worker-2"]).await?;
     for to in ["ann@gmail.example", "ann@one.example", "ann@two.example"] {
         submit(&cluster, bulk, 50, to).await?;
     }

@@ -16,11 +16,10 @@ pub(super) struct WarmUps {
 impl WarmUps {
     /// The messages a day that `path` may send. `None` if its source is warm at its provider.
     fn cap(&self, path: &Path) -> Option<u32> {
-        let name = match path.source == self.configured {
-            true => DEFAULT_NAME,
-            false => path.source.as_str(),
-        };
-        match self.records.get(name)?.value {
+        // An added source may have the configured name, too. Both then share their paths.
+        let default = (path.source == self.configured).then_some(DEFAULT_NAME);
+        let mut names = [path.source.as_str()].into_iter().chain(default);
+        match names.find_map(|name| self.records.get(name))?.value {
             Ok(warm_up) => warm_up.cap(provider_group(&path.provider)),
             // A newer build has written the record. The source must not count as warm.
             Err(_) => Schedule::default().cap(1),
