@@ -215,6 +215,7 @@ impl Connector {
                 Security::RequireTlsExtension => ADDRESS_LIMIT,
             },
         };
+        let path = self.path(route.provider());
         let exchangers = route.attempt_order(&mut rand::rng());
         for exchanger in self.hosts.in_order(exchangers) {
             let addresses = match self.routing.addresses(&exchanger.host).await {
@@ -228,7 +229,7 @@ impl Connector {
             };
             let _wait = self
                 .waits
-                .begin(route.provider(), &exchanger.host, Awaited::Connection);
+                .begin(&path, &exchanger.host, Awaited::Connection);
             let hop = |address| self.hop(route.provider(), &exchanger.host, address);
             match self
                 .connect_to(addresses, transport, hop, &mut budget)
@@ -348,9 +349,8 @@ impl Connector {
             let detail = format!("{} [{address}] must not be dialled: {error}", hop.mx_host);
             return Err(NotConnected::at(hop, BounceClass::Connect, detail));
         }
-        let _wait = self
-            .waits
-            .begin(&hop.provider, &hop.mx_host, Awaited::Greeting);
+        let path = self.path(&hop.provider);
+        let _wait = self.waits.begin(&path, &hop.mx_host, Awaited::Greeting);
         match self.open(stream, address, transport, &hop).await {
             Ok(OpenSession { session, used_helo }) => {
                 if let Some(tls) = session.tls() {

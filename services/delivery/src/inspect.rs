@@ -25,7 +25,7 @@ use throttle::Bottleneck;
 
 use self::runnable::Runnable;
 use self::survey::Survey;
-use crate::connect::waits::Awaited;
+use crate::connect::waits::{Awaited, Wait};
 use crate::job::duplicates::Duplicates;
 use crate::pull::intake::Intake;
 use crate::settle::traffic::Traffic;
@@ -249,7 +249,9 @@ fn silence(sites: &Sites, site: &Site) -> Option<(Limit, String)> {
         let detail = "no reply to the messages that are being sent";
         return Some((Limit::SilentServer, detail.to_owned()));
     }
-    let wait = sites.waits().longest(site.provider())?;
+    let working = site.sources.iter().filter(|source| source.outlet.works());
+    let waits = working.filter_map(|source| sites.waits().longest(&source.path));
+    let wait = waits.max_by_key(Wait::time)?;
     if site.connections() > 0 || wait.time() < SILENT_AFTER {
         return None;
     }

@@ -121,7 +121,8 @@ impl Probe {
         if let Ok(greeted) = tokio::time::timeout(limit, &mut greeting).await {
             return greeted;
         }
-        let wait = self.connector.waits.longest(route.provider());
+        let path = self.connector.path(route.provider());
+        let wait = self.connector.waits.longest(&path);
         let obstacle = match wait.as_ref().map(|wait| wait.awaited) {
             Some(Awaited::Connection) => Obstacle::NoConnection,
             Some(Awaited::Greeting) => Obstacle::SilentServer,

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::Provider;
+use model::Path;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -39,14 +39,14 @@ pub(crate) struct Waits(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// By provider, in the order in which they began.
+    /// By path, in the order in which they began.
     waits: BTreeMap<(String, u64), Wait>,
     begun: u64,
 }
 
 impl Waits {
     /// Lists a wait for `host` until the guard is dropped.
-    pub(crate) fn begin(&self, provider: &Provider, host: &str, awaited: Awaited) -> WaitGuard<'_> {
+    pub(crate) fn begin(&self, path: &Path, host: &str, awaited: Awaited) -> WaitGuard<'_> {
         let wait = Wait {
             awaited,
             host: host.to_owned(),
@@ -54,16 +54,16 @@ impl Waits {
         };
         let mut state = self.0.lock();
         state.begun += 1;
-        let key = (provider.to_string(), state.begun);
+        let key = (path.to_string(), state.begun);
         state.waits.insert(key.clone(), wait);
         WaitGuard { waits: self, key }
     }
 
-    /// The longest wait for a server of `provider`. A wait for a greeting comes first: it proves that connecting works.
-    pub(crate) fn longest(&self, provider: &Provider) -> Option<Wait> {
-        let of_provider = (provider.to_string(), 0)..(provider.to_string(), u64::MAX);
+    /// The longest wait on `path`. A wait for a greeting comes first: it proves that connecting works.
+    pub(crate) fn longest(&self, path: &Path) -> Option<Wait> {
+        let of_path = (path.to_string(), 0)..(path.to_string(), u64::MAX);
         let state = self.0.lock();
-        let waits = state.waits.range(of_provider).map(|(_, wait)| wait);
+        let waits = state.waits.range(of_path).map(|(_, wait)| wait);
         let first = waits.min_by_key(|wait| wait.awaited == Awaited::Connection);
         first.cloned()
     }
@@ -88,9 +88,14 @@ mod tests {
 
     #[test]
     fn the_oldest_wait_for_a_greeting_comes_first() {
-        let (waits, google) = (Waits::default(), Provider::new("google"));
+        let path = |provider: &str, source: &str| Path {
+            provider: model::Provider::new(provider),
+            source: source.parse().unwrap(),
+        };
+        let (waits, google) = (Waits::default(), path("google", "mta-1"));
         let longest = || waits.longest(&google).map(|wait| wait.host);
-        let _other = waits.begin(&Provider::new("gmx"), "mx0", Awaited::Greeting);
+        let _other_provider = waits.begin(&path("gmx", "mta-1"), "mx0", Awaited::Greeting);
+        let _other_source = waits.begin(&path("google", "mta-2"), "mx0", Awaited::Greeting);
         let first = waits.begin(&google, "mx1", Awaited::Connection);
         let second = waits.begin(&google, "mx2", Awaited::Greeting);
         let third = waits.begin(&google, "mx3", Awaited::Greeting);
