@@ -176,17 +176,18 @@ impl Sites {
     }
 
     /// Removes the waiting jobs that must be screened and placed again: the pools have changed, their fallback is due
-    /// or down, or they have ended while no source works.
+    /// or down, or they have ended while their site may not send.
     pub(crate) fn take_misplaced(&self, pools: &Pools) -> Vec<ActiveJob> {
         let (now, mut misplaced) = (self.sender.clock.now(), Vec::new());
         for site in self.all() {
             let (pool, is_down) = (&site.pool, site.pool.is_down());
+            let is_stopped = is_down || self.is_capped(&site);
             if pool.revision != pools.revision || is_down && pool.is_fallback() {
                 misplaced.extend(site.take_all());
-            } else if is_down || pool.has_fallback() {
+            } else if is_stopped || pool.has_fallback() {
                 misplaced.extend(site.take(|ActiveJob { job, .. }| {
                     pool.fallback_for(job, now).is_some()
-                        || is_down && self.sender.screen.screen(job).is_some()
+                        || is_stopped && self.sender.screen.screen(job).is_some()
                 }));
             }
         }

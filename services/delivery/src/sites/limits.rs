@@ -82,6 +82,12 @@ impl Sites {
         });
     }
 
+    /// Whether all working sources of the site have used up a cap. That can last for a day.
+    pub(super) fn is_capped(&self, site: &Site) -> bool {
+        let mut working = site.sources.iter().filter(|source| source.outlet.works());
+        working.all(|source| matches!(self.bottleneck(source), Some(Bottleneck::Cap(..))))
+    }
+
     /// Whether the site is slow only because its rate is still growing.
     pub(super) fn is_growing(&self, site: &Site) -> bool {
         let mut bottlenecks = site.sources.iter().map(|source| self.bottleneck(source));
