@@ -5,6 +5,7 @@ mod limits;
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -48,6 +49,8 @@ type ByKey = HashMap<(routing::Site, Transport, Arc<ActivePool>), Arc<Site>>;
 #[derive(Clone)]
 pub(crate) struct Sites {
     by_key: Arc<Mutex<ByKey>>,
+    /// The revision of the pools at the last call of [`Self::take_misplaced`].
+    pools_revision: Arc<AtomicU64>,
     transport: Arc<TransportTable>,
     misnamed: Arc<MisnamedProviders>,
     /// The most jobs that the worker has in progress.
@@ -67,6 +70,7 @@ impl Sites {
         let slow_jobs = config.window / SLOW_SHARE;
         Self {
             by_key: Arc::default(),
+            pools_revision: Arc::default(),
             transport: Arc::new(config.transport.clone()),
             misnamed: Arc::new(MisnamedProviders::among(config.named_providers())),
             window: config.window,
@@ -178,6 +182,7 @@ impl Sites {
     /// Removes the waiting jobs that must be screened and placed again: the pools have changed, their fallback is due
     /// or down, or they have ended while their site may not send.
     pub(crate) fn take_misplaced(&self, pools: &Pools) -> Vec<ActiveJob> {
+        self.pools_revision.store(pools.revision, Ordering::Relaxed);
         let (now, mut misplaced) = (self.sender.clock.now(), Vec::new());
         for site in self.all() {
             let (pool, is_down) = (&site.pool, site.pool.is_down());

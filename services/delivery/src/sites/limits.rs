@@ -1,6 +1,8 @@
 //! Applies changed limits to the sites, and holds back the jobs of sending domains that have a limit.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use model::Provider;
 use throttle::Bottleneck;
@@ -68,10 +70,14 @@ impl Sites {
                 admitted = this.limiter().domains.admit(&domain, class, share) => admitted,
                 () = this.tasks.shutdown().requested() => return active.give_back().await,
             };
+            // The job must not leave from a source that its pool has lost during the wait.
+            let is_misplaced =
+                placement.pool.revision < this.pools_revision.load(Ordering::Relaxed);
             let orders = this.sender.screen.orders.current();
             match orders
                 .suspended_for(&active.job, placement.route.provider())
                 .or(admitted.err())
+                .or(is_misplaced.then_some(Duration::ZERO))
             {
                 Some(delay) => this.postpone(active, delay),
                 None => {
