@@ -105,7 +105,9 @@ impl Defaults {
                 ceiling.unwrap_or((1, Origin::Guess)),
                 first(&published, set),
             );
-            let start = first(own, set).or(self.default(name, default));
+            // The defaults for all providers must not undo the operator's figures for all.
+            let own_default = self.default(name, default);
+            let start = first(own, set).or(own_default.filter(|_| name != ALL_PROVIDERS));
             (ceiling, lower(ceiling, start))
         };
         let (connections, start_connections) = count(|set| set.connections, |of| of.connections);
@@ -195,6 +197,19 @@ mod tests {
             &[(own, Set)],
             &[(all, Configured)],
         )
+    }
+
+    #[test]
+    fn figures_for_all_raise_the_limits_of_providers_without_defaults() {
+        let all = LimitSettings {
+            connections: Some(60),
+            messages_per_connection: Some(500),
+            learning: Some(false),
+            ..LimitSettings::default()
+        };
+        let limits = resolve(ALL_PROVIDERS, LimitSettings::default(), all);
+        assert_eq!(limits.connections, (60, Configured));
+        assert_eq!(limits.messages_per_connection, (500, Configured));
     }
 
     fn rates(text: &str) -> LimitSettings {
