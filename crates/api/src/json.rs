@@ -6,7 +6,7 @@
 //! | field name | as in the `.proto` file: `message_id` |
 //! | enum | lower case, without its prefix: `"bulk"`. `null` if unspecified; a number if this build does not know it |
 //! | 64-bit integer | a number |
-//! | `bytes` | base64 |
+//! | `bytes` | base64. Input may have line breaks |
 //! | `Timestamp`, `Duration` | `"2026-01-31T12:00:00Z"`, `"1.500s"` |
 //! | message that is not set | `null` |
 //!
@@ -211,7 +211,14 @@ fn find_field(
 }
 
 /// The value of a field, or `None` if the field stays unset.
-fn read_field(field: &FieldDescriptor, json: Value) -> Result<Option<Field>, JsonError> {
+fn read_field(field: &FieldDescriptor, mut json: Value) -> Result<Option<Field>, JsonError> {
+    // The command `base64` and MIME encoders wrap their lines.
+    if let Value::String(text) = &mut json
+        && field.kind() == Kind::Bytes
+        && text.contains('\n')
+    {
+        text.retain(|c| !matches!(c, '\r' | '\n'));
+    }
     let wrong = || JsonError::new(format!("must be {}", expected(&field.kind())));
     match field.kind() {
         _ if json.is_null() => Ok(None),

@@ -116,6 +116,12 @@ fn an_error_names_the_field_and_what_is_allowed() {
     }
 }
 
+#[test]
+fn base64_may_have_line_breaks() {
+    let request: SubmitRequest = from_json(json!({ "raw": "aGVs\r\nbG8=\n" })).unwrap();
+    assert_eq!(request.content, Some(Content::Raw("hello".into())));
+}
+
 /// The short names depend on this convention.
 #[test]
 fn every_enum_has_an_unspecified_value_and_one_prefix() {
