@@ -177,11 +177,26 @@ pub fn read_message(
             return Err(JsonError::new(problem).within(&name));
         }
         match parent.and_then(|parent| message.get_field_mut(&parent).as_message_mut()) {
-            Some(inlined) => inlined.set_field(&field, value),
-            None => message.set_field(&field, value),
+            Some(inlined) => set_once(inlined, &field, value)?,
+            None => set_once(&mut message, &field, value)?,
         }
     }
     Ok(message)
+}
+
+/// Sets a field, unless its other spelling has given it another value. An empty value counts as none.
+fn set_once(
+    message: &mut DynamicMessage,
+    field: &FieldDescriptor,
+    value: Field,
+) -> Result<(), JsonError> {
+    if !message.has_field(field) {
+        message.set_field(field, value);
+    } else if !value.is_default_for_field(field) && *message.get_field(field) != value {
+        let problem = "is given twice, with different values; give it once";
+        return Err(JsonError::new(problem).within(field.name()));
+    }
+    Ok(())
 }
 
 /// The field with this name, after the field that contains it if that is [`INLINED`].

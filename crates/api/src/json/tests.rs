@@ -122,6 +122,18 @@ fn base64_may_have_line_breaks() {
     assert_eq!(request.content, Some(Content::Raw("hello".into())));
 }
 
+#[test]
+fn both_spellings_of_a_field_must_agree() {
+    let read = |camel: &str, snake: &str| {
+        let json = json!({ "idempotencyKey": camel, "idempotency_key": snake });
+        from_json::<SubmitRequest>(json).map(|request| request.idempotency_key)
+    };
+    assert_eq!(read("a", "b").unwrap_err().field, "idempotency_key");
+    for (camel, snake) in [("a", "a"), ("a", ""), ("", "a")] {
+        assert_eq!(read(camel, snake).unwrap(), "a");
+    }
+}
+
 /// The short names depend on this convention.
 #[test]
 fn every_enum_has_an_unspecified_value_and_one_prefix() {
