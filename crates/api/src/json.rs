@@ -29,6 +29,12 @@ const MAX_PROBLEM_CHARS: usize = 400;
 /// Input has the fields of this field's message in the enclosing object.
 const INLINED: &str = "postrider.v1.SubmitRequest.parts";
 
+/// Lists for which forms and templates send `""` to mean none. Not all lists: an empty one may mean "no restriction".
+const MAY_BE_BLANK: [&str; 2] = [
+    "postrider.v1.MessageParts.cc",
+    "postrider.v1.MessageParts.bcc",
+];
+
 const OUTPUT: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
     .skip_default_fields(false)
@@ -237,6 +243,7 @@ fn read_field(field: &FieldDescriptor, mut json: Value) -> Result<Option<Field>,
     let wrong = || JsonError::new(format!("must be {}", expected(&field.kind())));
     match field.kind() {
         _ if json.is_null() => Ok(None),
+        _ if json == "" && MAY_BE_BLANK.contains(&field.full_name()) => Ok(None),
         Kind::Enum(values) => read_items(field, json, |item| read_enum(&values, &item)).map(Some),
         Kind::String => {
             let read = |item| match item {

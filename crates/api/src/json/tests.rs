@@ -134,6 +134,14 @@ fn both_spellings_of_a_field_must_agree() {
     }
 }
 
+#[test]
+fn a_blank_cc_or_bcc_is_none() {
+    assert_eq!(
+        from_json::<SubmitRequest>(json!({ "to": "a", "cc": "", "bcc": "" })),
+        Ok(from_json(json!({ "to": "a" })).unwrap())
+    );
+}
+
 /// The short names depend on this convention.
 #[test]
 fn every_enum_has_an_unspecified_value_and_one_prefix() {
