@@ -2,6 +2,7 @@
 //!
 //! Never follows a redirect, never uses a proxy, and reads only the beginning of an answer.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,16 +65,7 @@ pub(super) struct Posted {
 impl ClientSettings {
     /// Reads the certificate authorities.
     pub(super) fn new(config: &WebhooksConfig, deps: &Deps) -> anyhow::Result<Self> {
-        let mut roots =
-            rustls::RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        if let Some(file) = &config.ca_file {
-            let context = || format!("read events.webhooks.ca_file: {}", file.display());
-            for certificate in CertificateDer::pem_file_iter(file).with_context(context)? {
-                roots
-                    .add(certificate.with_context(context)?)
-                    .with_context(context)?;
-            }
-        }
+        let roots = authorities(config.ca_file.as_deref())?;
         Ok(Self {
             tls: rustls::ClientConfig::builder()
                 .with_root_certificates(roots)
@@ -94,6 +86,26 @@ impl ClientSettings {
         let opened = opened.context("the webhook's secret cannot be decrypted; ingest and the events service need the same domains.secret_file")?;
         Ok(WebhookSecrets::decode(&opened[..])?)
     }
+}
+
+/// The public certificate authorities, and those in `ca_file`.
+fn authorities(ca_file: Option<&Path>) -> anyhow::Result<rustls::RootCertStore> {
+    let public = webpki_roots::TLS_SERVER_ROOTS;
+    let mut roots = rustls::RootCertStore::from_iter(public.iter().cloned());
+    if let Some(file) = ca_file {
+        let context = || format!("read events.webhooks.ca_file: {}", file.display());
+        for certificate in CertificateDer::pem_file_iter(file).with_context(context)? {
+            roots
+                .add(certificate.with_context(context)?)
+                .with_context(context)?;
+        }
+        anyhow::ensure!(
+            roots.len() > public.len(),
+            "events.webhooks.ca_file: {} has no certificate; give a PEM file with BEGIN CERTIFICATE",
+            file.display()
+        );
+    }
+    Ok(roots)
 }
 
 impl Client {
@@ -284,6 +296,12 @@ mod tests {
         let wrapped = std::io::Error::other(std::io::Error::other(untrusted));
         assert!(tls_remedy(&wrapped).contains("ca_file"));
         assert_eq!(tls_remedy(&std::io::Error::other("refused")), "");
+    }
+
+    #[test]
+    fn a_ca_file_without_certificates_is_refused() {
+        let error = authorities(Some(Path::new("/dev/null"))).unwrap_err();
+        assert!(error.to_string().contains("has no certificate"), "{error}");
     }
 
     #[test]
