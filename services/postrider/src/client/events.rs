@@ -16,6 +16,10 @@ use super::args::time::time_or_age;
 use super::args::{Output, ServerArgs};
 use crate::print::event::event_line;
 
+/// The kinds of a tenant's events. Webhooks get only these.
+pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
+    complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled";
+
 /// Flags of `events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
@@ -60,10 +64,7 @@ pub struct EventsArgs {
 /// Parses the name of a kind of event.
 pub(super) fn kind(text: &str) -> Result<EventKind, String> {
     let known = EventKind::from_str_name(&format!("EVENT_KIND_{}", text.to_ascii_uppercase()));
-    known.ok_or_else(|| {
-        "use accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, complained, unsubscribed, domain_verified, \
-         domain_degraded, webhook_disabled or warm_up_changed".to_owned()
-    })
+    known.ok_or_else(|| format!("use {TENANT_KINDS}; with the admin key also warm_up_changed"))
 }
 
 /// Prints events until the last one, or until it is interrupted.

@@ -9,7 +9,7 @@ use api::v1::{WebhookFormat, WebhookSettings};
 use clap::{Args, ValueEnum};
 use serde::Deserialize;
 
-use crate::client::events::kind;
+use crate::client::events::{TENANT_KINDS, kind};
 
 /// The settings as people write them.
 #[derive(Args, Deserialize)]
@@ -59,8 +59,8 @@ impl Settings {
     /// Converts them for the API. `secret_file` is relative to `directory`.
     pub(crate) fn read(&self, directory: &Path) -> anyhow::Result<WebhookSettings> {
         let kinds = self.kinds.iter().map(|text| {
-            let known =
-                kind(text).map_err(|remedy| anyhow!("{text:?} is not a kind of event; {remedy}"));
+            let known = kind(text)
+                .map_err(|_| anyhow!("{text:?} is not a kind of event; use {TENANT_KINDS}"));
             known.map(i32::from)
         });
         let mut headers = HashMap::new();
