@@ -84,7 +84,7 @@ enum Service {
     Unread,
     /// Simulate mailbox providers and their DNS on loopback.
     Mailsim,
-    /// Run every service in one process.
+    /// Run every service except the proxy in one process.
     All(serve::AllArgs),
 }
 
