@@ -6,4 +6,4 @@ pub(crate) mod members;
 pub(crate) mod peers;
 pub(crate) mod questions;
 mod trials;
-pub(crate) mod webhook_tests;
+pub(crate) mod webhook_questions;
