@@ -42,7 +42,7 @@ use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
-use crate::control::operations::{Jobs, OperationsService, Orders, Overview};
+use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::warm_up::WarmUpService;
@@ -349,14 +349,14 @@ async fn operations(
         longest_stay: config.longest_stay(),
         tasks: tasks.clone(),
     };
-    let (overview, taking) = Overview::follow(&deps.queue, &orders, &deps.metrics);
+    let (snapshots, taking) = Snapshots::follow(&deps.queue, &orders, &deps.metrics);
     let until = tasks.shutdown().token();
     tasks.spawn(
         "count waiting mail",
         until.run_until_cancelled_owned(taking),
     );
     Ok(OperationsService {
-        overview,
+        snapshots,
         readiness,
         orders,
         jobs: Jobs {

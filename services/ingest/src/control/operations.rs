@@ -7,10 +7,10 @@ mod explain;
 mod forecast;
 mod jobs;
 mod orders;
-mod overview;
 mod problems;
 mod retry;
 mod selection;
+mod snapshots;
 mod top;
 mod waiting;
 
@@ -29,10 +29,10 @@ use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::jobs::Jobs;
 pub(crate) use self::orders::Orders;
-use self::overview::NO_MAIL;
-pub(crate) use self::overview::Overview;
 use self::problems::problems;
 use self::selection::{SuspendOrder, cancelled, check_provider, selection, suspension, visible};
+use self::snapshots::NO_MAIL;
+pub(crate) use self::snapshots::Snapshots;
 use self::top::TopQuery;
 use crate::accept::readiness::Readiness;
 use crate::access::caller::Caller;
@@ -46,7 +46,7 @@ const TRAFFIC_AGE: Duration = Duration::from_secs(65);
 
 /// Validates and authorises requests.
 pub(crate) struct OperationsService {
-    pub(crate) overview: Overview,
+    pub(crate) snapshots: Snapshots,
     pub(crate) readiness: Readiness,
     pub(crate) orders: Orders,
     pub(crate) jobs: Jobs,
@@ -65,7 +65,7 @@ impl Operations for OperationsService {
         let order = violations.check("order", TopOrder::try_from(request.order));
         let (by, order) = violations.finish(by.zip(order))?;
         let problems = problems(&self.readiness, &self.jobs.history);
-        let (found, problems) = tokio::join!(self.overview.current(), problems);
+        let (found, problems) = tokio::join!(self.snapshots.current(), problems);
         let found = found.map_err(|error| not_counted(&error))?;
         let query = TopQuery {
             by,
@@ -102,7 +102,7 @@ impl Operations for OperationsService {
         let suspensions = self.suspensions(&caller);
         let explained = self
             .jobs
-            .explain(&id, tenant, &caller, &suspensions, &self.overview);
+            .explain(&id, tenant, &caller, &suspensions, &self.snapshots);
         Ok(Response::new(explained.await?))
     }
 
@@ -128,7 +128,7 @@ impl Operations for OperationsService {
             reason: requested.reason,
         };
         // The snapshot is optional: the order is carried out without it.
-        let found = self.overview.current().await.ok();
+        let found = self.snapshots.current().await.ok();
         let providers = || {
             let known = found.as_ref().map(|found| found.providers());
             known.unwrap_or_default()
@@ -157,7 +157,7 @@ impl Operations for OperationsService {
         let caller = Caller::of(&request);
         let selected = request.into_inner().selection.unwrap_or_default();
         let selection = selection(&caller, selected)?;
-        let found = self.overview.next().await;
+        let found = self.snapshots.next().await;
         let found = found.map_err(|error| not_counted(&error))?;
         let (plan, _) = self
             .jobs
@@ -193,7 +193,7 @@ impl Operations for OperationsService {
     ) -> Result<Response<RetryResponse>, Status> {
         let caller = Caller::of(&request);
         let selection = selection(&caller, request.into_inner().selection.unwrap_or_default())?;
-        let found = self.overview.current().await;
+        let found = self.snapshots.current().await;
         let found = found.map_err(|error| not_counted(&error))?;
         if let Caller::Tenant(tenant) = &caller {
             self.claim_retry(tenant).await?;

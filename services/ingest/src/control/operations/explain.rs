@@ -11,7 +11,7 @@ use model::{
     is_connect_timeout, shell_flag,
 };
 
-use super::overview::{has_failed_last, limited_domain, refusal};
+use super::snapshots::{has_failed_last, limited_domain, refusal};
 
 /// A job that is due this much later than its planned attempt has been postponed.
 const POSTPONED_AFTER: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ use api::internal::ProviderTraffic;
 use model::{Class, Event, Provider, Timestamp};
 use reputation::provider_group;
 
-use super::overview::Snapshot;
+use super::snapshots::Snapshot;
 use super::waiting::{State, Waiting};
 
 const DAY_SECONDS: f64 = 86_400.0;

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::explain::Case;
 use super::forecast::Forecast;
-use super::overview::{Overview, Snapshot, WorkerReports, ask};
+use super::snapshots::{Snapshot, Snapshots, WorkerReports, ask};
 use super::top;
 use crate::access::caller::Caller;
 use crate::control::admin::Tenants;
@@ -43,7 +43,7 @@ impl Jobs {
         tenant: Option<Tenant>,
         caller: &Caller,
         suspensions: &[Arc<Order>],
-        overview: &Overview,
+        snapshots: &Snapshots,
     ) -> Result<ExplainResponse, Status> {
         let (tenant, found) = self.find(id, tenant).await?;
         let shown = &found.jobs[..found.jobs.len().min(MAX_JOBS)];
@@ -55,7 +55,7 @@ impl Jobs {
             provider.waiting > 0 || provider.limit() != Limit::Unspecified
         };
         let snapshot = match reports.providers.values().any(is_limited) {
-            true => overview.current().await.ok(),
+            true => snapshots.current().await.ok(),
             false => None,
         };
         let mut jobs = Vec::new();

@@ -9,7 +9,7 @@ use model::{Domain, Issuer, Order, Provider, Selection, Tenant};
 use queue::Queue;
 use tonic::Status;
 
-use super::overview::ask;
+use super::snapshots::ask;
 use crate::access::caller::Caller;
 use crate::refusal::violations::Violations;
 

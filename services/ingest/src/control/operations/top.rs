@@ -10,7 +10,7 @@ use api::internal::{ProviderTraffic, Traffic};
 use api::v1::{Grouping, Limit, TopOrder, TopResponse, TopRow};
 use model::{Order, Tenant, Timestamp};
 
-use super::overview::{Snapshot, has_failed_last, limited_domain, refusal};
+use super::snapshots::{Snapshot, has_failed_last, limited_domain, refusal};
 use super::waiting::{State, Suspensions, Waiting};
 
 /// The parameters of a `Top` request.

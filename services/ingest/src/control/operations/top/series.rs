@@ -9,7 +9,7 @@ use model::{Class, Order};
 use telemetry::OTHER;
 
 use super::{Sum, domain_limit, limit};
-use crate::control::operations::overview::Snapshot;
+use crate::control::operations::snapshots::Snapshot;
 use crate::control::operations::waiting::{State, Suspensions};
 use crate::metrics::WaitingSeries;
 

@@ -3,7 +3,7 @@
 use model::{Class, Selection};
 
 use super::*;
-use crate::control::operations::overview::WorkerReports;
+use crate::control::operations::snapshots::WorkerReports;
 use crate::control::operations::waiting::{Count, Mail};
 
 fn traffic(tenant: &str, domain: &str, provider: &str, [sent, deferred]: [u64; 2]) -> Traffic {

@@ -37,7 +37,7 @@ pub(super) const NO_MAIL: &str = "no waiting mail matches at the moment; check t
 type Taken = Result<Arc<Snapshot>, Arc<QueueError>>;
 
 /// Provides the latest snapshot.
-pub(crate) struct Overview {
+pub(crate) struct Snapshots {
     last: watch::Receiver<Option<Taken>>,
     /// Notified when a caller needs a new snapshot.
     wanted: Arc<Notify>,
@@ -99,8 +99,8 @@ pub(super) async fn ask(
     Ok(reports)
 }
 
-impl Overview {
-    /// Returns an empty overview, and the task that takes its snapshots and updates `metrics`.
+impl Snapshots {
+    /// Has no snapshot at first. Also returns the task that takes them and updates `metrics`.
     pub(crate) fn follow(
         queue: &Queue,
         orders: &Orders,
@@ -390,14 +390,14 @@ mod tests {
     async fn a_slow_refresh_falls_back_to_the_last_snapshot() {
         let (snapshots, last) = watch::channel(None);
         let wanted = Arc::new(Notify::new());
-        let overview = Overview { last, wanted };
+        let shared = Snapshots { last, wanted };
         let show = |workers| {
             let snapshot = Arc::new(Snapshot::of_workers(workers));
             snapshots.send_replace(Some(Ok(snapshot)));
         };
         let shown = async || {
             let asked = Instant::now();
-            let snapshot = overview.current().await.unwrap();
+            let snapshot = shared.current().await.unwrap();
             (snapshot.reports.workers, asked.elapsed())
         };
         show(1);
@@ -405,7 +405,7 @@ mod tests {
         tokio::time::advance(MIN_FRESH_TIME).await;
         assert_eq!(shown().await, (1, REFRESH_TIMEOUT), "nobody takes another");
         let taking = async {
-            overview.wanted.notified().await;
+            shared.wanted.notified().await;
             show(2);
         };
         let (found, ()) = tokio::join!(shown(), taking);
