@@ -36,7 +36,7 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Explains the jobs of `id`. `overview` is asked for the waiting mail only if a worker has a backlog.
+    /// Explains the jobs of `id`. `snapshots` is asked for the waiting mail only if a worker has a backlog.
     pub(super) async fn explain(
         &self,
         id: &str,
