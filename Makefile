@@ -153,8 +153,8 @@ webhook-libraries: tools build ## Verify webhooks with the standard's Python and
 
 sdk: tools build ## Install the SDKs, and send through a proxy that drops answers (needs Node, Go)
 	sdk/generate.py --check
-	@deploy/tools.sh standardwebhooks
-	@tests/scripts/with-trial.sh .tools/standardwebhooks/bin/python sdk/test/run.py
+	@deploy/tools.sh webhooks
+	@tests/scripts/with-trial.sh .tools/webhooks/bin/python sdk/test/run.py
 
 # EXAMPLES changes the number of generated requests, which is 25 for each route.
 openapi-test: tools build ## Validate the OpenAPI document, and fuzz the HTTP API with it

@@ -14,8 +14,6 @@
 #   image          buildah
 #   observe        Prometheus
 #   schemathesis   schemathesis and openapi-spec-validator
-#   standardwebhooks
-#                  the Python library of Standard Webhooks, for `make sdk`
 #   tokio-console  tokio-console
 #   webhooks       the Python and Node libraries of Standard Webhooks
 set -euo pipefail
@@ -106,7 +104,7 @@ clients() {
 webhooks() {
     local libraries=.tools/webhooks
     has npm || fail "install Node: it is needed to run a receiver of webhooks"
-    [ -d "$libraries/standardwebhooks" ] || python3 -m pip install --quiet --disable-pip-version-check --target "$libraries" 'standardwebhooks>=1,<2'
+    python_environment webhooks standardwebhooks==1.4.2
     [ -d "$libraries/node_modules/standardwebhooks" ] || npm install --silent --prefix "$libraries" standardwebhooks@1
 }
 
@@ -174,7 +172,6 @@ clients | cluster | collector | fuzz | webhooks) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;
-standardwebhooks) python_environment standardwebhooks standardwebhooks==1.4.2 ;;
 tokio-console) has tokio-console || [ -x "$tools/tokio-console" ] || cargo install --quiet --locked --root .tools tokio-console ;;
 *) fail "unknown tool \"$1\": the names are listed at the top of $0" ;;
 esac

@@ -4,7 +4,7 @@
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 postrider=${POSTRIDER:-$root/target/debug/postrider}
-export PATH=$root/.tools/bin:$PATH PYTHONPATH=$root/.tools/webhooks
+export PATH=$root/.tools/bin:$root/.tools/webhooks/bin:$PATH
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null; wait; rm -rf "$work"' EXIT
 cd "$work"
