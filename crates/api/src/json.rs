@@ -6,7 +6,7 @@
 //! | field name | as in the `.proto` file: `message_id` |
 //! | enum | lower case, without its prefix: `"bulk"`. `null` if unspecified; a number if this build does not know it |
 //! | 64-bit integer | a number |
-//! | `bytes` | base64 |
+//! | `bytes` | base64. Input may have line breaks |
 //! | `Timestamp`, `Duration` | `"2026-01-31T12:00:00Z"`, `"1.500s"` |
 //! | message that is not set | `null` |
 //!
@@ -28,6 +28,12 @@ const MAX_PROBLEM_CHARS: usize = 400;
 
 /// Input has the fields of this field's message in the enclosing object.
 const INLINED: &str = "postrider.v1.SubmitRequest.parts";
+
+/// Lists for which forms and templates send `""` to mean none. Not all lists: an empty one may mean "no restriction".
+const MAY_BE_BLANK: [&str; 2] = [
+    "postrider.v1.MessageParts.cc",
+    "postrider.v1.MessageParts.bcc",
+];
 
 const OUTPUT: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
@@ -177,11 +183,26 @@ pub fn read_message(
             return Err(JsonError::new(problem).within(&name));
         }
         match parent.and_then(|parent| message.get_field_mut(&parent).as_message_mut()) {
-            Some(inlined) => inlined.set_field(&field, value),
-            None => message.set_field(&field, value),
+            Some(inlined) => set_once(inlined, &field, value)?,
+            None => set_once(&mut message, &field, value)?,
         }
     }
     Ok(message)
+}
+
+/// Sets a field, unless its other spelling has given it another value. An empty value counts as none.
+fn set_once(
+    message: &mut DynamicMessage,
+    field: &FieldDescriptor,
+    value: Field,
+) -> Result<(), JsonError> {
+    if !message.has_field(field) {
+        message.set_field(field, value);
+    } else if !value.is_default_for_field(field) && *message.get_field(field) != value {
+        let problem = "is given twice, with different values; give it once";
+        return Err(JsonError::new(problem).within(field.name()));
+    }
+    Ok(())
 }
 
 /// The field with this name, after the field that contains it if that is [`INLINED`].
@@ -211,10 +232,18 @@ fn find_field(
 }
 
 /// The value of a field, or `None` if the field stays unset.
-fn read_field(field: &FieldDescriptor, json: Value) -> Result<Option<Field>, JsonError> {
+fn read_field(field: &FieldDescriptor, mut json: Value) -> Result<Option<Field>, JsonError> {
+    // The command `base64` and MIME encoders wrap their lines.
+    if let Value::String(text) = &mut json
+        && field.kind() == Kind::Bytes
+        && text.contains('\n')
+    {
+        text.retain(|c| !matches!(c, '\r' | '\n'));
+    }
     let wrong = || JsonError::new(format!("must be {}", expected(&field.kind())));
     match field.kind() {
         _ if json.is_null() => Ok(None),
+        _ if json == "" && MAY_BE_BLANK.contains(&field.full_name()) => Ok(None),
         Kind::Enum(values) => read_items(field, json, |item| read_enum(&values, &item)).map(Some),
         Kind::String => {
             let read = |item| match item {

@@ -116,6 +116,32 @@ fn an_error_names_the_field_and_what_is_allowed() {
     }
 }
 
+#[test]
+fn base64_may_have_line_breaks() {
+    let request: SubmitRequest = from_json(json!({ "raw": "aGVs\r\nbG8=\n" })).unwrap();
+    assert_eq!(request.content, Some(Content::Raw("hello".into())));
+}
+
+#[test]
+fn both_spellings_of_a_field_must_agree() {
+    let read = |camel: &str, snake: &str| {
+        let json = json!({ "idempotencyKey": camel, "idempotency_key": snake });
+        from_json::<SubmitRequest>(json).map(|request| request.idempotency_key)
+    };
+    assert_eq!(read("a", "b").unwrap_err().field, "idempotency_key");
+    for (camel, snake) in [("a", "a"), ("a", ""), ("", "a")] {
+        assert_eq!(read(camel, snake).unwrap(), "a");
+    }
+}
+
+#[test]
+fn a_blank_cc_or_bcc_is_none() {
+    assert_eq!(
+        from_json::<SubmitRequest>(json!({ "to": "a", "cc": "", "bcc": "" })),
+        Ok(from_json(json!({ "to": "a" })).unwrap())
+    );
+}
+
 /// The short names depend on this convention.
 #[test]
 fn every_enum_has_an_unspecified_value_and_one_prefix() {

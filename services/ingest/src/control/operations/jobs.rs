@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::explain::Case;
 use super::forecast::Forecast;
-use super::overview::{Overview, Snapshot, WorkerReports, ask};
+use super::snapshots::{Snapshot, Snapshots, WorkerReports, ask};
 use super::top;
 use crate::access::caller::Caller;
 use crate::control::admin::Tenants;
@@ -36,14 +36,14 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Explains the jobs of `id`. `overview` is asked for the waiting mail only if a worker has a backlog.
+    /// Explains the jobs of `id`. `snapshots` is asked for the waiting mail only if a worker has a backlog.
     pub(super) async fn explain(
         &self,
         id: &str,
         tenant: Option<Tenant>,
         caller: &Caller,
         suspensions: &[Arc<Order>],
-        overview: &Overview,
+        snapshots: &Snapshots,
     ) -> Result<ExplainResponse, Status> {
         let (tenant, found) = self.find(id, tenant).await?;
         let shown = &found.jobs[..found.jobs.len().min(MAX_JOBS)];
@@ -55,7 +55,7 @@ impl Jobs {
             provider.waiting > 0 || provider.limit() != Limit::Unspecified
         };
         let snapshot = match reports.providers.values().any(is_limited) {
-            true => overview.current().await.ok(),
+            true => snapshots.current().await.ok(),
             false => None,
         };
         let backlogs = snapshot.as_deref().map(top::providers).unwrap_or_default();
