@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::caps::{Sent, Window};
 use super::connections::Connections;
 use super::pace::{Bounds, Pace, Replies};
-use super::{DAY, Seconds, seconds, timestamp};
+use super::{DAY, HOUR, Seconds, seconds, timestamp};
 use crate::{Limits, Scope};
 
 /// After a cut, the burst is the messages of this many seconds. A provider that counts by the second would take a
@@ -24,6 +24,8 @@ pub struct State {
     pub(crate) connections: Connections,
     /// The messages that one connection may carry, and when that was learned.
     messages: Option<(u32, Seconds)>,
+    /// The messages that the last connection had carried when one more was refused, and when that was.
+    last_carried: Option<(u32, Seconds)>,
     /// The reply that caused the last cut, and its time.
     cause: Option<(String, Seconds)>,
     pub(crate) sent: Sent,
@@ -68,6 +70,7 @@ impl State {
             pace: Pace::default(),
             connections: Connections::default(),
             messages: None,
+            last_carried: None,
             cause: None,
             sent: Sent::default(),
         }
@@ -108,7 +111,7 @@ impl State {
 
     /// Whether everything in it has expired at `now`.
     pub fn has_expired(&self, now: Timestamp) -> bool {
-        seconds(now) > self.changed_at + DAY + super::HOUR
+        seconds(now) > self.changed_at + DAY + HOUR
     }
 
     /// Whether it is newer than `copy`, and differs from it in more than the counts of replies.
@@ -147,13 +150,14 @@ impl State {
             }
             None => {}
         }
-        if let Some(carried) = news.carried_when_refused {
-            self.messages = Some((carried, now));
+        let mut is_cut = news.open_when_refused.is_some();
+        // One such refusal may be about its message. So it takes two, and the higher count applies.
+        if let Some(carried) = news.carried_when_refused
+            && let Some((earlier, _)) = self.last_carried.replace((carried, now))
+        {
+            self.messages = Some((carried.max(earlier), now));
+            is_cut = true;
         }
-        let is_cut = news
-            .open_when_refused
-            .or(news.carried_when_refused)
-            .is_some();
         if is_cut || self.pace.valid_from() > before {
             self.cause = Some((news.reply.clone(), now));
         }
@@ -163,7 +167,9 @@ impl State {
         self.pace.forget_old(now);
         self.connections.forget_old(now);
         self.sent.forget_old(now);
-        self.messages.take_if(|(_, at)| now > *at + DAY);
+        // Nothing tests this limit while it applies, so it ends early.
+        self.messages.take_if(|(_, at)| now > *at + HOUR);
+        self.last_carried.take_if(|(_, at)| now > *at + HOUR);
         self.cause.take_if(|(_, at)| now > *at + DAY);
     }
 
@@ -198,5 +204,32 @@ fn bounds(given: &Limits) -> Bounds {
         ceiling: given
             .rate
             .map_or(f64::INFINITY, |rate| rate.per_second_f64()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Path, Provider};
+
+    use super::*;
+
+    #[test]
+    fn two_refusals_limit_the_messages_of_a_connection_for_an_hour() {
+        let mut state = State::new(Scope::Path(Path {
+            provider: Provider::new("google"),
+            source: "eu-1".parse().unwrap(),
+        }));
+        let (learning, now) = (Limits::of_domain(), 1e9);
+        for (carried, expected) in [(1, None), (20, Some(20)), (1, Some(20)), (1, Some(1))] {
+            let news = News {
+                carried_when_refused: Some(carried),
+                ..News::default()
+            };
+            state.observe(&news, &learning, now);
+            let learned = state.learned(timestamp(now));
+            assert_eq!(learned.messages_per_connection, expected);
+        }
+        let later = state.learned(timestamp(now + HOUR + 1.0));
+        assert_eq!(later.messages_per_connection, None);
     }
 }
