@@ -13,12 +13,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::{StreamExt as _, stream};
-use model::{
-    ALL_PROVIDERS, Clock, DirectoryRecord, LIMITS_PREFIX, LimitSettings, Path, Provider, Timestamp,
-};
+use model::{ALL_PROVIDERS, Clock, DirectoryRecord, LIMITS_PREFIX, LimitSettings, Path, Provider};
 use parking_lot::Mutex;
 use queue::{Derived, Directory};
-use reputation::WarmUp;
+use reputation::{WarmUp, provider_group};
 use throttle::{Defaults, Limits, Origin, ProviderLimits, Scope, State, Throttle, Value};
 use tokio::sync::Notify;
 
@@ -32,7 +30,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENCY: usize = 16;
 /// Expired copies are dropped from memory after this many rounds.
 const ROUNDS_PER_SWEEP: u32 = 60;
-/// Every worker has all copies in memory. Beyond this number, only paths with a cap get a new one.
+/// Every worker has all copies in memory. Beyond this number, only paths to named providers get a new one.
 const MAX_COPIES: usize = 20_000;
 /// The prefixes of the keys of copies.
 const PATHS: &str = "path.";
@@ -170,7 +168,9 @@ impl Limiter {
             for _ in 0..ROUNDS_PER_SWEEP {
                 tokio::time::sleep(SAVE_INTERVAL).await;
                 self.follow_domains();
-                self.save(|state| has_room || has_cap(state, now)).await;
+                let knows = |provider: &Provider| self.knows(provider);
+                self.save(|state| has_room || is_named(state.scope(), knows))
+                    .await;
             }
         }
     }
@@ -220,8 +220,12 @@ impl Limiter {
     }
 }
 
-fn has_cap(state: &State, now: Timestamp) -> bool {
-    state.sent_in(throttle::Window::Day, now) > 0
+/// Whether `scope` is a path to a provider with a name, or to the group that shares a warm-up. There are few of
+/// these, whereas the owner of a domain can make up any number of the others.
+fn is_named(scope: &Scope, knows: impl Fn(&Provider) -> bool) -> bool {
+    let provider = scope.provider();
+    matches!(scope, Scope::Path(_))
+        && (provider_group(provider) == provider.as_str() || knows(provider))
 }
 
 /// The key of a scope's copy.
@@ -229,5 +233,25 @@ fn key(scope: &Scope) -> String {
     match scope {
         Scope::Path(_) => format!("{PATHS}{}", scope.id()),
         Scope::Domain { .. } => format!("{DOMAINS}{}", scope.id()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tenants_cannot_make_up_scopes_that_always_get_a_copy() {
+        let knows = |provider: &Provider| provider.as_str() == "mx.configured.test";
+        for (text, expected) in [
+            ("google|eu-1", true),
+            ("other|eu-1", true),
+            ("mx.configured.test|eu-1", true),
+            ("mx.made-up.test|eu-1", false),
+            ("google|acme@made-up.test", false),
+        ] {
+            let scope = Scope::try_from(text.to_owned()).unwrap();
+            assert_eq!(is_named(&scope, knows), expected, "{text}");
+        }
     }
 }
