@@ -4,11 +4,11 @@
 //! delay no other mail. Only a few seconds' worth of jobs wait in memory. The others return to the queue.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use model::{Class, Job, Provider};
+use model::{Class, Job, Provider, Tenant};
 use parking_lot::{Mutex, RwLock};
 use throttle::{Bottleneck, Limits, Scope, Throttle, Waiter};
 use tokio::time::Instant;
@@ -30,7 +30,35 @@ pub(crate) struct LimitedDomains {
     throttle: Throttle,
     watched: RwLock<HashMap<Scope, Arc<LimitedDomain>>>,
     /// The jobs of all domains that wait in memory.
-    waiting: AtomicUsize,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    all: usize,
+    by_tenant: HashMap<Option<Tenant>, usize>,
+}
+
+impl Waiting {
+    /// Counts a job of `tenant`. Returns whether it fits into `room`. A tenant may have twice as many jobs as there
+    /// are free places, so it leaves a third of what it finds to the others.
+    fn enter(&mut self, tenant: Option<Tenant>, room: usize) -> bool {
+        let own = self.by_tenant.entry(tenant).or_default();
+        let fits = *own < 2 * room.saturating_sub(self.all);
+        *own += 1;
+        self.all += 1;
+        fits
+    }
+
+    fn leave(&mut self, tenant: Option<Tenant>) {
+        self.all -= 1;
+        if let Entry::Occupied(mut own) = self.by_tenant.entry(tenant) {
+            *own.get_mut() -= 1;
+            if *own.get() == 0 {
+                own.remove();
+            }
+        }
+    }
 }
 
 /// One sending domain at one provider.
@@ -60,7 +88,7 @@ impl LimitedDomains {
         Self {
             throttle,
             watched: RwLock::default(),
-            waiting: AtomicUsize::new(0),
+            waiting: Mutex::default(),
         }
     }
 
@@ -106,10 +134,10 @@ impl LimitedDomains {
     ) -> Result<(), Duration> {
         let rate = self.rate(domain).unwrap_or(f64::INFINITY);
         let room = ((rate * KEPT_FOR.as_secs_f64()) as usize).min(share).max(1);
-        let place = Place::take(self, domain);
+        let place = Place::take(self, domain, SHARES * share);
         // Transactional mail has room beside a campaign.
         let room = if class == Class::Bulk { room } else { 2 * room };
-        if place.own < room && place.all < SHARES * share {
+        if place.own < room && place.fits {
             let (limits, waiter): (_, Arc<dyn Waiter>) =
                 (Limits::of_domain(), Arc::new(OneJob(class)));
             let token = self.throttle.token(domain.scope.clone(), &limits, &waiter);
@@ -159,6 +187,13 @@ impl LimitedDomains {
 }
 
 impl LimitedDomain {
+    fn tenant(&self) -> Option<Tenant> {
+        match &self.scope {
+            Scope::Domain { tenant, .. } => Some(tenant.clone()),
+            Scope::Path(_) => None,
+        }
+    }
+
     /// The delay of the next postponed job. Transactional jobs do not queue behind a campaign.
     fn next_delay(&self, class: Class, rate: f64) -> Duration {
         let (mut state, now) = (self.state.lock(), Instant::now());
@@ -173,24 +208,26 @@ impl LimitedDomain {
     }
 }
 
-/// Counts a job as waiting until it is dropped. Has the numbers of jobs that came before it.
+/// Counts a job as waiting until it is dropped.
 struct Place<'a> {
     domains: &'a LimitedDomains,
     domain: &'a LimitedDomain,
+    /// The jobs of its domain that came before it.
     own: usize,
-    all: usize,
+    /// Whether its tenant has room for it.
+    fits: bool,
 }
 
 impl<'a> Place<'a> {
-    fn take(domains: &'a LimitedDomains, domain: &'a LimitedDomain) -> Self {
+    fn take(domains: &'a LimitedDomains, domain: &'a LimitedDomain, room: usize) -> Self {
         let mut state = domain.state.lock();
         state.waiting += 1;
-        let all = domains.waiting.fetch_add(1, Ordering::Relaxed);
+        let fits = domains.waiting.lock().enter(domain.tenant(), room);
         Self {
             domains,
             domain,
             own: state.waiting - 1,
-            all,
+            fits,
         }
     }
 }
@@ -198,7 +235,7 @@ impl<'a> Place<'a> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         self.domain.state.lock().waiting -= 1;
-        self.domains.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.domains.waiting.lock().leave(self.domain.tenant());
     }
 }
 
@@ -207,5 +244,24 @@ struct OneJob(Class);
 impl Waiter for OneJob {
     fn next_class(&self) -> Option<Class> {
         Some(self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_leaves_room_for_the_others() {
+        let mut waiting = Waiting::default();
+        for (name, expected) in [("acme", 60), ("globex", 20), ("initech", 7)] {
+            let tenant: Tenant = name.parse().unwrap();
+            let mut admitted = 0;
+            while waiting.enter(Some(tenant.clone()), 90) {
+                admitted += 1;
+            }
+            waiting.leave(Some(tenant));
+            assert_eq!(admitted, expected, "{name}");
+        }
     }
 }
