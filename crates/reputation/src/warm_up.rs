@@ -129,6 +129,11 @@ impl WarmUp {
         if self.cap(group).is_some() {
             let progress = self.providers.entry(group.to_owned());
             let progress = progress.or_insert_with(|| Progress::new(self.first_stage, day));
+            let outcome = if outcome == Outcome::Blocked && group != provider.as_str() {
+                progress.weigh_block(provider.as_str())
+            } else {
+                outcome
+            };
             let step = progress.count(outcome);
             changes.extend(Change::of(group, progress, step));
         }

@@ -1,5 +1,6 @@
 //! The warm-up of one source at one provider: its stage, and the rule that moves it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,10 @@ const ADVANCE_AT_PERCENT: u64 = 70;
 const STAGES_BACK: u32 = 2;
 /// This many refusals for reputation, without a delivery between them, are a block.
 const BLOCKS_IN_A_ROW: u64 = 5;
+/// Where providers share a state, this many blocks a day count for each domain. So two of them cannot set it back.
+const BLOCKS_PER_DOMAIN: u8 = 2;
+/// If more domains than this block on one day, all blocks of the further ones count.
+const MAX_BLOCKING_DOMAINS: usize = 64;
 /// Each such period without mail costs a stage.
 const IDLE_DAYS: u32 = 7;
 
@@ -94,6 +99,9 @@ pub struct Progress {
     delivered_before: u64,
     /// The days without mail in a row, before `day`.
     idle_days: u32,
+    /// The blocks that were counted on `day`, by domain. Only where providers share this state.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    blocks_by_domain: BTreeMap<String, u8>,
 }
 
 impl Progress {
@@ -106,7 +114,24 @@ impl Progress {
             stepped_back: false,
             delivered_before: 0,
             idle_days: 0,
+            blocks_by_domain: BTreeMap::new(),
         }
+    }
+
+    /// What a block by `host` counts as in a shared state. Anybody can run a server that blocks, under many names.
+    pub(super) fn weigh_block(&mut self, host: &str) -> Outcome {
+        let second_dot = host.rmatch_indices('.').nth(1);
+        let domain = second_dot.and_then(|(at, _)| host.get(at + 1..));
+        let domain = domain.unwrap_or(host);
+        let has_room = self.blocks_by_domain.len() < MAX_BLOCKING_DOMAINS;
+        if has_room || self.blocks_by_domain.contains_key(domain) {
+            let counted = self.blocks_by_domain.entry(domain.to_owned()).or_default();
+            if *counted >= BLOCKS_PER_DOMAIN {
+                return Outcome::Refused;
+            }
+            *counted += 1;
+        }
+        Outcome::Blocked
     }
 
     /// Counts an outcome, and steps back if that passes a line.
@@ -144,6 +169,7 @@ impl Progress {
         }
         (self.day, self.results) = (self.day.next(), Results::default());
         self.stepped_back = false;
+        self.blocks_by_domain.clear();
         step.map(|step| self.take(step))
     }
 
