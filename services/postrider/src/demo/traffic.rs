@@ -11,6 +11,9 @@ use crate::client::ApiClient;
 
 /// The number of concurrent calls.
 const IN_FLIGHT: usize = 64;
+/// Of this many messages, those to the provider that limits the rate are submitted first. Spread among the others,
+/// they would stay below its limit on a slow machine, and nothing would be learned.
+const BURST_AMONG: usize = 2000;
 
 /// One accepted job.
 #[derive(Debug)]
@@ -27,13 +30,22 @@ pub(crate) async fn submit(
     count: usize,
     accepted: Sender<anyhow::Result<AcceptedJob>>,
 ) {
-    let calls = (0..count).map(|number| submit_one(&clients[sender(number)], number));
+    let calls = order(count)
+        .into_iter()
+        .map(|number| submit_one(&clients[sender(number)], number));
     let mut calls = stream::iter(calls.collect::<Vec<_>>()).buffer_unordered(IN_FLIGHT);
     while let Some(job) = calls.next().await {
         if accepted.send(job).await.is_err() {
             return;
         }
     }
+}
+
+/// The numbers of `count` messages, in the order in which they are submitted.
+fn order(count: usize) -> Vec<usize> {
+    let mut numbers: Vec<usize> = (0..count).collect();
+    numbers.sort_by_key(|&number| number >= BURST_AMONG || domain(number) != PROVIDERS[1].domain);
+    numbers
 }
 
 async fn submit_one(client: &ApiClient, number: usize) -> anyhow::Result<AcceptedJob> {
@@ -126,4 +138,17 @@ fn domain(number: usize) -> &'static str {
         percentile -= provider.percent;
     }
     PROVIDERS[0].domain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_demo_begins_with_a_burst_to_the_provider_that_limits_the_rate() {
+        let numbers = order(5000);
+        let is_limited = |number: &&usize| domain(**number) == "yahoo.example";
+        assert_eq!(numbers.iter().take_while(is_limited).count(), 300);
+        assert_eq!(numbers.iter().filter(is_limited).count(), 750);
+    }
 }

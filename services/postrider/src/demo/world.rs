@@ -14,6 +14,9 @@ pub(crate) const SENDERS: [&str; 2] = ["shop.acme.example", "globex.example"];
 /// The limit of the provider that limits the rate. Only the simulator knows it.
 pub(crate) const HIDDEN_RATE: &str = "40/s";
 
+/// Where learning starts. It is above [`HIDDEN_RATE`], so that the first mail meets that limit.
+const START_RATE: &str = "80/s";
+
 /// A simulated provider: its domain, its share of the mail, and its behaviour.
 pub(crate) struct DemoProvider {
     pub(crate) domain: &'static str,
@@ -81,6 +84,7 @@ pub(crate) fn expected_report(recipient: &str) -> Option<EventKind> {
 pub(crate) fn world() -> RawConfig {
     let mut config = RawConfig::default();
     config.delivery.retry_delays = ["4s", "6s", "8s", "10s"].map(String::from).into();
+    config.delivery.limits.start_rate = START_RATE.into();
     config.delivery.ehlo_name = "mail.postrider.example".into();
     config.mailsim.providers = vec![
         RawProvider {
