@@ -114,6 +114,14 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}No feedback process is ready'
           runbook_url: docs/runbooks/PostriderNoFeedback.md
+      - alert: PostriderNoEventsService
+        expr: 'max by (job) (label_replace(last_over_time(postrider_service_ready{service="events"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) unless sum by (job) (label_replace(postrider_service_ready{service="events"} and last_over_time(postrider_service_ready{service="events"}[150s]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}No process of the events service is ready'
+          runbook_url: docs/runbooks/PostriderNoEventsService.md
       - alert: PostriderProviderDefers
         expr: '((sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))) > 0.2 and (sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))) > 3 * (sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[1d]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")))) or ((sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, provider) (label_replace(rate(postrider_delivery_outcomes_total[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))) > 0.6 and sum by (job, provider) (label_replace(increase(postrider_delivery_outcomes_total{outcome="deferred"}[15m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 20)'
         for: 15m
@@ -123,7 +131,7 @@ groups:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}{{ $labels.provider }} defers most mail, or far more than usual'
           runbook_url: docs/runbooks/PostriderProviderDefers.md
       - alert: PostriderSourceDown
-        expr: 'min by (job, source) (postrider_delivery_source_up) == 0'
+        expr: 'min by (job, source) (label_replace(postrider_delivery_source_up, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) == 0'
         for: 5m
         labels:
           severity: warning

@@ -90,6 +90,8 @@ tests:
       - { series: 'postrider_service_ready{job="PostriderProcessDown-0/postrider",service="feedback",instance="a"}', values: '1x5' }
       - { series: 'postrider_service_ready{job="PostriderNoFeedback-0/postrider",service="feedback",instance="a"}', values: '0x150' }
       - { series: 'postrider_service_ready{job="PostriderNoFeedback-1/postrider",service="feedback",instance="a"}', values: '1x100' }
+      - { series: 'postrider_service_ready{job="PostriderNoEventsService-0/postrider",service="events",instance="a"}', values: '0x150' }
+      - { series: 'postrider_service_ready{job="PostriderNoEventsService-1/postrider",service="events",instance="a"}', values: '1x100' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-0/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+100x94 9400+10x60' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-0/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+1x94 94+90x60' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-1/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+100x90 9000+60x60' }
@@ -132,6 +134,8 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProcessDown",job="PostriderProcessDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoEventsService",job="PostriderNoEventsService-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoEventsService",job="PostriderNoEventsService-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -692,6 +696,8 @@ tests:
       - { series: 'postrider_ingest_domains_degraded{job="PostriderDomainDegraded-0/postrider-ingest",tenant="acme"}', values: '1x150' }
       - { series: 'postrider_service_ready{job="PostriderNoFeedback-0/postrider-feedback",service="feedback",instance="a"}', values: '0x150' }
       - { series: 'postrider_service_ready{job="PostriderNoFeedback-1/postrider-feedback",service="feedback",instance="a"}', values: '1x100' }
+      - { series: 'postrider_service_ready{job="PostriderNoEventsService-0/postrider-events",service="events",instance="a"}', values: '0x150' }
+      - { series: 'postrider_service_ready{job="PostriderNoEventsService-1/postrider-events",service="events",instance="a"}', values: '1x100' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-0/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+100x94 9400+10x60' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-0/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+1x94 94+90x60' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderProviderDefers-1/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+100x90 9000+60x60' }
@@ -733,6 +739,8 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainDegraded",job="PostriderDomainDegraded-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoFeedback",job="PostriderNoFeedback-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoEventsService",job="PostriderNoEventsService-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoEventsService",job="PostriderNoEventsService-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
