@@ -3,8 +3,11 @@
 //! The records are in a KV bucket. Their format is opaque here: a [`Decode`] function runs after
 //! each change. A record that cannot be decoded is kept as unreadable, so that callers do not
 //! mistake it for missing.
+//!
+//! A removed record leaves a marker in the bucket, which is purged after at least [`REREAD_INTERVAL`]. Each process reads
+//! the whole bucket again at that interval, so one that has missed a marker still drops the record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +16,7 @@ use async_nats::jetstream::kv::{self, Operation, Store, UpdateErrorKind};
 use async_nats::jetstream::stream::Info;
 use async_nats::jetstream::{self, kv::CreateErrorKind};
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, future};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -25,6 +28,8 @@ use crate::nats::timeout::with_timeout;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The timeout for opening the bucket, and for each entry of the initial read.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the whole bucket is read, and how long a marker stays at least.
+const REREAD_INTERVAL: Duration = Duration::from_secs(20 * 60);
 
 /// Decodes the bytes of a record, or says why it cannot.
 pub type Decode<T> = fn(&str, &Bytes) -> Result<T, String>;
@@ -122,6 +127,21 @@ impl<T> Cache<T> {
         self.records.insert(key, (revision, record));
         true
     }
+
+    /// Drops the records that `read` would have found if they still existed.
+    fn drop_missing(&mut self, read: &Read) {
+        self.records
+            .retain(|key, (revision, _)| *revision > read.last_revision || read.keys.contains(key));
+    }
+}
+
+/// What a read of the whole bucket has found.
+#[derive(Default)]
+struct Read {
+    keys: HashSet<String>,
+    /// The key and revision of each old marker.
+    markers: Vec<(String, u64)>,
+    last_revision: u64,
 }
 
 impl<T: Send + Sync + 'static> Directory<T> {
@@ -249,39 +269,60 @@ impl<T: Send + Sync + 'static> Directory<T> {
     }
 
     async fn watch_forever(self) {
+        let mut old_below = 0;
         loop {
-            if let Err(error) = self.watch().await {
+            old_below = self.watch(old_below).await.unwrap_or_else(|error| {
                 tracing::warn!(bucket = self.bucket, %error, "records not followed, trying again");
-            }
+                0
+            });
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Reads the bucket and watches it, until the watch ends or the bucket is recreated.
-    async fn watch(&self) -> Result<(), QueueError> {
-        let (mut entries, bucket) =
+    /// Reads the bucket, purges the markers with a revision below `old_below`, and watches it until the watch ends, the
+    /// bucket is recreated, or it is time to read it again. Returns the next `old_below`.
+    async fn watch(&self, old_below: u64) -> Result<u64, QueueError> {
+        let (store, mut entries, bucket) =
             with_timeout(READ_TIMEOUT, open(&self.jetstream, self.bucket)).await??;
         let created_at = creation_time(&bucket);
         self.cache
             .write()
             .clear_if_recreated(self.bucket, created_at);
+        let mut read = Read::default();
         let mut is_current = bucket.state.messages == 0;
         while !is_current {
             let Some(entry) = with_timeout(READ_TIMEOUT, entries.next()).await? else {
-                return Ok(());
+                return Ok(0);
             };
             let entry = entry.map_err(QueueError::from_request)?;
-            is_current = entry.seen_current;
+            (is_current, read.last_revision) = (entry.seen_current, entry.revision);
+            read.keys.insert(entry.key.clone());
+            if entry.operation != Operation::Put && entry.revision < old_below {
+                read.markers.push((entry.key.clone(), entry.revision));
+            }
             self.apply_entry(entry);
         }
+        self.cache.write().drop_missing(&read);
         self.changes.send_modify(|count| *count += 1);
+
         let stream = format!("KV_{}", self.bucket);
         let is_gone = recreated(self.jetstream.clone(), stream, created_at);
         let mut entries = entries.take_until(Box::pin(is_gone));
-        while let Some(entry) = entries.next().await {
-            self.apply_entry(entry.map_err(QueueError::from_request)?);
+        let following = async {
+            while let Some(entry) = entries.next().await {
+                self.apply_entry(entry.map_err(QueueError::from_request)?);
+            }
+            Ok(0)
+        };
+        let purging = async {
+            purge(&store, read.markers).await;
+            future::pending().await
+        };
+        tokio::select! {
+            ended = following => ended,
+            never = purging => never,
+            () = tokio::time::sleep(REREAD_INTERVAL) => Ok(read.last_revision),
         }
-        Ok(())
     }
 
     fn apply_entry(&self, entry: kv::Entry) {
@@ -327,17 +368,30 @@ fn with_prefix<'a, T>(
         .filter_map(|(key, (_, record))| Some((key, record.as_ref()?)))
 }
 
+/// Purges `markers`, but no record that has replaced one of them. After an error, the rest is left to the next read.
+async fn purge(store: &Store, markers: Vec<(String, u64)>) {
+    for (key, revision) in markers {
+        let purge = store
+            .stream
+            .purge()
+            .filter(format!("{}{key}", store.prefix));
+        if let Err(error) = purge.sequence(revision + 1).await {
+            return tracing::debug!(bucket = store.name, %error, "old markers not purged");
+        }
+    }
+}
+
 /// Watches the bucket from its first revision, including deletions. Also returns its stream info.
 async fn open(
     jetstream: &jetstream::Context,
     bucket: &str,
-) -> Result<(kv::Watch, Info), QueueError> {
+) -> Result<(Store, kv::Watch, Info), QueueError> {
     let store = jetstream.get_key_value(bucket).await;
     let store = store.map_err(QueueError::from_request)?;
     let entries = store.watch_all_from_revision(1).await;
     let entries = entries.map_err(QueueError::from_request)?;
     let status = store.status().await.map_err(QueueError::from_request)?;
-    Ok((entries, status.info))
+    Ok((store, entries, status.info))
 }
 
 fn refused(error: impl std::error::Error + Send + Sync + 'static) -> ChangeError {

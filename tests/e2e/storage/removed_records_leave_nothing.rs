@@ -1,0 +1,58 @@
+//! The markers of removed records are purged, and a process that has missed one still drops its record.
+
+use std::time::Duration;
+
+use async_nats::jetstream;
+use queue::Queue;
+use runtime::{Shutdown, Tasks};
+use tests::{PATIENCE, Setup, eventually};
+
+use crate::PROGRAM;
+use crate::support::broker;
+
+#[tokio::test]
+async fn removed_records_leave_nothing() -> anyhow::Result<()> {
+    let cluster = Setup::new(PROGRAM).saying_anything().start().await?;
+    let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
+    let (directory, follow) = queue.webhooks(|_, bytes| Ok(bytes.len()));
+    let tasks = Tasks::new(Shutdown::default());
+    let until = tasks.shutdown().token();
+    tasks.spawn("follow", until.run_until_cancelled_owned(follow));
+    directory.loaded().await;
+    for key in ["removed", "back", "missed"] {
+        let revision = directory.put(key, vec![1], None).await?;
+        if key != "missed" {
+            directory.remove(key, revision).await?;
+        }
+    }
+    directory.put("back", vec![1], None).await?;
+    directory.put("last", vec![1], None).await?;
+
+    // To this process, a purged record looks like one whose marker was purged while it was away.
+    let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
+    let stream = jetstream.get_stream("KV_webhooks").await?;
+    stream.purge().filter("$KV.webhooks.missed").await?;
+    let stored = async || anyhow::Ok(stream.get_info().await?.state.messages);
+    assert_eq!((stored().await?, directory.list("").len()), (3, 3));
+
+    let skip_to_the_next_read = async || {
+        let mut changes = directory.changes();
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(20 * 60)).await;
+        tokio::time::resume();
+        anyhow::Ok(tokio::time::timeout(PATIENCE, changes.changed()).await??)
+    };
+    skip_to_the_next_read().await?;
+    let keys = || directory.list("").into_iter().map(|(key, _)| key);
+    assert!(keys().eq(["back", "last"]));
+    assert_eq!(stored().await?, 3, "a new marker stays");
+
+    skip_to_the_next_read().await?;
+    eventually("the marker is purged", PATIENCE, async || {
+        Ok((stored().await? == 2).then_some(()))
+    })
+    .await?;
+    assert!(keys().eq(["back", "last"]));
+    tasks.shutdown().request();
+    cluster.finish().await
+}
