@@ -88,6 +88,10 @@ impl Sender {
                 () = stop.requested() => {}
             }
         }
+        // Otherwise a tenant could hold any number of connections, by adding and removing webhooks.
+        if self.shared.current(&self.webhook).is_none() {
+            return self.in_flight.iter().for_each(JoinHandle::abort);
+        }
         while let Some(ended) = self.in_flight.next().await {
             ended
                 .into_iter()
