@@ -12,6 +12,7 @@ const FILE: &str = r#"
 pool_rules = [{ pool = "news", tenant = "initech", class = "bulk" }]
 pools = [{ name = "news", sources = ["mta-1=3"], tenants = ["acme", "initech"], fallback = "ses", fallback_after = "1h" }]
 tenants = [{ name = "initech" }]
+limits = [{ provider = "smtp.example.com", rate = "14/s" }]
 sources = [
   { name = "mta-1", address = "127.0.9.1" },
   { name = "ses", relay = "smtp.example.com:465", username = "ann", password_file = "password" },
@@ -35,7 +36,7 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
             ))
             .await
     };
-    let added = "+ source mta-1\n+ source ses\n+ pool news\n~ pool rules:\n    news: tenant initech, class bulk\n+ tenant initech\n";
+    let added = "+ source mta-1\n+ source ses\n~ limits of smtp.example.com: rate 14/s\n+ pool news\n~ pool rules:\n    news: tenant initech, class bulk\n+ tenant initech\n";
     assert_eq!(apply(FILE, "first").await?, added);
     assert_eq!(apply(FILE, "first").await?, "nothing to change\n");
     assert_eq!(apply(FILE, "second").await?, "~ source ses\n");
@@ -44,10 +45,6 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
         "nothing to change\n"
     );
 
-    // A relay can be limited before its first mail.
-    cluster
-        .administer("limit set smtp.example.com --rate 14/s")
-        .await?;
     cluster.administer("limit remove smtp.example.com").await?;
 
     conflicts_are_refused(&cluster).await?;

@@ -20,7 +20,7 @@ use tonic_types::StatusExt as _;
 
 use self::file::{Installation, read};
 use self::limits::WantedLimits;
-use self::sources::WantedSources;
+use self::sources::{SourceStep, WantedSources};
 use self::step::{Known, Step, difference};
 use super::api_client::{ApiClient, refuse_flags, report};
 use super::args::{Output, ServerArgs};
@@ -67,11 +67,11 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
                        postrider tenant remove";
         return Ok(refuse_flags(&anyhow!(problem)));
     }
-    let client = ApiClient::new(&args.server)?;
+    let (client, relays) = (ApiClient::new(&args.server)?, sources.relays());
     let (known, source_steps, limit_steps) = match tokio::try_join!(
         ask(&client, &wanted),
         sources.difference(&client),
-        limits.difference(&client)
+        limits.difference(&client, &relays)
     ) {
         Ok(all) => all,
         Err(status) => return Ok(report(&args.server.server, &status)),
@@ -80,9 +80,15 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let steps = difference(&wanted, &known)
         .into_iter()
         .filter(|_| is_about_tenants);
-    // Pools come first, so that a new tenant's first message has its pool.
-    let steps = source_steps.into_iter().map(Step::Sources).chain(steps);
-    let steps = limit_steps.into_iter().map(Step::Limits).chain(steps);
+    // A relay must exist before its limits. Pools follow, so that mail reaches a new relay only within its limits.
+    // Tenants come last, so that a new tenant's first message has its pool.
+    let (source_steps, pool_steps): (Vec<_>, Vec<_>) = source_steps
+        .into_iter()
+        .partition(|step| matches!(step, SourceStep::SetSource(..)));
+    let steps = (source_steps.into_iter().map(Step::Sources))
+        .chain(limit_steps.into_iter().map(Step::Limits))
+        .chain(pool_steps.into_iter().map(Step::Sources))
+        .chain(steps);
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
     let (removed, mut changes): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(Step::removes);

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
 use api::v1::{LimitSettings, RemoveLimitsRequest, SetLimitsRequest};
+use model::Provider;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -85,8 +86,13 @@ impl WantedLimits {
         self.0.is_none()
     }
 
-    /// The steps to the desired settings. The API has checked them, so that a refusal changes nothing.
-    pub(super) async fn difference(&self, client: &ApiClient) -> Result<Vec<LimitStep>, Status> {
+    /// The steps to the desired settings. The API has checked them, so that a refusal changes nothing. It cannot
+    /// check those of the `relays` in the same file, which may not exist yet.
+    pub(super) async fn difference(
+        &self,
+        client: &ApiClient,
+        relays: &[Provider],
+    ) -> Result<Vec<LimitStep>, Status> {
         let Some(wanted) = &self.0 else {
             return Ok(Vec::new());
         };
@@ -96,7 +102,12 @@ impl WantedLimits {
                 settings: Some(settings.clone()),
                 validate_only: true,
             };
-            client.limits().set_limits(request).await?;
+            if !relays
+                .iter()
+                .any(|relay| relay.as_str() == settings.provider)
+            {
+                client.limits().set_limits(request).await?;
+            }
             steps.push(LimitStep::Set(settings.clone()));
         }
         let surplus = known

@@ -12,7 +12,7 @@ use api::v1::{
     Source,
 };
 use clap::ValueEnum as _;
-use model::parse_nonzero_duration;
+use model::{Provider, Way, parse_nonzero_duration};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -107,6 +107,20 @@ impl WantedSources {
             && self.warm_ups.is_none()
             && self.pools.is_none()
             && self.rules.is_none()
+    }
+
+    /// The relays, by the names that their limits have.
+    pub(super) fn relays(&self) -> Vec<Provider> {
+        let sources = self.sources.iter().flatten();
+        let host =
+            |request: &SetSourceRequest| match api::source_from_wire(request.source.as_ref()?, &[])
+                .ok()?
+                .way
+            {
+                Way::Relay { endpoint, .. } => Some(Provider::new(endpoint.host())),
+                Way::Local(_) | Way::Proxy { .. } => None,
+            };
+        sources.filter_map(host).collect()
     }
 
     /// The steps, in an order in which every name exists while it is used.
