@@ -7,6 +7,7 @@ mod a_rate_limited_lane_is_not_pulled;
 mod a_short_backlog_is_not_postponed;
 mod a_slow_provider_delays_no_other;
 mod hidden_limits_are_learned;
+mod learned_rates_hold_and_grow;
 mod limits_change_without_a_restart;
 mod limits_hold_when_redis_fails;
 mod other_mail_overtakes_a_queued_campaign;
