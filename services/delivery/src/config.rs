@@ -300,6 +300,10 @@ fn check_exchangers(faults: &mut Faults, providers: &[RawProvider]) {
                 hosts: provider.mx.clone(),
             };
             faults.check(&key("mx"), Providers::with(vec![rule]));
+        } else if let Some(name) = provider_of_famous_domain(&provider.name) {
+            let domain = &provider.name;
+            let remedy = format!("{domain} is a recipients' domain; name its provider, {name}");
+            faults.add(&key("name"), remedy);
         } else if !provider.name.contains('.')
             && !built_in.names().any(|name| name == provider.name)
         {
@@ -311,6 +315,17 @@ fn check_exchangers(faults: &mut Faults, providers: &[RawProvider]) {
             );
             faults.add(&key("name"), remedy);
         }
+    }
+}
+
+/// The provider of the domains that are most often mistaken for one. A worker warns about the others when it has mail for them.
+fn provider_of_famous_domain(name: &str) -> Option<&'static str> {
+    match name {
+        "gmail.com" | "googlemail.com" => Some("google"),
+        "yahoo.com" | "aol.com" => Some("yahoo"),
+        "outlook.com" | "hotmail.com" | "live.com" => Some("outlook"),
+        "icloud.com" | "me.com" => Some("icloud"),
+        _ => None,
     }
 }
 
@@ -412,6 +427,8 @@ mod tests {
             config.err().map(|error| error.to_string())
         };
         assert_eq!(refusal(&["google", "yahoo"]), None);
+        let domain = refusal(&["gmail.com"]).unwrap();
+        assert!(domain.contains("name its provider, google"), "{domain}");
         let twice = refusal(&["google", "yahoo", "google"]).unwrap();
         let expected = "delivery.providers[2].name: google is listed twice";
         assert!(twice.contains(expected), "{twice}");
