@@ -192,6 +192,7 @@ impl Inspection {
         let mut jobs: Vec<HeldJob> = Vec::new();
         for site in self.sites.all().iter().filter(|_| !ids.is_empty()) {
             let (waiting, pace) = (site.waiting() as u64, site.jobs_per_second());
+            let (limit, detail) = limit(&self.sites, site);
             site.inspect(|job| {
                 if ids.contains(&job.job.id) {
                     jobs.push(HeldJob {
@@ -200,6 +201,8 @@ impl Inspection {
                         waiting,
                         pace,
                         expires_at: Some(api::timestamp_to_wire(job.job.expires_at)),
+                        limit: limit.into(),
+                        detail: detail.clone(),
                     });
                 }
             });

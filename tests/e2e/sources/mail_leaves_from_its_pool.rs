@@ -155,5 +155,20 @@ async fn a_pool_at_its_limit_delays_no_other_in_a_providers_own_lane() -> anyhow
             .position(|entry| entry.client == "127.0.9.1".parse().ok()))
     });
     assert!(ahead.await? < 200);
+
+    // `why` names what holds back a message's own pool, although more mail waits in the other.
+    cluster
+        .administer("source set other --address 192.0.2.1")
+        .await?;
+    eventually("why names the source", PATIENCE, async || {
+        let request = SubmitRequest {
+            pool: "other".to_owned(),
+            ..bulk("bob@gmail.example")
+        };
+        let id = api.submit(request).await?.message_id;
+        let why = cluster.verbs()?.run(&["why", &id]).await?.out;
+        Ok(why.contains("Those of its pool are down").then_some(()))
+    })
+    .await?;
     cluster.finish().await
 }

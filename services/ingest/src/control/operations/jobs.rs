@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::internal::{ProviderTraffic, WorkerQuestion};
+use api::internal::{HeldJob, ProviderTraffic, WorkerQuestion};
 use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit, TopRow};
 use classify::Classifier;
 use history::History;
@@ -164,6 +164,8 @@ impl Jobs {
         let held_until = held.and_then(|held| held.expires_at.as_ref());
         let expires_at = held_until.and_then(api::timestamp_from_wire);
         let name = provider.as_ref().map(Provider::as_str);
+        let traffic = name.and_then(|name| reports.providers.get(name));
+        let traffic = traffic.map(|traffic| as_seen_by(held, traffic.clone()));
         let case = Case {
             status,
             last: &last,
@@ -171,7 +173,7 @@ impl Jobs {
             held,
             due_at: pending.and_then(|pending| pending.due_at),
             expires_at: expires_at.or_else(|| Some(job?.ok()?.expires_at)),
-            provider: name.and_then(|name| reports.providers.get(name)),
+            provider: traffic.as_ref(),
             backlog: backlogs.iter().find(|row| Some(row.name.as_str()) == name),
             has_workers: reports.workers + reports.silent > 0,
             has_silent_workers: reports.silent > 0,
@@ -214,4 +216,12 @@ fn not_asked(error: &QueueError) -> Status {
         "QUEUE_UNAVAILABLE",
         "the queue cannot be reached, so the reason for the wait is unknown; check the nats-servers",
     )
+}
+
+/// The provider's `traffic` with the limit of the job's own pool, if a worker has named one.
+fn as_seen_by(held: Option<&HeldJob>, mut traffic: ProviderTraffic) -> ProviderTraffic {
+    if let Some(held) = held.filter(|held| held.limit() != Limit::Unspecified) {
+        (traffic.limit, traffic.detail) = (held.limit, held.detail.clone());
+    }
+    traffic
 }
