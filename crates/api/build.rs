@@ -8,6 +8,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "submission",
         "messages",
         "admin",
+        "audit",
+        "erasure",
         "suppressions",
         "operations",
         "sources",
