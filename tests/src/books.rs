@@ -238,6 +238,7 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::Deferred
         | EventKind::Complained
         | EventKind::Unsubscribed
+        | EventKind::Audit
         | EventKind::DomainVerified
         | EventKind::DomainDegraded
         | EventKind::WarmUpChanged

@@ -21,11 +21,12 @@ const INGEST: Arrows = &[
     ("access",      "config refusal metrics"),
     ("accept",      "config refusal metrics content access"),
     ("grpc",        "config refusal access accept"),
-    ("http",        "refusal accept grpc"),
+    ("http",        "refusal access accept grpc"),
+    ("audit",       "refusal access grpc"),
     ("smtp",        "config refusal content access accept"),
     ("bounce_mail", "refusal content accept"),
     ("control",     "config refusal metrics access accept"),
-    ("service",     "config metrics access accept grpc http smtp bounce_mail control"),
+    ("service",     "config metrics access accept grpc http audit smtp bounce_mail control"),
 ];
 
 #[rustfmt::skip]

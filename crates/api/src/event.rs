@@ -54,6 +54,7 @@ pub fn ends_job(event: &v1::Event) -> bool {
 pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
         v1::EventKind::Unspecified
+        | v1::EventKind::Audit
         | v1::EventKind::DomainVerified
         | v1::EventKind::DomainDegraded
         | v1::EventKind::WarmUpChanged
@@ -113,6 +114,8 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
         detail: event.detail.clone(),
         hop: event.hop.as_ref().map(hop_to_wire),
         domain: String::new(),
+        audit: None,
+        is_erased: false,
         is_dead_address: event.is_dead_address,
         at_submission: event.at_submission,
         recipient_key: RecipientKey::of(&event.recipient)

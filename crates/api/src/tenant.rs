@@ -131,6 +131,7 @@ pub fn key_scope_to_wire(scope: Scope) -> v1::Scope {
         Scope::Domains => v1::Scope::Domains,
         Scope::Keys => v1::Scope::Keys,
         Scope::Webhooks => v1::Scope::Webhooks,
+        Scope::Erase => v1::Scope::Erase,
     }
 }
 
@@ -143,6 +144,7 @@ pub fn key_scope_from_wire(number: i32) -> Option<Scope> {
         v1::Scope::Domains => Some(Scope::Domains),
         v1::Scope::Keys => Some(Scope::Keys),
         v1::Scope::Webhooks => Some(Scope::Webhooks),
+        v1::Scope::Erase => Some(Scope::Erase),
     }
 }
 

@@ -45,6 +45,12 @@ impl Keys {
         format!("{}:job:{tenant}:{job}", self.prefix)
     }
 
+    /// A pattern for SCAN. It matches both parts of the tenant's timelines, and none of its other keys.
+    pub(crate) fn timelines(&self, tenant: &Tenant) -> String {
+        let escaped: String = self.prefix.chars().flat_map(|it| ['\\', it]).collect();
+        format!("{escaped}:[lj]o[gb]:{tenant}:*")
+    }
+
     /// A string: the request an idempotency key was used for.
     pub(crate) fn idempotency(&self, tenant: &Tenant, key: &str) -> String {
         format!("{}:idem:{tenant}:{key}", self.prefix)

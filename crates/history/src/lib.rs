@@ -55,6 +55,7 @@ use uuid::Uuid;
 #[derive(Debug, Clone)]
 pub struct History {
     inner: Arc<Inner>,
+    erased: Option<timeline::Erased>,
 }
 
 #[derive(Debug)]
@@ -86,6 +87,7 @@ impl History {
         let link = Link::open(url, &settings)?;
         let keys = Keys::of(&settings.cell);
         Ok(Self {
+            erased: None,
             inner: Arc::new(Inner {
                 link,
                 keys,

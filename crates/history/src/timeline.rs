@@ -11,11 +11,14 @@
 
 mod early;
 mod encoding;
+mod erase;
 mod read;
 mod write;
 
 use bytes::Bytes;
 use model::{JobId, MessageId, Tenant, Timestamp};
+
+pub(crate) use self::erase::Erased;
 
 /// The number of a job's first events that are kept, and of its last.
 const KEPT_AT_EACH_END: usize = 32;

@@ -1,6 +1,7 @@
 //! The records of the directory, and their keys.
 
 pub(crate) mod api_key;
+pub(crate) mod erasure;
 pub(crate) mod limit;
 pub(crate) mod order;
 pub(crate) mod pool;

@@ -24,6 +24,7 @@ pub use address::{Address, AddressError, Domain};
 pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
 pub use directory::api_key::{ApiKey, EscalationError, KeyName, Scope, ScopeError, parse_network};
+pub use directory::erasure::Erasure;
 pub use directory::limit::{
     ALL_PROVIDERS, LIMITS_PREFIX, LimitSettings, Rates, RatesError, limits_key,
 };

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
+use crate::stores::erasures::Erasures;
 use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
 use crate::{
@@ -276,6 +277,11 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), WARM_UPS, decode)
+    }
+
+    /// The tombstones of erased recipients, and the task that keeps them up to date.
+    pub fn erasures(&self) -> (Erasures, impl Future<Output = ()> + Send + use<>) {
+        Erasures::follow(self.jetstream.clone(), &self.settings)
     }
 
     /// The operators' orders, and the task that keeps them up to date.

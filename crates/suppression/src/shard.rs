@@ -125,6 +125,15 @@ pub fn name(shard: &mut SuppressionShard, tenant: &Tenant, address: &Address) {
     }
 }
 
+/// Removes the address, and the reply or note that may quote it, from a recipient's suppressions. They stay in force.
+pub fn unname(shard: &mut SuppressionShard, tenant: &Tenant, recipient: RecipientKey) {
+    for known in &mut shard.suppressions {
+        if known.recipient_key == recipient && known.tenant.as_ref() == Some(tenant) {
+            (known.recipient, known.detail) = (None, String::new());
+        }
+    }
+}
+
 /// Whether `event` can affect the suppression list at `now`.
 pub fn is_of_interest(event: &RecipientEvent, now: Timestamp) -> bool {
     // In the list, this address would read as its whole domain.

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use model::{DirectoryRecord, Order};
-use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue};
+use queue::{Cancellations, Directory, Erasures, EventRecorder, JobLeases, Members, Queue};
 use reputation::WarmUp;
 use runtime::{Shutdown, Tasks};
 
@@ -25,6 +25,7 @@ pub(crate) struct Background {
 /// The worker's in-memory view of the queue, and its event recorder.
 pub(crate) struct QueueState {
     pub(crate) cancellations: Cancellations,
+    pub(crate) erasures: Erasures,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) orders: Directory<Order>,
     /// The copies of what all workers have learned and counted.
@@ -41,6 +42,7 @@ impl Background {
         let (events, record_events) = queue.event_recorder(api::encode_batch);
         let (leases, keep_leases) = queue.job_leases();
         let (cancellations, follow_cancellations) = queue.cancellations();
+        let (erasures, follow_erasures) = queue.erasures();
         let (directory, follow_directory) = queue.directory(api::read_record);
         let (orders, follow_orders) = queue.orders(api::read_order);
         let (paths, follow_paths) = queue.paths(|_, bytes| throttle::State::read(bytes));
@@ -53,6 +55,7 @@ impl Background {
             "follow cancellations",
             until(end.clone(), follow_cancellations),
         );
+        tasks.spawn_vital("follow erasures", until(end.clone(), follow_erasures));
         tasks.spawn_vital("follow directory", until(end.clone(), follow_directory));
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
         tasks.spawn_vital("follow paths", until(end.clone(), follow_paths));
@@ -63,6 +66,7 @@ impl Background {
         });
         let queue_state = QueueState {
             cancellations,
+            erasures,
             directory,
             orders,
             paths,
@@ -90,10 +94,10 @@ impl Background {
 }
 
 impl QueueState {
-    /// Waits until cancellations, the directory, orders, paths and warm-ups are loaded, or until `shutdown`.
+    /// Waits until cancellations, erasures, the directory, orders, paths and warm-ups are loaded, or until `shutdown`.
     pub(crate) async fn loaded(&self, shutdown: &Shutdown) {
         let loading = join5(
-            self.cancellations.loaded(),
+            join(self.cancellations.loaded(), self.erasures.loaded()),
             self.directory.loaded(),
             self.orders.loaded(),
             self.paths.loaded(),

@@ -219,6 +219,7 @@ async fn assemble(
     });
     let screen = Screen {
         cancellations: queue_state.cancellations,
+        erasures: queue_state.erasures,
         suppressions,
         orders: Orders::new(queue_state.orders, Arc::clone(&clock)),
         clock: Arc::clone(&clock),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Clock;
-use queue::Queue;
+use queue::{Erasures, Queue};
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
 use signing::Sealer;
 use telemetry::Metrics;
@@ -33,7 +33,8 @@ pub struct Deps {
 pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result<()> {
     let tasks = Tasks::new(shutdown.child());
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
-    webhooks::start(config.webhooks, &deps, &tasks).await?;
+    let erasures = follow_erasures(&deps.queue, &tasks).await;
+    webhooks::start(config.webhooks, &deps, erasures.clone(), &tasks).await?;
     let until = tasks.shutdown().token();
     tasks.spawn(
         "keep time",
@@ -56,4 +57,16 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
         tracing::warn!(%busy, "events service stopped at its deadline, some webhooks will be sent again");
     }
     tasks.failure().map_or(Ok(()), Err)
+}
+
+/// The tombstones, once they are loaded. No event may be passed on before that.
+async fn follow_erasures(queue: &Queue, tasks: &Tasks) -> Erasures {
+    let (erasures, follow) = queue.erasures();
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "follow erasures",
+        until.clone().run_until_cancelled_owned(follow),
+    );
+    until.run_until_cancelled(erasures.loaded()).await;
+    erasures
 }

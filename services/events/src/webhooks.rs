@@ -28,7 +28,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::StoredWebhook;
 use model::Clock;
-use queue::{Directory, EventReader, EventRecorder, Outbox, Outboxes};
+use queue::{Directory, Erasures, EventReader, EventRecorder, Outbox, Outboxes};
 use runtime::Tasks;
 
 use self::client::ClientSettings;
@@ -46,6 +46,7 @@ struct Shared {
     outboxes: Outboxes,
     room: Room,
     reader: EventReader,
+    erasures: Erasures,
     recorder: EventRecorder,
     client: Arc<ClientSettings>,
     disable_after: Duration,
@@ -58,6 +59,7 @@ struct Shared {
 pub(crate) async fn start(
     config: WebhooksConfig,
     deps: &Deps,
+    erasures: Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<()> {
     let (queue, until) = (&deps.queue, || tasks.shutdown().token());
@@ -84,6 +86,7 @@ pub(crate) async fn start(
         room: Room::new(outboxes.clone()),
         outboxes,
         reader: queue.event_reader(),
+        erasures,
         recorder,
         client,
         disable_after: config.disable_after,

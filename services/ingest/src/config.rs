@@ -1,5 +1,6 @@
 //! The configuration of ingest.
 
+mod admin_keys;
 mod smtp;
 mod tls;
 
@@ -14,6 +15,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+pub use self::admin_keys::{AdminKeys, RawAdminKey};
 pub use self::smtp::{Listener, ListenerTls, RawListener, RawNetwork, RawSmtp, Smtp};
 pub use self::tls::{RawTls, Tls};
 
@@ -23,11 +25,13 @@ pub use self::tls::{RawTls, Tls};
 pub struct RawConfig {
     /// Address and port of the API, for HTTP and gRPC. Port 0 selects a free port.
     pub listen: String,
-    /// API keys of tenants, in addition to those from `postrider key create`. Each has all scopes but `webhooks`.
+    /// API keys of tenants, in addition to those from `postrider key create`. Each has the scopes `send`, `read`, `domains` and `keys`.
     pub api_keys: Vec<RawApiKey>,
     /// The SHA-256 of the admin key, in the format of `api_keys[].key_sha256`. The admin key manages all tenants,
     /// with their domains and API keys. A tenant's key can only manage its own tenant.
     pub admin_key_sha256: Option<String>,
+    /// More admin keys, one for each person or program. The audit trail names them. It calls the key above "admin".
+    pub admin_keys: Vec<RawAdminKey>,
     /// What to do with mail if its From domain is not a verified sending domain of the tenant. "by-tenant": accept it
     /// with a warning if the tenant has no sending domain, and refuse it if the tenant has one. "allow" or "refuse":
     /// do the same for all tenants. Mail from a domain that another tenant has verified is always refused.
@@ -76,6 +80,7 @@ impl Default for RawConfig {
             listen: "127.0.0.1:50051".into(),
             api_keys: Vec::new(),
             admin_key_sha256: None,
+            admin_keys: Vec::new(),
             unverified_domains: UnverifiedDomains::ByTenant,
             max_message_size: "25MiB".into(),
             memory: "512MiB".into(),
@@ -138,8 +143,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The API keys in the configuration.
     pub api_keys: ApiKeys,
-    /// The SHA-256 of the admin key.
-    pub admin_key: Option<[u8; 32]>,
+    /// The admin keys.
+    pub admin_keys: AdminKeys,
     /// The policy for mail from unverified domains.
     pub unverified_domains: UnverifiedDomains,
     /// The sending domain that the trial adds automatically.
@@ -224,7 +229,7 @@ impl TryFrom<RawConfig> for Config {
             "must be from 1s to 60min",
         );
         let api_keys = api_keys(&raw.api_keys, &mut faults);
-        let admin_key = admin_key(raw.admin_key_sha256.as_deref(), &api_keys, &mut faults);
+        let admin_keys = admin_keys::check(&raw, &api_keys, &mut faults);
         if !(1..=10_000).contains(&raw.max_recipients) {
             faults.add("max_recipients", "must be from 1 to 10000");
         }
@@ -239,7 +244,7 @@ impl TryFrom<RawConfig> for Config {
             Some(Self {
                 listen: listen?,
                 api_keys,
-                admin_key,
+                admin_keys,
                 unverified_domains: raw.unverified_domains,
                 sample_domain: None,
                 max_message_size: max_message_size?,
@@ -255,17 +260,6 @@ impl TryFrom<RawConfig> for Config {
         };
         faults.finish(config())
     }
-}
-
-fn admin_key(hex: Option<&str>, api_keys: &ApiKeys, faults: &mut Faults) -> Option<[u8; 32]> {
-    let key = faults.check("admin_key_sha256", parse_digest(hex?))?;
-    if api_keys.contains_key(&key) {
-        faults.add(
-            "admin_key_sha256",
-            "is also a tenant's key in ingest.api_keys; use a different key",
-        );
-    }
-    Some(key)
 }
 
 fn api_keys(raw: &[RawApiKey], faults: &mut Faults) -> ApiKeys {

@@ -12,6 +12,7 @@
 //! The other modules:
 //!
 //! - `refusal`: the errors for clients, in both protocols.
+//! - `audit`: records who has changed or exported what.
 //! - `bounce_mail`: notifies SMTP senders of messages that failed later.
 //! - `control`: the gRPC services for status, operations, suppressions and administration.
 //! - `service`: starts and stops everything, with [`config`] and [`metrics`].
@@ -20,6 +21,7 @@
 
 mod accept;
 mod access;
+mod audit;
 mod bounce_mail;
 pub mod config;
 mod content;

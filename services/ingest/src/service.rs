@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
+use api::v1::erasure_server::ErasureServer;
+use api::v1::identity_server::IdentityServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
@@ -19,7 +21,7 @@ use axum::Router;
 use classify::Classifier;
 use history::History;
 use model::{Clock, DirectoryRecord};
-use queue::{Directory, Queue};
+use queue::{Directory, Erasures, Queue};
 use runtime::{ServiceHealth, Shutdown, Tasks};
 use telemetry::{Metrics, Traces};
 use tokio::net::TcpListener;
@@ -37,17 +39,19 @@ use crate::accept::{Acceptor, large_bodies, readiness};
 use crate::access::certificate::Certificate;
 use crate::access::keys::Keys;
 use crate::access::memory::Memory;
+use crate::audit::{self, Trail};
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
+use crate::control::privacy::{ErasureService, IdentityService, follow_erasures};
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::warm_up::WarmUpService;
 use crate::control::{admin, suppressions, webhooks};
-use crate::grpc::admission::{self, Admission};
+use crate::grpc::admission::Admission;
 use crate::grpc::connections;
 use crate::grpc::submission::SubmissionService;
 use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
@@ -120,7 +124,7 @@ impl Ingest {
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let Self {
             config,
-            deps,
+            mut deps,
             listener,
             certificate,
             smtp,
@@ -128,14 +132,17 @@ impl Ingest {
         let drain_deadline = config.drain_deadline;
         let tasks = Tasks::new(shutdown.child());
         let memory = Arc::new(Memory::new(config.memory));
+        let erasures;
+        (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), &tasks).await;
         let Services {
             routes,
             agent,
             keys,
-        } = start_services(config.clone(), &memory, &deps, &tasks).await?;
+        } = start_services(config.clone(), &memory, &deps, &erasures, &tasks).await?;
         let project = projection::run(
             deps.queue.event_reader(),
             deps.history.clone(),
+            erasures,
             tasks.shutdown().clone(),
         );
         tasks.spawn("project timelines", project);
@@ -185,6 +192,7 @@ async fn start_services(
     config: Config,
     memory: &Arc<Memory>,
     deps: &Deps,
+    erasures: &Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<Services> {
     let clock = Arc::clone(&deps.clock);
@@ -207,7 +215,7 @@ async fn start_services(
     let suppressions = suppressions::start(
         list,
         &deps.queue,
-        directory.clone(),
+        (directory.clone(), erasures.clone()),
         &deps.history,
         clock,
         memory,
@@ -237,7 +245,16 @@ async fn start_services(
         .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
-        .add_service(messages(memory, deps, directory, tasks).await?)
+        .add_service(messages(memory, deps, directory, erasures, tasks).await?)
+        .add_service(IdentityServer::new(IdentityService))
+        .add_service(ErasureServer::new(ErasureService {
+            tenants: tenants.clone(),
+            erasures: erasures.clone(),
+            publisher: queue.publisher(),
+            suppressions: Arc::clone(&suppressions.writer),
+            history: deps.history.clone(),
+            search_turn: Default::default(),
+        }))
         .add_service(AdminServer::new(AdminService {
             domains,
             tenants,
@@ -246,9 +263,10 @@ async fn start_services(
         .add_service(OperationsServer::new(operations))
         .add_service(WebhooksServer::new(webhooks))
         .add_service(SuppressionsServer::new(suppressions));
-    let admit = axum::middleware::from_fn_with_state(state, admission::admit);
+    let trail = Trail::start(queue, Arc::clone(&keys), Arc::clone(clock), tasks);
+    let services = audit::guard(services.prepare().into_axum_router(), state, &trail);
     Ok(Services {
-        routes: crate::http::beside(services.prepare().into_axum_router().layer(admit)),
+        routes: crate::http::beside(services),
         agent,
         keys,
     })
@@ -411,6 +429,7 @@ async fn messages(
     memory: &Arc<Memory>,
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
+    erasures: &Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<MessagesServer<MessagesService>> {
     let canceller = deps.queue.canceller().await;
@@ -418,6 +437,7 @@ async fn messages(
         history: deps.history.clone(),
         directory,
         reader: deps.queue.event_reader(),
+        erasures: erasures.clone(),
         canceller: canceller.context("open the cancellations")?,
         memory: Arc::clone(memory),
         clock: Arc::clone(&deps.clock),

@@ -13,6 +13,7 @@ use clap::{Parser, Subcommand};
 use runtime::{Shutdown, Tasks};
 use telemetry::Telemetry;
 
+use crate::client::privacy::{audit, erase, whoami};
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
@@ -139,6 +140,12 @@ enum Client {
     Tenant(tenant::TenantArgs),
     /// Manage API keys.
     Key(key::KeyArgs),
+    /// Show whose key you are using, and what it may do.
+    Whoami(whoami::WhoamiArgs),
+    /// Show who changed or exported what, when, and from where.
+    Audit(audit::AuditArgs),
+    /// Erase what is stored about a recipient. Cancels the waiting mail, and prints a receipt. It cannot be undone.
+    Erase(erase::EraseArgs),
     /// Manage the URLs that events are posted to.
     Webhook(Box<webhook::WebhookArgs>),
     /// Apply tenants, domains, API keys, webhooks, limits and pools from a file. Print the differences first.
@@ -293,6 +300,9 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Suppression(args) => suppression::run(args).await,
         Client::Tenant(args) => tenant::run(args).await,
         Client::Key(args) => key::run(args).await,
+        Client::Whoami(args) => whoami::run(args).await,
+        Client::Audit(args) => audit::run(args).await,
+        Client::Erase(args) => erase::run(args).await,
         Client::Webhook(args) => webhook::run(args).await,
         Client::Apply(args) => apply::run(args).await,
         Client::Relay(args) => relay::run(args).await,

@@ -41,6 +41,17 @@ impl History {
         tenant: &Tenant,
         jobs: &[JobId],
     ) -> Result<Vec<(JobId, Timeline)>, HistoryError> {
+        let mut stored = self.stored_timelines(tenant, jobs).await?;
+        stored.retain(|(_, timeline)| !self.is_erased(timeline));
+        Ok(stored)
+    }
+
+    /// Like [`timelines`](Self::timelines), including those that are erased.
+    pub(super) async fn stored_timelines(
+        &self,
+        tenant: &Tenant,
+        jobs: &[JobId],
+    ) -> Result<Vec<(JobId, Timeline)>, HistoryError> {
         let (keys, mut read) = (&self.inner.keys, redis::pipe());
         for job in jobs {
             read.get(keys.early_events(tenant, *job));

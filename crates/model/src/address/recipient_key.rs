@@ -1,5 +1,7 @@
 //! The hash that identifies a recipient in the suppression list.
 
+use std::fmt;
+
 use sha2::{Digest as _, Sha256};
 
 use crate::{Address, Domain};
@@ -36,6 +38,13 @@ impl RecipientKey {
     /// Creates a key from its 8 bytes.
     pub fn from_bytes(bytes: [u8; 8]) -> Self {
         Self(u64::from_be_bytes(bytes))
+    }
+}
+
+/// 16 hexadecimal digits.
+impl fmt::Display for RecipientKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
     }
 }
 

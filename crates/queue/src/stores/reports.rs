@@ -36,7 +36,7 @@ const MIN_STREAM_BYTES: u64 = 512 << 10;
 const HEADER_BYTES: u64 = 512;
 /// How often room is made for one report. Other reports may take the room first.
 const MAKE_ROOM_ATTEMPTS: usize = 8;
-const UNREAD_AGE: Duration = Duration::from_secs(30 * 86_400);
+pub(super) const UNREAD_AGE: Duration = Duration::from_secs(30 * 86_400);
 /// A report that is published again within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(300);
 /// How many reports a reader requests at once.

@@ -10,7 +10,7 @@ use async_nats::jetstream::{self, ErrorCode, kv, object_store};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{failures, large_bodies, reports, webhooks};
+use super::{erasures, failures, large_bodies, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
 use crate::{Lane, LaneMap, Settings, SetupError, Stage};
 
@@ -26,6 +26,8 @@ pub(crate) const WAITING_BODIES: &str = "BODIES";
 pub(crate) const CANCELLED: &str = "cancelled";
 /// The bucket of the directory.
 pub(crate) const DIRECTORY: &str = "directory";
+/// The bucket with the tombstones of erased recipients.
+pub(crate) const ERASURES: &str = "erasures";
 /// The stream of the suppression list.
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 /// The bucket with the warm-up of each source.
@@ -42,7 +44,7 @@ const PATHS_AGE: Duration = Duration::from_secs(26 * 3600);
 /// A job that is published again with the same id within this time is stored once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// How long a body outlives the last moment its job could need it.
-const BODY_GRACE: Duration = Duration::from_secs(3600);
+pub(super) const BODY_GRACE: Duration = Duration::from_secs(3600);
 /// JetStream treats a `max_age` of zero as unlimited.
 const NO_MAX_AGE: Duration = Duration::ZERO;
 
@@ -78,6 +80,13 @@ pub(crate) async fn set_up(
     ensure_stream(jetstream, large_bodies::stream(max_age, settings)).await?;
     let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
     ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
+    ensure_bucket(
+        jetstream,
+        ERASURES,
+        erasures::age(max_age, settings),
+        settings,
+    )
+    .await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
     for bucket in [DIRECTORY, ORDERS, ENDPOINTS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
@@ -284,6 +293,7 @@ pub(crate) async fn missing(
         WAITING_BODIES.to_owned(),
         large_bodies::LARGE_BODIES.to_owned(),
         format!("KV_{CANCELLED}"),
+        format!("KV_{ERASURES}"),
         format!("KV_{DIRECTORY}"),
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),

@@ -34,7 +34,7 @@ const SHARE: u64 = 4;
 /// Room for the largest request, however small `nats.event_bytes` is.
 const MIN_STREAM_BYTES: u64 = 1 << 20;
 /// How long a request is repeated.
-const MAX_AGE: Duration = Duration::from_secs(3 * 86_400);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(3 * 86_400);
 /// More than nats-server adds to a stored request: its subject and its header.
 const HEADER_BYTES: usize = 256;
 const PAGE: PageSize = PageSize {

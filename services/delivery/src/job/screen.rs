@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::{Clock, Job, Sabotage};
-use queue::Cancellations;
+use queue::{Cancellations, Erasures};
 use suppression::{Mail, Suppressions};
 
 use super::orders::Orders;
@@ -13,16 +13,20 @@ use crate::judge::{Judge, Judgement};
 #[derive(Clone)]
 pub(crate) struct Screen {
     pub(crate) cancellations: Cancellations,
+    pub(crate) erasures: Erasures,
     pub(crate) suppressions: Suppressions,
     pub(crate) orders: Orders,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl Screen {
-    /// The judgement for `job` if it was cancelled, has expired, or its recipient is suppressed.
+    /// The judgement for `job` if it was cancelled or erased, has expired, or its recipient is suppressed.
     pub(crate) fn screen(&self, job: &Job) -> Option<Box<Judgement>> {
         let now = self.clock.now();
-        if self.cancellations.contains(job) || self.orders.current().cancels(job) {
+        if self.cancellations.contains(job)
+            || self.erasures.covers(job)
+            || self.orders.current().cancels(job)
+        {
             return Some(Box::new(Judge::cancelled(job, now)));
         }
         if now >= job.expires_at {

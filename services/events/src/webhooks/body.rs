@@ -44,7 +44,7 @@ pub(super) fn test_request(webhook: &StoredWebhook, now: Timestamp) -> WebhookRe
 
 fn wants(webhook: &StoredWebhook, event: &Event) -> bool {
     let is_chosen = match &webhook.shown.kinds[..] {
-        [] => event.kind() != EventKind::Deferred,
+        [] => !matches!(event.kind(), EventKind::Deferred | EventKind::Audit),
         kinds => kinds.contains(&event.kind),
     };
     let is_for_listmonk = || {

@@ -84,7 +84,10 @@ async fn wait_for<T>(shared: &Shared, probe: impl Fn() -> Option<T>) -> T {
 
 /// Returns whether to acknowledge the batches.
 async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) -> bool {
-    let events: Vec<Event> = batches.into_iter().flat_map(decode).collect();
+    let events: Vec<Event> = batches
+        .into_iter()
+        .flat_map(|batch| decode(shared, batch))
+        .collect();
     let mut by_tenant = HashMap::<&str, Vec<&Event>>::new();
     for event in &events {
         by_tenant.entry(&event.tenant).or_default().push(event);
@@ -107,12 +110,16 @@ async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) 
     failed.is_none()
 }
 
-/// Decodes the events of a batch. An unreadable batch is logged and skipped.
-pub(super) fn decode(batch: Bytes) -> Vec<Event> {
-    api::decode_batch(batch).unwrap_or_else(|error| {
+/// Decodes the events of a batch, and hides erased recipients. An unreadable batch is logged and skipped.
+pub(super) fn decode(shared: &Shared, batch: Bytes) -> Vec<Event> {
+    let mut events = api::decode_batch(batch).unwrap_or_else(|error| {
         tracing::error!(%error, "batch of events is not readable, skipping it");
         Vec::new()
-    })
+    });
+    for event in &mut events {
+        api::hide_erased(event, |tenant, key| shared.erasures.erased_at(tenant, key));
+    }
+    events
 }
 
 /// Stores the requests that the outbox has room for. The others are dropped, so that no other webhook waits.

@@ -4,7 +4,7 @@
 //! event, which is too slow for every event of a busy installation.
 
 use api::json::short;
-use api::v1::{BounceClass, Class, Event, EventKind, Hop, MessageSummary, Reply};
+use api::v1::{AuditEntry, BounceClass, Class, Event, EventKind, Hop, MessageSummary, Reply};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -85,6 +85,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
         id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list, accepted_at,
         next_attempt_at, reply, bounce_class, detail, hop, domain, is_dead_address, recipient_key, report_id, sender,
         traceparent, at_submission, from_domain, message, webhook,
+        audit, is_erased,
     } = event;
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
@@ -98,6 +99,14 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     object.object("message", message.as_ref(), write_message);
     object.object("reply", reply.as_ref(), write_reply);
     object.object("hop", hop.as_ref(), write_hop);
+    fields!(object: is_erased);
+    object.object("audit", audit.as_ref(), write_audit);
+}
+
+fn write_audit(entry: &AuditEntry, object: &mut Object<'_>) {
+    #[rustfmt::skip]
+    let AuditEntry { method, key_name, is_admin, tenant, client_address, forwarded_for, request, result, omitted } = entry;
+    fields!(object: method, key_name, is_admin, tenant, client_address, forwarded_for, request, result, omitted);
 }
 
 fn write_message(message: &MessageSummary, object: &mut Object<'_>) {
@@ -160,6 +169,7 @@ mod tests {
             }),
             reply: Some(Reply::default()),
             hop: Some(Hop::default()),
+            audit: Some(AuditEntry::default()),
             ..Event::default()
         };
         let verified = Event {

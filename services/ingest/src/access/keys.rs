@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use history::History;
 use model::{ApiKey, Clock, DirectoryRecord, Scope, Tenant, Timestamp, api_key_prefix};
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use tonic::{Code, Request, Status};
 
 pub(crate) use self::ring::ApiKeyError;
 use self::ring::KeyRing;
-use crate::config::{Config, MIN_KEY_LENGTH, digest};
+use crate::config::{AdminKeys, Config, MIN_KEY_LENGTH, digest};
 use crate::refusal::violations::status;
 
 /// How often the last use of each key is written to Redis.
@@ -27,17 +27,27 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest wait before an open call checks again whether its key has expired.
 const MAX_EXPIRY_WAIT: Duration = Duration::from_secs(86_400);
 
+/// The header in which a client names the IP address of the person that it acts for (ADR 58).
+pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("postrider-forwarded-for");
+
 /// The API keys of all tenants.
 pub(crate) struct Keys {
     /// The tenants in `ingest.smtp.networks`, whose clients need no key.
     network_tenants: Vec<Tenant>,
     configured: Arc<[Arc<ApiKey>]>,
     ring: Derived<DirectoryRecord, KeyRing>,
-    admin_key: Option<[u8; 32]>,
+    admin_keys: AdminKeys,
     /// The digests of the keys that were used since the last write.
     used: Mutex<HashSet<[u8; 32]>>,
     history: History,
     clock: Arc<dyn Clock>,
+}
+
+/// A key that exists.
+#[derive(Debug, Clone)]
+pub(crate) enum KnownKey {
+    Admin(model::KeyName),
+    Tenant(Arc<ApiKey>),
 }
 
 /// An API key that was verified for a client address and a set of scopes.
@@ -72,7 +82,8 @@ impl Keys {
         let configured = config.api_keys.iter().map(|(digest, tenant)| {
             let mut key = ApiKey::configured(tenant.clone(), *digest);
             // A newcomer has one key, and tries everything with it.
-            key.scopes.extend(is_trial.then_some(Scope::Webhooks));
+            key.scopes
+                .extend(Scope::ALL.into_iter().filter(|_| is_trial));
             Arc::new(key)
         });
         let configured: Arc<[_]> = configured.collect();
@@ -85,7 +96,7 @@ impl Keys {
             network_tenants: networks.map(|(_, tenant)| tenant.clone()).collect(),
             configured,
             ring,
-            admin_key: config.admin_key,
+            admin_keys: config.admin_keys.clone(),
             used: Mutex::default(),
             history,
             clock,
@@ -100,7 +111,7 @@ impl Keys {
         scopes: &'static [Scope],
     ) -> Result<VerifiedKey, ApiKeyError> {
         let digest = secret_digest(secret).ok_or(ApiKeyError::Unknown)?;
-        if self.admin_key == Some(digest) {
+        if self.admin_keys.contains_key(&digest) {
             return Err(ApiKeyError::AdminKey);
         }
         let ring = self.ring.get();
@@ -150,20 +161,33 @@ impl Keys {
         Ok(Arc::clone(key))
     }
 
-    /// Verifies the API key in `headers`.
+    /// Verifies the API key in `headers`. If the client acts for a person, the key must allow both their addresses.
     pub(crate) fn authenticate(
         &self,
         headers: &HeaderMap,
         client: IpAddr,
         scopes: &'static [Scope],
     ) -> Result<VerifiedKey, Status> {
-        Ok(self.verify(secret(headers)?, client, scopes)?)
+        let verified = self.verify(secret(headers)?, client, scopes)?;
+        match forwarded_for(headers).filter(|person| !verified.key.is_allowed_from(*person)) {
+            Some(person) => Err(ApiKeyError::Network(person).into()),
+            None => Ok(verified),
+        }
     }
 
-    /// Whether the key in `headers` is the installation's admin key, if it has one.
+    /// Whether the key in `headers` is an admin key.
     pub(crate) fn is_admin(&self, headers: &HeaderMap) -> bool {
         let digest = secret(headers).ok().and_then(secret_digest);
-        digest.is_some() && digest == self.admin_key
+        digest.is_some_and(|digest| self.admin_keys.contains_key(&digest))
+    }
+
+    /// The key in `headers`, even if it may not make this call. `None`: the client is a stranger.
+    pub(crate) fn identify(&self, headers: &HeaderMap) -> Option<KnownKey> {
+        let digest = secret(headers).ok().and_then(secret_digest)?;
+        match self.admin_keys.get(&digest) {
+            Some(name) => Some(KnownKey::Admin(name.clone())),
+            None => self.ring.get().get(&digest).map(KnownKey::Tenant),
+        }
     }
 
     /// The keys that are in the configuration.
@@ -178,7 +202,7 @@ impl Keys {
 
     /// Whether any key already has this digest.
     pub(crate) fn is_taken(&self, digest: &[u8; 32]) -> bool {
-        self.admin_key.as_ref() == Some(digest) || self.ring.get().contains(digest)
+        self.admin_keys.contains_key(digest) || self.ring.get().get(digest).is_some()
     }
 
     fn mark_used(&self, digest: [u8; 32]) {
@@ -246,6 +270,11 @@ fn secret(headers: &HeaderMap) -> Result<&str, Status> {
         let problem = "authorization: write it as `Bearer <API key>`";
         refuse("API_KEY_INVALID", problem)
     })
+}
+
+/// The address in [`FORWARDED_FOR`]. It is only the client's claim, so it must never widen what a key may do.
+pub(crate) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+    headers.get(FORWARDED_FOR)?.to_str().ok()?.parse().ok()
 }
 
 /// Extracts a bearer token. The scheme is case-insensitive (RFC 9110 section 11.1).

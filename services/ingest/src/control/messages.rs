@@ -18,7 +18,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
 use history::{History, Timeline};
 use model::{Class, Clock, DirectoryRecord, Domain, JobId, MessageId, Tenant, Timestamp};
 use prost::Message as _;
-use queue::{Canceller, Directory, EventReader, QueueError};
+use queue::{Canceller, Directory, Erasures, EventReader, QueueError};
 use runtime::Shutdown;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
@@ -49,6 +49,7 @@ pub(crate) struct MessagesService {
     pub(crate) history: History,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) reader: EventReader,
+    pub(crate) erasures: Erasures,
     pub(crate) canceller: Canceller,
     pub(crate) memory: Arc<Memory>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -134,6 +135,8 @@ impl Messages for MessagesService {
         // Warm-ups belong to no tenant.
         let tenant = match *kinds == [i32::from(api::v1::EventKind::WarmUpChanged)] {
             true => caller.check_admin().map(|()| None)?,
+            // An admin key may follow the audit trail of all tenants.
+            false if *kinds == [i32::from(api::v1::EventKind::Audit)] => caller.tenant(tenant)?,
             false => Some(caller.one_tenant(tenant)?),
         };
         let request = request.into_inner();
@@ -150,9 +153,9 @@ impl Messages for MessagesService {
             false => self.reader.tail(since).await.map(StreamExt::boxed),
         };
         let batches = batches.map_err(|error| interrupted(&error))?;
-        let directory = self.directory.clone();
+        let (directory, erasures) = (self.directory.clone(), self.erasures.clone());
         let events = batches
-            .map(move |batch| filter.select(batch, &directory))
+            .map(move |batch| filter.select(batch, &directory, &erasures))
             .map_ok(|events| stream::iter(events.into_iter().map(Ok)))
             .try_flatten();
         let shutdown = self.shutdown.clone();

@@ -38,6 +38,9 @@ const PRIVATE: &str = "/postrider.";
 /// The services and methods that also accept the admin key.
 const ADMIN: &[&str] = &[
     "/postrider.v1.Admin/",
+    "/postrider.v1.Audit/",
+    "/postrider.v1.Erasure/",
+    "/postrider.v1.Identity/",
     "/postrider.v1.Limits/",
     "/postrider.v1.Messages/Get",
     "/postrider.v1.Messages/Watch",

@@ -32,6 +32,9 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Admin/RotateDkim"
         | "Admin/SetReturnPath"
         | "Admin/RemoveDomain" => &[Scope::Domains],
+        "Audit/ListEntries" => &[Scope::Read],
+        "Erasure/Erase" => &[Scope::Erase],
+        "Identity/WhoAmI" | "Identity/LogIn" => &[],
         "Admin/CreateKey" | "Admin/ChangeKey" | "Admin/ListKeys" | "Admin/RevokeKey" => {
             &[Scope::Keys]
         }

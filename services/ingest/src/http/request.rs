@@ -13,12 +13,14 @@ use tonic::Status;
 use super::problem::Problem;
 use super::routes::{self, Endpoint, Exchange};
 use crate::accept::idempotency::KEY_LIMIT;
+use crate::access::keys::FORWARDED_FOR;
 use crate::grpc::admission::{Framing, JsonBody};
 use crate::refusal::violations::{Violations, quoted};
 
 /// The headers that the call keeps.
-const FORWARDED: [HeaderName; 2] = [
+const FORWARDED: [HeaderName; 3] = [
     header::AUTHORIZATION,
+    FORWARDED_FOR,
     HeaderName::from_static("traceparent"),
 ];
 const KEY_FIELD: &str = "idempotency_key";

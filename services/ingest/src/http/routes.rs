@@ -80,6 +80,10 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/keys",                        "Admin/CreateKey",            "create_key"),
     ("PUT /v1/keys/{name}",                  "Admin/ChangeKey",            "change_key"),
     ("DELETE /v1/keys/{name}",               "Admin/RevokeKey",            "revoke_key"),
+    ("GET /v1/identity",                     "Identity/WhoAmI",            "get_identity"),
+    ("POST /v1/identity/log-in",             "Identity/LogIn",             "log_in"),
+    ("GET /v1/audit",                        "Audit/ListEntries",          "list_audit_entries"),
+    ("POST /v1/erasures",                    "Erasure/Erase",              "erase"),
 ];
 
 /// The routes with their calls. A test ensures that none is left out.

@@ -27,6 +27,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Manage senders and recipients",
         &["domain", "suppression", "tenant", "key", "apply"],
     ),
+    ("Protect data", &["erase", "audit", "whoami"]),
     (
         "Choose where mail leaves from",
         &["relay", "source", "pool"],

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_client::AdminClient;
+use api::v1::audit_client::AuditClient;
+use api::v1::erasure_client::ErasureClient;
+use api::v1::identity_client::IdentityClient;
 use api::v1::limits_client::LimitsClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
@@ -84,6 +87,21 @@ impl ApiClient {
     pub fn admin(&self) -> AdminClient<InterceptedService<Channel, WithKey>> {
         AdminClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.Audit`.
+    pub fn audit(&self) -> AuditClient<InterceptedService<Channel, WithKey>> {
+        AuditClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Erasure`.
+    pub fn erasure(&self) -> ErasureClient<InterceptedService<Channel, WithKey>> {
+        ErasureClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Identity`.
+    pub fn identity(&self) -> IdentityClient<InterceptedService<Channel, WithKey>> {
+        IdentityClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Suppressions`.

@@ -14,11 +14,12 @@ use model::escape_line;
 use super::api_client::{ApiClient, report};
 use super::args::time::time_or_age;
 use super::args::{Output, ServerArgs};
+use super::privacy::audit;
 use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
 pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
-    complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled";
+    complained, unsubscribed, domain_verified, domain_degraded, webhook_disabled or audit";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -31,7 +32,7 @@ pub struct EventsArgs {
     id: Option<String>,
 
     /// Only events of this kind: accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed,
-    /// complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled. Repeat it for more kinds.
+    /// complained, unsubscribed, domain_verified, domain_degraded, webhook_disabled or audit. Repeat it for more kinds.
     /// With the admin key: warm_up_changed.
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,
@@ -120,6 +121,8 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
                 (EventKind::WarmUpChanged, Some(hop)) => {
                     format!("{} at {}", hop.source, hop.provider)
                 }
+                _ if event.is_erased => "(erased)".to_owned(),
+                (EventKind::Audit, _) => event.audit.iter().map(audit::actor).collect(),
                 // Only one of them is set.
                 _ => format!("{}{}{}", event.recipient, event.domain, event.webhook),
             };

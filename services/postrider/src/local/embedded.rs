@@ -161,7 +161,7 @@ fn add_api_key(
 
 /// Adds an admin key if the configuration has none.
 fn add_admin_key(dir: &Path, config: &mut Config, access: &mut String) -> anyhow::Result<()> {
-    if config.ingest.admin_key.is_some() {
+    if !config.ingest.admin_keys.is_empty() {
         return Ok(());
     }
     let file = dir.join("admin-key");
@@ -169,7 +169,7 @@ fn add_admin_key(dir: &Path, config: &mut Config, access: &mut String) -> anyhow
         admin_key_sha256: Some(key_sha256(&secrets::key_in(&file)?)),
         ..Default::default()
     };
-    config.ingest.admin_key = ingest::config::Config::try_from(section)?.admin_key;
+    config.ingest.admin_keys = ingest::config::Config::try_from(section)?.admin_keys;
     writeln!(access, "  Admin key    {}", file.display())?;
     Ok(())
 }

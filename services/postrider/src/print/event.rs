@@ -1,7 +1,7 @@
 //! Formats events for people.
 
 use api::json::short;
-use api::v1::{BounceClass, Event, EventKind};
+use api::v1::{AuditEntry, BounceClass, Event, EventKind};
 use jiff::tz::TimeZone;
 use model::escape_line;
 
@@ -24,9 +24,29 @@ pub(crate) fn event_line(event: &Event, zone: &TimeZone) -> String {
     escape_line(format!("{at}  {kind:<11} {details}").trim_end())
 }
 
+/// The fields of an audited call as `name=value`, and the calls that its entry also stands for. Not escaped.
+pub(crate) fn audited_request(call: &AuditEntry) -> String {
+    let fields = call
+        .request
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"));
+    let mut fields: Vec<String> = fields.collect();
+    fields.sort();
+    fields.extend((call.omitted > 0).then(|| format!("(and {} more calls)", call.omitted)));
+    fields.join(" ")
+}
+
 /// The attempt, the reply and the server of an event. Not escaped.
 pub(crate) fn event_details(event: &Event, zone: &TimeZone) -> String {
     let mut line = String::new();
+    if let Some(call) = &event.audit {
+        line.push_str(&format!(
+            "{} {} {}",
+            call.method,
+            call.result,
+            audited_request(call)
+        ));
+    }
     if event.attempt > 0 {
         line.push_str(&format!(" attempt {}", event.attempt));
     }

@@ -92,9 +92,9 @@ impl KeyRing {
         }
     }
 
-    /// Whether any key has this digest.
-    pub(crate) fn contains(&self, digest: &[u8; 32]) -> bool {
-        self.0.contains_key(digest)
+    /// The key with this digest, without any check.
+    pub(crate) fn get(&self, digest: &[u8; 32]) -> Option<Arc<ApiKey>> {
+        self.0.get(digest).cloned()
     }
 }
 

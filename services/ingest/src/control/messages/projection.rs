@@ -4,7 +4,7 @@ use bytes::Bytes;
 use history::{History, TimelineEntry};
 use model::{DirectoryRecord, JobId};
 use prost::Message as _;
-use queue::{Directory, EventReader};
+use queue::{Directory, Erasures, EventReader};
 use runtime::Shutdown;
 use std::time::Duration;
 
@@ -18,8 +18,13 @@ const TRIES: u32 = 8;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Projects batches until shutdown.
-pub(crate) async fn run(reader: EventReader, history: History, shutdown: Shutdown) {
-    let write = |batches| apply(&history, batches);
+pub(crate) async fn run(
+    reader: EventReader,
+    history: History,
+    erasures: Erasures,
+    shutdown: Shutdown,
+) {
+    let write = |batches| apply(&history, &erasures, batches);
     follow(reader, READER, shutdown, write).await;
 }
 
@@ -54,11 +59,15 @@ pub(crate) async fn follow<F, Applied>(
 }
 
 /// Writes the events to their timelines. Returns whether to acknowledge the batches.
-async fn apply(history: &History, batches: Vec<Bytes>) -> bool {
+async fn apply(history: &History, erasures: &Erasures, batches: Vec<Bytes>) -> bool {
     let events: Vec<_> = batches.into_iter().flat_map(events).collect();
     let endings = events.iter().filter(|event| api::ends_job(event));
     let ended: Vec<JobId> = endings.flat_map(|event| event.job_id.parse()).collect();
-    let entries: Vec<TimelineEntry> = events.into_iter().filter_map(entry).collect();
+    let erased_at = |tenant: &str, key| erasures.erased_at(tenant, key);
+    let kept = events
+        .into_iter()
+        .filter(|event| !api::is_erased(event, erased_at));
+    let entries: Vec<TimelineEntry> = kept.filter_map(entry).collect();
     for _ in 0..TRIES {
         match history.append(&entries).await {
             Ok(()) => {
@@ -86,6 +95,12 @@ pub(crate) fn events(batch: Bytes) -> Vec<api::v1::Event> {
         tracing::error!(%error, "batch of events is not readable, skipping it");
         Vec::new()
     })
+}
+
+/// Removes the recipient from `event` if it was erased.
+pub(crate) fn without_erased(mut event: api::v1::Event, erasures: &Erasures) -> api::v1::Event {
+    api::hide_erased(&mut event, |tenant, key| erasures.erased_at(tenant, key));
+    event
 }
 
 /// Whether `event` is about a tenant that has been removed since. Such mail can still cause events.

@@ -3,7 +3,7 @@
 use api::v1::watch_request::Start;
 use api::v1::{self, WatchRequest, WatchResponse};
 use model::{DirectoryRecord, MessageId, Tenant};
-use queue::{Cursor, Directory, QueueError, RecordedBatch, Since};
+use queue::{Cursor, Directory, Erasures, QueueError, RecordedBatch, Since};
 use tonic::Status;
 
 use super::{interrupted, projection};
@@ -15,7 +15,7 @@ const MAX_SKIPPED_BATCHES: u32 = 100;
 
 /// Selects the events that a watcher gets.
 pub(crate) struct WatchFilter {
-    /// `None`: the events that belong to no tenant.
+    /// `None`: the administrator's view, of the installation and all tenants.
     tenant: Option<Tenant>,
     id: String,
     kinds: Vec<i32>,
@@ -72,6 +72,7 @@ impl WatchFilter {
         &mut self,
         batch: Result<RecordedBatch, QueueError>,
         directory: &Directory<DirectoryRecord>,
+        erasures: &Erasures,
     ) -> Result<Vec<WatchResponse>, Status> {
         let batch = batch.map_err(|error| interrupted(&error))?;
         let events = projection::events(batch.payload);
@@ -82,7 +83,7 @@ impl WatchFilter {
             })
             // Use the previous batch's cursor, so that a client that stops halfway reads this batch again.
             .map(|event| WatchResponse {
-                event: Some(event),
+                event: Some(projection::without_erased(event, erasures)),
                 cursor: batch.cursor.before().to_string(),
             })
             .collect();
@@ -101,7 +102,9 @@ impl WatchFilter {
     }
 
     fn matches(&self, event: &v1::Event) -> bool {
-        event.tenant == self.tenant.as_ref().map_or("", Tenant::as_str)
+        self.tenant
+            .as_ref()
+            .is_none_or(|tenant| event.tenant == tenant.as_str())
             && (self.id.is_empty() || self.id == event.message_id || self.id == event.job_id)
             && match &self.kinds[..] {
                 [] => !event.job_id.is_empty(),

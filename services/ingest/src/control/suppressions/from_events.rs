@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use model::{DirectoryRecord, RecipientEvent, RecipientKey, Tenant};
-use queue::{Directory, EventReader, QueueError};
+use queue::{Directory, Erasures, EventReader, QueueError};
 use runtime::Shutdown;
 use suppression::shard;
 
@@ -27,9 +27,10 @@ pub(super) async fn run(
     reader: EventReader,
     writer: Arc<Writer>,
     directory: Directory<DirectoryRecord>,
+    erasures: Erasures,
     shutdown: Shutdown,
 ) {
-    let apply = |batches| apply(&writer, &directory, batches);
+    let apply = |batches| apply(&writer, &directory, &erasures, batches);
     projection::follow(reader, READER, shutdown, apply).await;
 }
 
@@ -37,10 +38,16 @@ pub(super) async fn run(
 async fn apply(
     writer: &Writer,
     directory: &Directory<DirectoryRecord>,
+    erasures: &Erasures,
     batches: Vec<Bytes>,
 ) -> bool {
     let events = batches.into_iter().flat_map(projection::events);
     let events = events.filter(|event| !projection::is_of_removed_tenant(event, directory));
+    // An erased recipient is still suppressed, by her key.
+    let events = events.map(|event| api::v1::Event {
+        recipient_key: event.recipient_key.clone(),
+        ..projection::without_erased(event, erasures)
+    });
     let events = relevant(writer, events.filter_map(api::recipient_event).collect());
     let mut shards: BTreeMap<(u16, Tenant), Vec<RecipientEvent>> = BTreeMap::new();
     for event in events {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use history::History;
 use model::{Clock, DirectoryRecord};
-use queue::{Directory, Queue};
+use queue::{Directory, Erasures, Queue};
 use runtime::Tasks;
 use suppression::{Rules, Suppressions};
 
@@ -25,7 +25,7 @@ pub struct SuppressionDeps {
 pub(crate) async fn start(
     deps: SuppressionDeps,
     queue: &Queue,
-    directory: Directory<DirectoryRecord>,
+    (directory, erasures): (Directory<DirectoryRecord>, Erasures),
     history: &History,
     clock: Arc<dyn Clock>,
     memory: &Arc<Memory>,
@@ -35,7 +35,7 @@ pub(crate) async fn start(
     let store = store.context("open the suppression list")?;
     let writer = Arc::new(Writer::new(store, deps.known, deps.rules, clock));
     let (reader, until) = (queue.event_reader(), tasks.shutdown().clone());
-    let suppressing = from_events::run(reader, Arc::clone(&writer), directory, until);
+    let suppressing = from_events::run(reader, Arc::clone(&writer), directory, erasures, until);
     tasks.spawn("suppress by events", suppressing);
     let naming = unnamed::run(Arc::clone(&writer), history.clone());
     let naming = tasks.shutdown().token().run_until_cancelled_owned(naming);

@@ -150,6 +150,17 @@ impl Writer {
         changed.into_iter().collect()
     }
 
+    /// Leaves only the key of `recipient` in the list of `tenant`.
+    pub(crate) async fn unname(
+        &self,
+        tenant: &Tenant,
+        recipient: RecipientKey,
+    ) -> Result<(), WriteError> {
+        let number = self.known.shard_of(Some(tenant), recipient);
+        self.change(number, |known| shard::unname(known, tenant, recipient))
+            .await
+    }
+
     /// The records of one recipient in the list of `tenant`, or in the list for all tenants.
     pub(crate) async fn of_recipient(
         &self,

@@ -1,0 +1,59 @@
+//! Removes an erased recipient from events (ADR 58).
+//!
+//! `erased_at` is the time of the last erasure of a tenant's recipient, if there was one.
+
+use model::{RecipientKey, Timestamp};
+
+use crate::{timestamp_from_wire, v1};
+
+/// Whether `event` is about mail that was erased. A late report may not know when its mail was accepted, and then
+/// counts as erased.
+pub fn is_erased(
+    event: &v1::Event,
+    erased_at: impl Fn(&str, RecipientKey) -> Option<Timestamp>,
+) -> bool {
+    let key = match event.recipient_key.as_ref().try_into() {
+        Ok(bytes) => Some(RecipientKey::from_bytes(bytes)),
+        Err(_) => event.recipient.parse().ok().as_ref().map(RecipientKey::of),
+    };
+    let accepted_at = || event.accepted_at.as_ref().and_then(timestamp_from_wire);
+    key.and_then(|key| erased_at(&event.tenant, key))
+        .is_some_and(|at| accepted_at().is_none_or(|accepted_at| accepted_at <= at))
+}
+
+/// If `event` [`is_erased`], leaves only what statistics need. A new field is dropped unless it is listed here.
+pub fn hide_erased(
+    event: &mut v1::Event,
+    erased_at: impl Fn(&str, RecipientKey) -> Option<Timestamp>,
+) {
+    if !is_erased(event, erased_at) {
+        return;
+    }
+    let whole = std::mem::take(event);
+    *event = v1::Event {
+        is_erased: true,
+        id: whole.id,
+        kind: whole.kind,
+        occurred_at: whole.occurred_at,
+        tenant: whole.tenant,
+        class: whole.class,
+        message_id: whole.message_id,
+        job_id: whole.job_id,
+        attempt: whole.attempt,
+        campaign: whole.campaign,
+        list: whole.list,
+        accepted_at: whole.accepted_at,
+        next_attempt_at: whole.next_attempt_at,
+        reply: whole.reply.map(|reply| v1::Reply {
+            text: String::new(),
+            ..reply
+        }),
+        bounce_class: whole.bounce_class,
+        hop: whole.hop,
+        is_dead_address: whole.is_dead_address,
+        report_id: whole.report_id,
+        at_submission: whole.at_submission,
+        from_domain: whole.from_domain,
+        ..v1::Event::default()
+    };
+}

@@ -1,0 +1,194 @@
+//! Records the audit trail, in one place around the router (ADR 58).
+//!
+//! [`calls`] says which calls are recorded, [`fields`] what an entry shows of a request, and [`budget`] how many entries
+//! a tenant may cause. [`trail`] turns entries into events.
+//!
+//! Invariants: a client without a known key causes no entry. A call that is recorded has an entry however it ends, also
+//! if its client hangs up.
+
+mod budget;
+mod calls;
+mod fields;
+mod trail;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use api::v1::AuditEntry;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::HeaderMap;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
+use prost_reflect::MethodDescriptor;
+use tonic::{Code, Status};
+
+use self::calls::Recording;
+pub(crate) use self::trail::Trail;
+use crate::access::keys::{KnownKey, forwarded_for};
+use crate::grpc::admission::{self, Admission, FRAME_HEADER};
+
+/// A larger message is recorded without its fields. Only imports can be larger.
+const MAX_REQUEST_BYTES: usize = FRAME_HEADER + (64 << 10);
+
+/// Puts `services` behind admission, and records their calls. The trail also sees what admission refuses.
+pub(crate) fn guard(services: Router, admission: Arc<Admission>, trail: &Arc<Trail>) -> Router {
+    services
+        .layer(from_fn_with_state(Arc::clone(trail), read_request))
+        .layer(from_fn_with_state(admission, admission::admit))
+        .layer(from_fn_with_state(Arc::clone(trail), record_call))
+}
+
+/// What is known about a call so far. Dropping it records the entry.
+struct OpenCall {
+    trail: Arc<Trail>,
+    key: KnownKey,
+    method: MethodDescriptor,
+    recording: Recording,
+    client: Option<IpAddr>,
+    forwarded_for: Option<IpAddr>,
+    request: RequestBytes,
+    /// `None` while the call has no answer.
+    result: Option<Code>,
+}
+
+/// The beginning of a call's body, as the service has read it.
+#[derive(Clone, Default)]
+struct RequestBytes(Arc<Mutex<Vec<u8>>>);
+
+/// The middleware before admission.
+async fn record_call(
+    State(trail): State<Arc<Trail>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let recording = calls::recording(request.uri().path());
+    let key = (recording != Recording::Submission).then(|| trail.keys.identify(request.headers()));
+    let Some(key) = key.flatten() else {
+        return next.run(request).await;
+    };
+    request.extensions_mut().insert(key.clone());
+    let method = calls::method(request.uri().path()).filter(|_| recording != Recording::Read);
+    let Some(method) = method else {
+        return next.run(request).await;
+    };
+    let mut call = OpenCall {
+        trail,
+        key,
+        method,
+        recording,
+        client: request.extensions().get().copied(),
+        forwarded_for: forwarded_for(request.headers()),
+        request: RequestBytes::default(),
+        result: None,
+    };
+    request.extensions_mut().insert(call.request.clone());
+    let answer = next.run(request).await;
+    call.result = status_in(answer.headers());
+    if call.result.is_some() || !call.method.is_client_streaming() {
+        call.result.get_or_insert(Code::Ok);
+        return answer;
+    }
+    // The answer to a stream begins before the stream is read.
+    answer.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            call.end_with(frame.trailers_ref());
+            frame
+        }))
+    })
+}
+
+/// The middleware after admission, which has unpacked the request or converted it from JSON.
+async fn read_request(State(trail): State<Arc<Trail>>, request: Request, next: Next) -> Response {
+    let Some(RequestBytes(seen)) = request.extensions().get().cloned() else {
+        return next.run(request).await;
+    };
+    if let Some(KnownKey::Tenant(key)) = request.extensions().get()
+        && calls::recording(request.uri().path()) == Recording::Always
+        && let Err(refused) = trail.reserve(&key.tenant)
+    {
+        return refused.into_http();
+    }
+    let copying = request.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            if let Some(data) = frame.data_ref() {
+                let mut seen = seen.lock();
+                let room = MAX_REQUEST_BYTES - seen.len();
+                seen.extend_from_slice(&data[..room.min(data.len())]);
+            }
+            frame
+        }))
+    });
+    next.run(copying).await
+}
+
+impl OpenCall {
+    fn end_with(&mut self, trailers: Option<&HeaderMap>) {
+        self.result = trailers.and_then(status_in);
+    }
+
+    fn entry(&self) -> AuditEntry {
+        let seen = self.request.0.lock();
+        let request = first_message(&seen).map(|message| fields::of(&self.method.input(), message));
+        let request = request.unwrap_or_default();
+        let method = format!(
+            "{}.{}",
+            self.method.parent_service().name(),
+            self.method.name()
+        );
+        let (key_name, tenant) = match &self.key {
+            KnownKey::Admin(name) => (name, fields::named_tenant(&method, &request)),
+            KnownKey::Tenant(key) => (&key.name, Some(key.tenant.clone())),
+        };
+        let text = |address: Option<IpAddr>| address.map(|it| it.to_canonical().to_string());
+        AuditEntry {
+            method,
+            key_name: key_name.to_string(),
+            is_admin: matches!(self.key, KnownKey::Admin(_)),
+            tenant: tenant.map(|tenant| tenant.to_string()).unwrap_or_default(),
+            client_address: text(self.client).unwrap_or_default(),
+            forwarded_for: text(self.forwarded_for).unwrap_or_default(),
+            request: request.into_iter().collect(),
+            result: code_name(self.result.unwrap_or(Code::Cancelled)),
+            omitted: 0,
+        }
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        // A call without an answer may have been carried out.
+        let is_refused = self.result.is_some_and(|code| code != Code::Ok);
+        let budget = match (is_refused, self.recording) {
+            (true, _) => Some(budget::Kind::Refused),
+            (false, Recording::Frequent) => Some(budget::Kind::Frequent),
+            (false, _) => None,
+        };
+        self.trail.record(self.entry(), budget);
+    }
+}
+
+fn status_in(headers: &HeaderMap) -> Option<Code> {
+    Some(Code::from_bytes(
+        headers.get(Status::GRPC_STATUS)?.as_bytes(),
+    ))
+}
+
+/// The message in the first gRPC frame, if it is complete.
+fn first_message(body: &[u8]) -> Option<&[u8]> {
+    let ([_, length @ ..], rest) = body.split_first_chunk::<FRAME_HEADER>()?;
+    rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)
+}
+
+/// The name that gRPC gives a code: "PERMISSION_DENIED".
+fn code_name(code: Code) -> String {
+    let mut name = String::new();
+    for letter in format!("{code:?}").chars() {
+        name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
+        name.push(letter.to_ascii_uppercase());
+    }
+    name
+}

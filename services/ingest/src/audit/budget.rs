@@ -1,0 +1,102 @@
+//! Limits the entries that one tenant can cause in one process, so that it cannot push events out of their stream.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use api::v1::AuditEntry;
+use tokio::time::Instant;
+
+/// Each budget gains one entry in this time.
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A tenant has one budget of each kind, so that a flood of one kind hides nothing of another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Kind {
+    /// Calls that are always listed.
+    Always,
+    /// Calls that may come for each message or address, and exports.
+    Frequent,
+    /// Calls that failed.
+    Refused,
+}
+
+impl Kind {
+    /// The entries that a full budget has. `apply` may change a thousand keys and a thousand domains.
+    fn burst(self) -> u32 {
+        match self {
+            Self::Always | Self::Frequent => 5000,
+            Self::Refused => 100,
+        }
+    }
+}
+
+/// The budgets of all tenants, and the calls that exceeded them.
+#[derive(Debug, Default)]
+pub(super) struct Budgets {
+    /// When each budget is full again (GCRA).
+    full_at: HashMap<(String, Kind), Instant>,
+    /// The last omitted call of each tenant, budget and method, with the number of the others.
+    omitted: HashMap<(String, Kind, String), AuditEntry>,
+}
+
+impl Budgets {
+    /// Takes one entry from a budget. Returns false if it is used up.
+    pub(super) fn spend(&mut self, tenant: &str, kind: Kind, now: Instant) -> bool {
+        let full_at = self.full_at.entry((tenant.to_owned(), kind)).or_insert(now);
+        let next = (*full_at).max(now) + INTERVAL;
+        let has_room = next <= now + INTERVAL * kind.burst();
+        if has_room {
+            *full_at = next;
+        }
+        has_room
+    }
+
+    /// Returns `entry` if the budget has room for it. Otherwise counts it for the next [`summaries`](Self::summaries).
+    pub(super) fn admit(
+        &mut self,
+        mut entry: AuditEntry,
+        kind: Kind,
+        now: Instant,
+    ) -> Option<AuditEntry> {
+        if self.spend(&entry.tenant, kind, now) {
+            return Some(entry);
+        }
+        let key = (entry.tenant.clone(), kind, entry.method.clone());
+        entry.omitted = self.omitted.get(&key).map_or(0, |last| last.omitted + 1);
+        self.omitted.insert(key, entry);
+        None
+    }
+
+    /// One entry for the omitted calls of each method, since the last time. Also forgets the budgets that are full.
+    pub(super) fn summaries(&mut self, now: Instant) -> Vec<AuditEntry> {
+        self.full_at.retain(|_, full_at| *full_at > now);
+        std::mem::take(&mut self.omitted).into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_is_counted_and_hides_nothing_else() {
+        let (mut budgets, now) = (Budgets::default(), Instant::now());
+        let mut listed = |tenant: &str, kind, calls, now| {
+            let entry = AuditEntry {
+                tenant: tenant.into(),
+                ..AuditEntry::default()
+            };
+            (0..calls)
+                .filter_map(|_| budgets.admit(entry.clone(), kind, now))
+                .count()
+        };
+        assert_eq!(listed("acme", Kind::Refused, 1000, now), 100);
+        assert_eq!(listed("acme", Kind::Frequent, 1, now), 1);
+        assert_eq!(listed("globex", Kind::Refused, 1, now), 1);
+        assert_eq!(listed("acme", Kind::Refused, 10, now + 3 * INTERVAL), 3);
+        let summaries = budgets.summaries(now);
+        let calls: Vec<u64> = summaries.iter().map(|last| last.omitted + 1).collect();
+        assert_eq!(calls, [907]);
+        assert!(budgets.summaries(now).is_empty());
+    }
+}

@@ -1,0 +1,166 @@
+//! What an entry shows of a request.
+//!
+//! Invariant: text is hidden unless its field is listed here. So a new field cannot leak a secret or an address.
+
+use std::collections::BTreeMap;
+
+use model::{Address, RecipientKey, Tenant};
+use prost_reflect::{
+    DynamicMessage, FieldDescriptor, MessageDescriptor, ReflectMessage as _, Value,
+};
+
+const HIDDEN: &str = "(hidden)";
+/// The text fields that are shown. If one contains an "@", it counts as a recipient.
+#[rustfmt::skip]
+const SHOWN: &[&str] = &[
+    "tenant", "tenants", "name", "id", "domain", "domains", "sending_domain", "sender_domain", "from_domain", "label",
+    "return_path_label", "selector", "networks", "campaign", "list", "provider", "source", "pool", "fallback", "address",
+    "ehlo_name", "rate", "start_rate", "tags",
+];
+/// The fields with recipients. They are shown by their keys.
+const RECIPIENTS: &[&str] = &["recipient", "addresses"];
+/// The limits of an entry. It has room for all addresses of an erasure.
+const MAX_FIELDS: usize = 32;
+const MAX_ITEMS: usize = 100;
+const MAX_CHARS: usize = 100;
+const MAX_BYTES: usize = 4096;
+
+/// The fields of a request that are set, by their paths.
+pub(super) type Fields = BTreeMap<String, String>;
+
+/// The fields of an encoded request. Empty if it cannot be decoded.
+pub(super) fn of(request: &MessageDescriptor, encoded: &[u8]) -> Fields {
+    let mut fields = Fields::new();
+    if let Ok(message) = DynamicMessage::decode(request.clone(), encoded) {
+        add_message(&mut fields, "", &message);
+    }
+    fields
+}
+
+/// The tenant that a request is about.
+pub(super) fn named_tenant(method: &str, fields: &Fields) -> Option<Tenant> {
+    let name = fields.get("name").filter(|_| method.ends_with("Tenant"));
+    let named = fields.get("tenant").or(fields.get("selection.tenant"));
+    named.or(name)?.parse().ok()
+}
+
+fn add_message(fields: &mut Fields, prefix: &str, message: &DynamicMessage) {
+    for (field, value) in message.fields() {
+        add(fields, format!("{prefix}{}", field.name()), &field, value);
+    }
+}
+
+fn add(fields: &mut Fields, path: String, field: &FieldDescriptor, value: &Value) {
+    let has_objects = field.kind().as_message().is_some_and(api::json::is_plain);
+    match value {
+        Value::Message(message) if has_objects => add_message(fields, &format!("{path}."), message),
+        Value::List(items) if has_objects => {
+            for (index, item) in items.iter().enumerate().take(MAX_FIELDS) {
+                add(fields, format!("{path}[{index}]"), field, item);
+            }
+        }
+        _ => {
+            let text = text(field, value);
+            let bytes: usize = fields.values().map(String::len).sum();
+            match fields.len() < MAX_FIELDS && bytes + text.len() <= MAX_BYTES {
+                true => fields.insert(path, text),
+                false => fields.insert("more".to_owned(), HIDDEN.to_owned()),
+            };
+        }
+    }
+}
+
+fn text(field: &FieldDescriptor, value: &Value) -> String {
+    match value {
+        Value::List(items) => {
+            let items = items.iter().take(MAX_ITEMS).map(|item| text(field, item));
+            items.collect::<Vec<_>>().join(",")
+        }
+        Value::String(text) => string(field.name(), text).unwrap_or_else(|| HIDDEN.to_owned()),
+        Value::EnumNumber(number) => {
+            let known = field
+                .kind()
+                .as_enum()
+                .and_then(|values| values.get_value(*number));
+            let name = known.as_ref().and_then(api::json::short_name);
+            name.unwrap_or_else(|| number.to_string())
+        }
+        Value::Message(time) if matches!(time.descriptor().name(), "Timestamp" | "Duration") => {
+            let json = serde_json::to_value(time).unwrap_or_default();
+            json.as_str().unwrap_or(HIDDEN).to_owned()
+        }
+        Value::Message(_) | Value::Map(_) | Value::Bytes(_) => HIDDEN.to_owned(),
+        number => number.to_string(),
+    }
+}
+
+fn string(name: &str, text: &str) -> Option<String> {
+    if RECIPIENTS.contains(&name) || SHOWN.contains(&name) && text.contains('@') {
+        let address: Address = text.parse().ok()?;
+        return Some(match address.local() {
+            model::Suppression::WILDCARD => address.to_string(),
+            _ => format!("key:{}", RecipientKey::of(&address)),
+        });
+    }
+    if name == "url" {
+        // The path and the query of a webhook often contain a secret.
+        let origin = url::Url::parse(text).ok()?.origin().ascii_serialization();
+        return Some(origin.chars().take(MAX_CHARS).collect());
+    }
+    let printable = text.chars().filter(|letter| !letter.is_control());
+    SHOWN
+        .contains(&name)
+        .then(|| printable.take(MAX_CHARS).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use prost_reflect::Kind;
+
+    use super::*;
+
+    /// A message with `text` in every string, at every depth.
+    fn filled(descriptor: &MessageDescriptor, text: &str) -> DynamicMessage {
+        let mut message = DynamicMessage::new(descriptor.clone());
+        for field in descriptor.fields().filter(|field| !field.is_map()) {
+            let value = match field.kind() {
+                Kind::String => Value::String(format!("{}{text}", field.name())),
+                Kind::Message(inner) => Value::Message(filled(&inner, text)),
+                _ => continue,
+            };
+            let value = if field.is_list() {
+                Value::List(vec![value])
+            } else {
+                value
+            };
+            message.set_field(&field, value);
+        }
+        message
+    }
+
+    #[test]
+    fn no_request_shows_an_address_or_a_secret() {
+        let services = api::json::descriptors().services();
+        let calls = services.flat_map(|service| service.methods().collect::<Vec<_>>());
+        let mut shown = String::new();
+        for request in calls.map(|call| call.input()) {
+            for text in ["@example.com", "-text"] {
+                let encoded = prost::Message::encode_to_vec(&filled(&request, text));
+                shown.extend(of(&request, &encoded).into_values());
+            }
+        }
+        assert!(shown.contains("tenant-text") && shown.contains("key:"));
+        for hidden in [
+            "@",
+            "password",
+            "secret",
+            "private_key",
+            "sha256",
+            "note",
+            "proxy",
+            "url",
+        ] {
+            assert!(!shown.contains(hidden), "{hidden}");
+        }
+    }
+}
