@@ -4,6 +4,8 @@ config: {}
   # ingest:
   #   api_keys:
   #     - { tenant: acme, key_sha256: "the 64 digits of: printf %s \"$KEY\" | sha256sum" }
+  #   admin_keys:
+  #     - { name: ann, key_sha256: "the 64 digits of another key" }
   # delivery:
   #   limits: { rate: 50/s, connections: 10 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Settings {
     url: String,
 
     /// Only events of this kind, such as delivered, bounced or complained. Repeat it for more kinds. Default: all
-    /// except deferred.
+    /// except deferred and audit.
     #[arg(long = "kind", value_name = "KIND")]
     #[serde(default)]
     kinds: Vec<String>,
