@@ -29,7 +29,7 @@ build: ## Build the binary for trials and development: target/debug/postrider
 production: ## Build the optimised binary: target/production/postrider
 	cargo build --locked --profile production --package postrider
 
-tools: ## Install nats-server and redis-server
+tools: ## Install nats-server, redis-server and PostgreSQL
 	@deploy/tools.sh
 
 ##@ Check a change

@@ -14,7 +14,9 @@ use ingest::config::{ListenerTls, RawListener};
 use mailsim::ledger::{self, Entry};
 use model::ByteSize;
 use postrider::config::{Nats, RawConfig, RawNats};
-use postrider::local::{Child, NatsServer, Service, Stack, StackOptions, SyncInterval};
+use postrider::local::{
+    Child, NatsServer, PostgresServer, Service, Stack, StackOptions, SyncInterval,
+};
 use queue::{Lane, LaneMap};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -37,6 +39,7 @@ pub struct Setup {
     nodes: usize,
     stores: Vec<PathBuf>,
     max_file: Option<ByteSize>,
+    has_postgres: bool,
 }
 
 impl Setup {
@@ -52,6 +55,7 @@ impl Setup {
             nodes: 1,
             stores: Vec::new(),
             max_file: None,
+            has_postgres: false,
         }
     }
 
@@ -74,6 +78,12 @@ impl Setup {
             tls: *tls,
         });
         self.configured(|config| config.ingest.smtp.listeners.extend(listeners))
+    }
+
+    /// Starts a PostgreSQL for the message log.
+    pub fn with_postgres(mut self) -> Self {
+        self.has_postgres = true;
+        self
     }
 
     /// Adds a tenant.
@@ -135,7 +145,10 @@ impl Setup {
             Ok(nats) => Stack::start_on(nats, options).await,
             Err(error) => Err(error),
         };
-        let stack = stack.inspect_err(|_| eprint!("{}", logs::tails(dir.path())))?;
+        let mut stack = stack.inspect_err(|_| eprint!("{}", logs::tails(dir.path())))?;
+        if self.has_postgres {
+            stack.start_postgres().await?;
+        }
         Ok(Cluster {
             stack: Some(stack),
             program: self.program,
@@ -207,6 +220,11 @@ impl Cluster {
     /// The processes.
     pub fn stack(&mut self) -> anyhow::Result<&mut Stack> {
         self.stack.as_mut().context("the cluster has been stopped")
+    }
+
+    /// The database of a cluster [`with_postgres`](Setup::with_postgres).
+    pub fn postgres(&mut self) -> anyhow::Result<&mut PostgresServer> {
+        self.stack()?.postgres()
     }
 
     fn running(&self) -> anyhow::Result<&Stack> {

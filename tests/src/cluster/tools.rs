@@ -1,4 +1,4 @@
-//! Makes sure that nats-server and redis-server are there, once for all tests of a binary.
+//! Makes sure that nats-server, redis-server and PostgreSQL are there, once for all tests of a binary.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use tokio::sync::OnceCell;
 
 static INSTALLED: OnceCell<()> = OnceCell::const_new();
 
-/// Runs `deploy/tools.sh`, which does nothing where both servers are there.
+/// Runs `deploy/tools.sh`, which does nothing where all servers are there.
 pub async fn install() -> anyhow::Result<()> {
     INSTALLED
         .get_or_try_init(|| async { run_script() })

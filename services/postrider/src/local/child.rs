@@ -54,11 +54,7 @@ impl Child {
 
     /// Stops a child of [`Self::start_alone`] that has outlived its parent.
     pub(crate) async fn end_orphan(name: &str, log: &Path) -> anyhow::Result<()> {
-        if !log.exists() {
-            return Ok(());
-        }
-        let file = open(log)?;
-        let is_running = || flock(&file, FlockOperation::NonBlockingLockExclusive).is_err();
+        let is_running = || Self::is_writing(log);
         if !is_running() {
             return Ok(());
         }
@@ -80,6 +76,13 @@ impl Child {
             }
         }
         anyhow::bail!("{name} with pid {pid} is still running and cannot be killed")
+    }
+
+    /// Whether a child of [`Self::start_alone`], or one of its own children, still writes `log`.
+    pub(crate) fn is_writing(log: &Path) -> bool {
+        let is_locked =
+            |file: File| flock(&file, FlockOperation::NonBlockingLockExclusive).is_err();
+        File::open(log).is_ok_and(is_locked)
     }
 
     fn writing_to(file: File, name: &str, command: &mut Command) -> anyhow::Result<Self> {

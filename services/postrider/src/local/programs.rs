@@ -9,6 +9,10 @@ use anyhow::{Context as _, bail};
 const TOOLS: &str = ".tools/bin";
 /// The oldest supported nats-server.
 const MIN_NATS_VERSION: (u32, u32) = (2, 14);
+/// The oldest supported major version of PostgreSQL.
+const MIN_POSTGRES_VERSION: u32 = 15;
+/// Debian and Red Hat keep each version of PostgreSQL in a directory below these, and not on the `PATH`.
+const POSTGRES_HOMES: [&str; 2] = ["/usr/lib/postgresql", "/usr"];
 
 /// The places to look in, besides the `PATH` and the variable that names the program.
 #[derive(Debug, Clone, Copy)]
@@ -67,6 +71,49 @@ pub(crate) fn redis_server(search: Search) -> anyhow::Result<PathBuf> {
     found
         .next()
         .context("no redis-server found; run `make tools`, or set POSTRIDER_REDIS_SERVER to one")
+}
+
+/// The directory with the programs of PostgreSQL: of the major version `wanted`, or else of the newest.
+pub(crate) fn postgres(wanted: Option<u32>, search: Search) -> anyhow::Result<PathBuf> {
+    const VARIABLE: &str = "POSTRIDER_POSTGRES";
+    let servers = match runtime::environment(VARIABLE) {
+        Some(named) => vec![PathBuf::from(named)],
+        None => {
+            let homes = POSTGRES_HOMES.iter().flat_map(std::fs::read_dir);
+            let packaged = homes.flatten().flatten();
+            let packaged = packaged.map(|version| version.path().join("bin/postgres"));
+            let found = candidates("postgres", VARIABLE, search);
+            found.into_iter().chain(packaged).collect()
+        }
+    };
+    let found = servers.iter().filter_map(|server| {
+        let server = server.canonicalize().ok()?;
+        Some((postgres_version(&server)?, server.parent()?.to_owned()))
+    });
+    let mut usable = found.filter(|(version, _)| *version >= MIN_POSTGRES_VERSION);
+    let (_, programs) = match wanted {
+        Some(wanted) => usable.find(|(version, _)| *version == wanted).with_context(|| {
+            format!(
+                "the database was created by PostgreSQL {wanted}, and no other version can read it; install that \
+                 version, or set {VARIABLE} to its program `postgres`"
+            )
+        })?,
+        None => usable.max().with_context(|| {
+            format!(
+                "no PostgreSQL {MIN_POSTGRES_VERSION} or newer found; install the package postgresql, or set \
+                 {VARIABLE} to the program `postgres`"
+            )
+        })?,
+    };
+    Ok(programs)
+}
+
+/// The major version of a PostgreSQL server: it prints "postgres (PostgreSQL) 15.8 (Debian 15.8-1)".
+fn postgres_version(path: &Path) -> Option<u32> {
+    let printed = Command::new(path).arg("--version").output().ok()?;
+    let text = String::from_utf8_lossy(&printed.stdout);
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit());
+    numbers.find_map(|number| number.parse().ok())
 }
 
 /// The existing files for a program: the one that `variable` names, those of `search`, and those on the `PATH`.

@@ -18,7 +18,7 @@ use super::programs::{self, Search};
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest path a socket can have (sockaddr_un).
-const SOCKET_PATH_LIMIT: usize = 107;
+pub(super) const SOCKET_PATH_LIMIT: usize = 107;
 /// The log file, relative to the server's directory.
 pub(super) const LOG: &str = "redis.log";
 /// The index of the append-only files, relative to the server's directory.

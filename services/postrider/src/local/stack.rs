@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 use super::certificate::own_certificate;
 use super::secrets::random_key;
-use super::{Child, NatsServer, RedisServer, disk, secrets, senders};
+use super::{Child, NatsServer, PostgresServer, RedisServer, disk, secrets, senders};
 use crate::client::{ApiClient, ServerArgs};
 use crate::config::RawConfig;
 
@@ -68,6 +68,7 @@ pub struct Stack {
     keys: Vec<String>,
     nats: Vec<NatsServer>,
     redis: RedisServer,
+    postgres: Option<PostgresServer>,
     mailsim: Child,
     services: Vec<Child>,
 }
@@ -135,6 +136,7 @@ impl Stack {
             keys,
             nats,
             redis,
+            postgres: None,
             mailsim,
             services: Vec::new(),
         })
@@ -148,6 +150,19 @@ impl Stack {
         change(&mut self.config);
         write(&self.config, &self.config_file())?;
         Ok(&self.config)
+    }
+
+    /// Starts a database for the message log. Services that start later use it.
+    pub async fn start_postgres(&mut self) -> anyhow::Result<()> {
+        let server = PostgresServer::start(&self.dir.join("postgres")).await?;
+        self.reconfigure(|config| config.log.url.clone_from(&server.url))?;
+        self.postgres = Some(server);
+        Ok(())
+    }
+
+    /// The database of [`Self::start_postgres`].
+    pub fn postgres(&mut self) -> anyhow::Result<&mut PostgresServer> {
+        self.postgres.as_mut().context("no PostgreSQL was started")
     }
 
     /// Starts an ingest service and waits until it answers.
@@ -279,7 +294,9 @@ impl Stack {
     /// Every process but the simulator.
     pub fn processes(&self) -> impl Iterator<Item = &Child> {
         let nats = self.nats.iter().map(NatsServer::child);
-        nats.chain([self.redis.child()]).chain(&self.services)
+        let postgres = self.postgres.iter().map(PostgresServer::child);
+        let servers = nats.chain([self.redis.child()]).chain(postgres);
+        servers.chain(&self.services)
     }
 
     /// The first service that has ended unexpectedly.
@@ -298,6 +315,9 @@ impl Stack {
             if !status.success() {
                 unclean.push(format!("{name} ended with {status}"));
             }
+        }
+        if let Some(mut postgres) = self.postgres {
+            postgres.stop().await?;
         }
         self.redis.stop().await;
         for server in self.nats {
