@@ -25,7 +25,7 @@ services:
     read_only: true
     restart: unless-stopped
     stop_grace_period: 12m                      # longer than delivery.drain_deadline
-    depends_on: [nats, redis]
+    depends_on: [nats, redis, postgres]
 
   nats:
     image: docker.io/library/nats:2.15.1-alpine
@@ -40,9 +40,23 @@ services:
     volumes: ["redis:/data"]
     restart: unless-stopped
 
+  # The message log. To use your own PostgreSQL, remove this service, and change message_log.url in compose.toml.
+  postgres:
+    image: docker.io/library/postgres:18-alpine # another major version cannot read the data
+    command: [postgres, --log_min_error_statement=panic, --log_error_verbosity=terse]
+    environment:
+      PGDATA: /var/lib/postgresql/pgdata
+      POSTGRES_USER: postrider
+      POSTGRES_PASSWORD: postrider-trial-password   # also in compose.toml. Only these containers reach the database
+      POSTGRES_INITDB_ARGS: --encoding=UTF8 --locale=C --lc-ctype=C.UTF-8
+    shm_size: 256m
+    volumes: ["postgres:/var/lib/postgresql"]
+    restart: unless-stopped
+
 volumes:
   nats:
   redis:
+  postgres:
 
 configs:
   postrider:

@@ -102,7 +102,7 @@ feedback:
   affinity: {}
   priorityClassName: ""
 
-# The service that sends webhooks. Needs config.domains.secret_file.
+# The service that sends webhooks, which need config.domains.secret_file. It also writes the message log, and so always runs if there is one.
 events:
   enabled: false
   replicas: 2
@@ -162,6 +162,27 @@ redis:
   affinity: {}
   priorityClassName: ""
 
+# The database of the message log: search, statistics and the audit trail. Mail never waits for it. To use your own, leave this off and set
+# POSTRIDER__MESSAGE_LOG__URL in extraEnv. Both ways also start the events service, which writes the log.
+postgres:
+  enabled: false
+  passwordSecret: ""     # required: an existing Secret whose key `password` has only letters and digits. The database keeps its first password
+  tlsSecret: ""          # an existing Secret with tls.crt, tls.key and ca.crt; docs/kubernetes.md lists the names that it needs
+  settings:              # PostgreSQL's settings, as strings. By default, shared_buffers is a quarter of the memory limit
+    max_connections: "200"           # up to 9 for each pod of ingest, feedback and events
+    max_wal_size: 4GB
+  image: docker.io/library/postgres:18-alpine     # another major version cannot read the data
+  storage:
+    size: 50Gi           # docs/performance.md says how much a message takes
+    className: ""
+  resources:
+    requests: { cpu: 250m, memory: 1Gi }
+    limits: { memory: 4Gi }
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+
 # For a trial without DNS and port 25: simulated mail servers next to each worker receive all mail, and no mail leaves the cluster.
 simulator:
   enabled: false
@@ -169,7 +190,7 @@ simulator:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 512Mi }
 
-# Allows only the pods of this release to connect to its NATS and Redis. Needs a network plugin that supports policies.
+# Allows only the pods of this release to connect to its NATS, Redis and PostgreSQL. Needs a network plugin that supports policies.
 networkPolicy:
   enabled: true
   from: []               # other allowed clients: monitoring, the nodes of workers with hostNetwork
@@ -199,7 +220,7 @@ extraVolumes: []
 extraVolumeMounts: []
 extraObjects: []
 
-# For all pods, including NATS and Redis. ingest, delivery, each group, feedback, events, nats and redis can also have their own podLabels and podAnnotations.
+# For all pods, including NATS and Redis. ingest, delivery, each group, feedback, events, nats, redis and postgres can also have their own podLabels and podAnnotations.
 podLabels: {}
 podAnnotations: {}
 # For all objects and pods.

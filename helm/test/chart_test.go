@@ -152,7 +152,7 @@ func checkConfiguration(t *testing.T, result *rendered) {
 		command := exec.Command(program, append(container.Args, "--check-config", "--config", file)...)
 		for _, variable := range container.Env {
 			if strings.HasPrefix(variable.Name, "POSTRIDER__") && variable.ValueFrom == nil {
-				command.Env = append(command.Env, variable.Name+"="+expand(variable.Value, []string{"NATS_PASSWORD=secret", "REDIS_PASSWORD=secret"}))
+				command.Env = append(command.Env, variable.Name+"="+expand(variable.Value, []string{"NATS_PASSWORD=secret", "REDIS_PASSWORD=secret", "POSTGRES_PASSWORD=secret"}))
 			}
 		}
 		if output, err := command.CombinedOutput(); err != nil {

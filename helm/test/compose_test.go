@@ -61,11 +61,12 @@ func TestRunCompose(t *testing.T) {
 		answer, _ = n.of("postrider")[0].exec("postrider", "status", id)
 		return strings.Contains(answer, "success@gmail.example  delivered")
 	}, &answer)
+	n.waitForLog("postrider", "success@gmail.example")
 }
 
 // workloads makes a pod of each service. They know each other by their names.
 func (c compose) workloads(n *node) (workloads []workload, services []*core.Service) {
-	ports := map[string]int{"postrider": 50051, "nats": 4222, "redis": 6379}
+	ports := map[string]int{"postrider": 50051, "nats": 4222, "redis": 6379, "postgres": 5432}
 	for name, config := range c.Configs {
 		if config.File != "" {
 			config.Content = read(n.t, filepath.Join("../../deploy", config.File))
@@ -81,6 +82,9 @@ func (c compose) workloads(n *node) (workloads []workload, services []*core.Serv
 		}
 		if name == "postrider" {
 			container.Command, container.Args = nil, service.Command
+		}
+		if name == "postgres" {
+			container.Command, container.Args = []string{postgresEntrypoint}, service.Command
 		}
 		for key, value := range service.Environment {
 			container.Env = append(container.Env, core.EnvVar{Name: key, Value: value})
@@ -132,7 +136,7 @@ func TestComposeUp(t *testing.T) {
 		t.Fatalf("%v: %s", err, output)
 	}
 	slices.Sort(docker.started)
-	if want := []string{"postrider-nats-1", "postrider-postrider-1", "postrider-redis-1"}; !slices.Equal(docker.started, want) {
+	if want := []string{"postrider-nats-1", "postrider-postgres-1", "postrider-postrider-1", "postrider-redis-1"}; !slices.Equal(docker.started, want) {
 		t.Errorf("Compose started %v, want %v", docker.started, want)
 	}
 }

@@ -18,6 +18,9 @@ func imageOf(reference string) []string {
 		return []string{os.Getenv("NATS_SERVER"), "sh", "grep"}
 	case "redis":
 		return []string{"redis-server", "redis-cli", "redis-check-aof", "sh"}
+	case "postgres":
+		programs := filepath.Join(postgresHome(), "bin")
+		return []string{programs + "/postgres", programs + "/initdb", programs + "/pg_isready", "sh"}
 	}
 	return nil
 }
@@ -60,6 +63,9 @@ func unpack(reference, root string) error {
 				return err
 			}
 		}
+	}
+	if nameOfImage(reference) == "postgres" {
+		return unpackPostgres(root)
 	}
 	return nil
 }

@@ -151,10 +151,10 @@ func (p *pod) probe() {
 		} else {
 			p.ready.Store(p.ask(spec.ReadinessProbe) == nil)
 			failures++
-			if p.ask(spec.LivenessProbe) == nil {
+			if spec.LivenessProbe == nil || p.ask(spec.LivenessProbe) == nil {
 				failures = 0
 			}
-			if process := p.main.process.Load(); failures > spec.LivenessProbe.FailureThreshold*spec.LivenessProbe.PeriodSeconds && process != nil {
+			if process := p.main.process.Load(); failures > 0 && failures > spec.LivenessProbe.FailureThreshold*spec.LivenessProbe.PeriodSeconds && process != nil {
 				_ = process.Kill()
 				failures = 0
 			}

@@ -67,6 +67,12 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- if and (not .Values.redis.enabled) (not $hasURL) -}}
 {{- fail "redis.enabled is false: set config.redis.url (redis://host:6379), or POSTRIDER__REDIS__URL in extraEnv" -}}
 {{- end -}}
+{{- if and (.Values.postgres).enabled (include "postrider.log.external" .) -}}
+{{- fail "message_log.url names your own PostgreSQL: set postgres.enabled=false, or the chart starts its own PostgreSQL, too" -}}
+{{- end -}}
+{{- if and (.Values.postgres).enabled (not .Values.postgres.passwordSecret) -}}
+{{- fail "postgres.enabled is true: create a Secret (kubectl create secret generic NAME --from-literal=password=$(openssl rand -hex 32)), and name it in postgres.passwordSecret" -}}
+{{- end -}}
 {{- if and .Values.feedback.enabled (not (.Values.config.domains | default dict).return_path_host) -}}
 {{- fail "feedback.enabled is true: set config.domains (return_path_host, spf_include, secret_file), because without it the service receives no mail" -}}
 {{- end -}}

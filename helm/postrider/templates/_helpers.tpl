@@ -176,3 +176,9 @@ imagePullSecrets:
 {{- .image -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Not empty if the values name a database for the message log that the chart does not start. */}}
+{{- define "postrider.log.external" -}}
+{{- if (.Values.config.message_log).url }}true{{ end -}}
+{{- range .Values.extraEnv }}{{ if eq .name "POSTRIDER__MESSAGE_LOG__URL" }}true{{ end }}{{ end -}}
+{{- end -}}

@@ -1,4 +1,4 @@
-{{/* Passwords and TLS for the chart's NATS and Redis. They come from existing Secrets, so rendering stays deterministic. */}}
+{{/* Passwords and TLS for the chart's NATS, Redis and PostgreSQL. They come from existing Secrets, so rendering stays deterministic. */}}
 
 {{/* A list of one variable `name` with the password of a store, from its block of `values`. */}}
 {{- define "postrider.password" -}}
@@ -19,7 +19,7 @@
 
 {{/* The Secrets with the authorities that Postrider must trust, by store, as YAML. */}}
 {{- define "postrider.authorities" -}}
-{{- range $store, $values := pick .Values "nats" "redis" }}
+{{- range $store, $values := pick .Values "nats" "redis" "postgres" }}
 {{- if and $values.enabled $values.tlsSecret }}
 {{ $store }}: {{ quote $values.tlsSecret }}
 {{- end }}
@@ -37,6 +37,11 @@
 {{ include "postrider.password" (dict "name" "REDIS_PASSWORD" "values" .Values.redis) }}
 - name: POSTRIDER__REDIS__URL
   value: {{ include "postrider.redis.url" (dict "root" . "login" "default:$(REDIS_PASSWORD)@") }}
+{{- end }}
+{{- if (.Values.postgres).enabled }}
+{{ include "postrider.password" (dict "name" "POSTGRES_PASSWORD" "values" .Values.postgres) }}
+- name: POSTRIDER__MESSAGE_LOG__URL
+  value: postgresql://postrider:$(POSTGRES_PASSWORD)@{{ include "postrider.fullname" . }}-postgres:5432/postrider?sslmode={{ if .Values.postgres.tlsSecret }}require{{ else }}disable{{ end }}
 {{- end }}
 {{- with include "postrider.authorities" . | fromYaml }}
 - name: SSL_CERT_DIR

@@ -8,7 +8,7 @@
 {{- end }}
 {{- /* Proxies run on exposed nodes. They get their own sections of the configuration, and no secret but their password. */}}
 {{- $config := pick (include "postrider.config" . | fromJson) "log" "health" "telemetry" "egress" }}
-{{- $own := merge (dict "secrets" (list .Values.egress.passwordSecret)) (omit .Values "secrets" "nats" "redis") }}
+{{- $own := merge (dict "secrets" (list .Values.egress.passwordSecret)) (omit .Values "secrets" "nats" "redis" "postgres") }}
 {{- $_ := set $own "nats" (dict "enabled" false) }}
 {{- $_ := set $own "redis" (dict "enabled" false) }}
 {{- $root := dict "Values" $own "Release" .Release "Chart" .Chart }}

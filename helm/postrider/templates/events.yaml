@@ -1,4 +1,4 @@
-{{- if .Values.events.enabled }}
+{{- if or .Values.events.enabled (.Values.postgres).enabled (include "postrider.log.external" .) }}
 {{- $name := printf "%s-events" (include "postrider.fullname" .) }}
 {{- $config := include "postrider.config" . | fromJson }}
 {{- $scope := dict "root" . "component" "events" "name" $name "values" .Values.events }}

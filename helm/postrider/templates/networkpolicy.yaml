@@ -3,6 +3,7 @@
 {{- $stores := list }}
 {{- if .Values.nats.enabled }}{{ $stores = append $stores "nats" }}{{ end }}
 {{- if .Values.redis.enabled }}{{ $stores = append $stores "redis" }}{{ end }}
+{{- if (.Values.postgres).enabled }}{{ $stores = append $stores "postgres" }}{{ end }}
 {{- range $store := $stores }}
 {{- $scope := dict "root" $root "component" $store }}
 ---
