@@ -179,7 +179,7 @@ fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 	@tests/scripts/fuzz.sh
 
 ##@ Measure speed
-.PHONY: bench bench-quick bench-compare bench-limits bench-tools bench-smtp bench-feedback tokio-console
+.PHONY: bench bench-quick bench-compare bench-limits bench-log bench-tools bench-smtp bench-feedback tokio-console
 
 bench: bench-tools ## Compare the throughput with Postfix: target/bench/throughput.json
 	target/production/bench
@@ -193,6 +193,11 @@ bench-compare: bench-tools ## Compare real mail with the binary BEFORE=path
 bench-limits: tools ## Send against hidden limits, in 7 minutes. ARGS="--row closing --time 90s" shortens it
 	cargo build --locked --profile production --package postrider --package tests --bin postrider --bin bench
 	target/production/bench limits $(ARGS)
+
+# ARGS="--events 500000 --keep /var/tmp/log" changes the size, and keeps the database.
+bench-log: bench-tools ## Time the message log with 5 million events, and measure what it costs
+	target/production/bench --only log --runs 5
+	target/production/bench log $(ARGS)
 
 bench-tools: tools
 	@deploy/tools.sh bench

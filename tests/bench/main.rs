@@ -8,6 +8,7 @@ mod cell;
 mod distance;
 mod hosts;
 mod limits;
+mod log;
 mod postfix;
 mod probe;
 mod real_mail;
@@ -77,6 +78,8 @@ struct Args {
 enum Other {
     /// Send against hidden limits, with and without learning.
     Limits(limits::LimitsArgs),
+    /// Fill the message log, and time searches and statistics.
+    Log(log::LogArgs),
 }
 
 #[tokio::main]
@@ -91,8 +94,10 @@ async fn main() -> ExitCode {
 }
 
 async fn bench(args: Args) -> anyhow::Result<()> {
-    if let Some(Other::Limits(args)) = &args.other {
-        return limits::run(args).await;
+    match &args.other {
+        Some(Other::Limits(args)) => return limits::run(args).await,
+        Some(Other::Log(args)) => return log::run(args).await,
+        None => {}
     }
     if let [port, messages] = args.submit[..] {
         return real_mail::submit(port, messages.into()).await;

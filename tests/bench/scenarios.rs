@@ -6,6 +6,7 @@ mod domains;
 mod http;
 mod idle;
 mod ingest;
+mod log;
 mod real;
 mod scale;
 mod signatures;
@@ -57,6 +58,8 @@ pub(crate) enum Scenario {
     Sources,
     /// The same mail without telemetry, and with a collector that takes it, hangs, refuses or is slow.
     Telemetry,
+    /// The same mail with the message log and without, and how far the log falls behind.
+    Log,
     /// The same mail with batched webhooks and without, and the time from an event to its webhook.
     Webhooks,
 }
@@ -86,6 +89,7 @@ impl Scenario {
             Self::Signatures => signatures::run(bench, table).await,
             Self::Sources => sources::run(bench, table).await,
             Self::Telemetry => telemetry::run(bench, table).await,
+            Self::Log => log::run(bench, table).await,
             Self::Webhooks => webhooks::run(bench, table).await,
         }
     }

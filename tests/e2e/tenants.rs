@@ -6,6 +6,7 @@ mod a_revoked_key_is_refused;
 mod a_tenant_cannot_defy_the_administrator;
 mod another_tenants_message_is_not_found;
 mod apply_makes_the_state_match_a_file;
+mod content_is_kept_by_choice;
 mod quotas_hold_over_all_ingests;
 mod sending_domains_pass_authentication;
 mod tenants_are_isolated;

@@ -18,6 +18,7 @@ pub fn encode_tenant(tenant: &TenantRecord) -> Vec<u8> {
         name: tenant.name.to_string(),
         added_at: Some(timestamp_to_wire(tenant.added_at)),
         quotas: Some(quotas_to_wire(&tenant.quotas)),
+        keep_content: tenant.keep_content,
         without_bounce_mail: tenant.without_bounce_mail,
         without_subjects: tenant.without_subjects,
     };
@@ -33,6 +34,7 @@ pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
         name: wire.name.parse().map_err(|_| DecodeError::Field("name"))?,
         added_at: added_at.ok_or(DecodeError::Field("added_at"))?,
         quotas: quotas_from_wire(wire.quotas.unwrap_or_default()),
+        keep_content: wire.keep_content,
         without_bounce_mail: wire.without_bounce_mail,
         without_subjects: wire.without_subjects,
     })
@@ -131,6 +133,7 @@ pub fn key_scope_to_wire(scope: Scope) -> v1::Scope {
         Scope::Domains => v1::Scope::Domains,
         Scope::Keys => v1::Scope::Keys,
         Scope::Webhooks => v1::Scope::Webhooks,
+        Scope::Content => v1::Scope::Content,
     }
 }
 
@@ -143,6 +146,7 @@ pub fn key_scope_from_wire(number: i32) -> Option<Scope> {
         v1::Scope::Domains => Some(Scope::Domains),
         v1::Scope::Keys => Some(Scope::Keys),
         v1::Scope::Webhooks => Some(Scope::Webhooks),
+        v1::Scope::Content => Some(Scope::Content),
     }
 }
 
@@ -188,6 +192,7 @@ mod tests {
                 max_message_size: Some(ByteSize(1 << 20)),
                 ..Quotas::default()
             },
+            keep_content: true,
             without_bounce_mail: true,
             without_subjects: true,
         };

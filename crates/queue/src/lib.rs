@@ -56,6 +56,7 @@ pub use queue::Queue;
 pub use settings::{Settings, SyncPolicy};
 pub use stores::blobs::Blobs;
 pub use stores::cancellations::{Cancellations, Canceller};
+pub use stores::contents::{AdmittedContent, ContentRoom, Contents, PulledContent};
 pub use stores::cursor::Cursor;
 pub use stores::derived::Derived;
 pub use stores::directory::{ChangeError, Decode, Directory, Record};

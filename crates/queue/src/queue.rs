@@ -302,6 +302,12 @@ impl Queue {
         Directory::follow(self.jetstream.clone(), ENDPOINTS, decode)
     }
 
+    /// The content on its way into the message log, on a dedicated connection, so that it does not delay jobs.
+    pub async fn open_contents(&self) -> Result<crate::Contents, QueueError> {
+        let jetstream = retry_open(|| dedicated_connection(&self.settings, "postrider content"));
+        Ok(crate::Contents::new(jetstream.await?))
+    }
+
     /// The waiting requests of webhooks, for a process that only counts or clears them.
     pub fn outboxes(&self) -> Outboxes {
         Outboxes::new(self.jetstream.clone())

@@ -2,6 +2,7 @@
 
 pub(crate) mod blobs;
 pub(crate) mod cancellations;
+pub(crate) mod contents;
 pub(crate) mod cursor;
 pub(crate) mod derived;
 pub(crate) mod directory;

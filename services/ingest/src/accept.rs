@@ -7,6 +7,7 @@ pub(crate) mod copy_memory;
 pub(crate) mod draft;
 mod failures;
 pub(crate) mod idempotency;
+pub(crate) mod kept_content;
 pub(crate) mod lane_chooser;
 pub(crate) mod large_bodies;
 pub(crate) mod origin;
@@ -39,6 +40,7 @@ use self::alignment::Alignment;
 use self::copy_memory::{Copies, CopyMemory, size};
 use self::draft::{Draft, StoredContent};
 use self::idempotency::{Idempotency, day, separate_key};
+use self::kept_content::ContentKeeper;
 use self::lane_chooser::LaneChooser;
 use self::origin::Origin;
 use self::published::{Published, answers};
@@ -73,6 +75,8 @@ pub(crate) struct Acceptor {
     pub(crate) copy_memory: CopyMemory,
     pub(crate) events: EventRecorder,
     pub(crate) failures: Failures,
+    /// `None` if there is no message log.
+    pub(crate) contents: Option<ContentKeeper>,
     /// Whether the last wait for space in the event buffer timed out.
     pub(crate) events_are_stuck: AtomicBool,
     pub(crate) history: History,
@@ -114,6 +118,7 @@ impl Acceptor {
             ),
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
         };
+        let submitted = draft.content.clone();
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
         self.complete_summary(&mut draft, key);
         let draft = Arc::new(draft);
@@ -124,6 +129,9 @@ impl Acceptor {
         };
         self.quotas.refund_refused(charge, &stored).await;
         let recipients = stored?;
+        if let Some(contents) = self.contents.as_ref().filter(|_| screened.needs_jobs()) {
+            contents.keep(&draft, &submitted);
+        }
         for event in screened.missing_events(&draft) {
             self.record(&event).await;
         }

@@ -1,6 +1,7 @@
 //! The gRPC services that do not accept mail: limits, messages, operations, sources, suppressions, webhooks and administration.
 
 pub(crate) mod admin;
+pub(crate) mod contents;
 pub(crate) mod limits;
 pub(crate) mod messages;
 pub(crate) mod operations;

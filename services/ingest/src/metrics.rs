@@ -23,6 +23,7 @@ pub const METRICS: &[&Metric] = &[
     &REFUSALS,
     &TENANT_RECIPIENTS,
     &ACCEPT_DURATION,
+    &KEPT_CONTENT,
     &WARM_UP_CAP,
     &WARM_UP_DELIVERED,
     &WAITING,
@@ -86,6 +87,16 @@ pub const TENANT_RECIPIENTS: Metric = Metric {
     labels: &["tenant", "outcome"],
     about: "Recipients of submitted messages, by tenant. The first 200 tenants of a process have a label, others are \"other\".",
     question: "Who sends how much?",
+};
+/// The copies of messages for the message log.
+pub const KEPT_CONTENT: Metric = Metric {
+    name: "postrider.ingest.kept_content",
+    kind: Kind::Counter,
+    unit: Unit::Things("message"),
+    labels: &["outcome"],
+    about: "Messages of tenants that keep content: queued for the message log, or dropped because there was no room. The \
+         mail is sent either way.",
+    question: "Is the content of messages kept?",
 };
 /// The latency of submissions.
 pub const ACCEPT_DURATION: Metric = Metric {

@@ -15,8 +15,8 @@ use telemetry::Telemetry;
 
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
-    Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
-    top, webhook, why,
+    Output, apply, cancel, content, domain, events, key, limit, send, status, suppression, suspend,
+    tenant, top, webhook, why,
 };
 use crate::config::{Config, keys, reference};
 use crate::local::Playground;
@@ -129,6 +129,8 @@ enum Client {
     Send(Box<send::SendArgs>),
     /// Show what happened to a message, or to one recipient's job.
     Status(status::StatusArgs),
+    /// Print a message, if its tenant keeps content.
+    Content(content::ContentArgs),
     /// Cancel mail that is not sent yet. Select a message, one recipient's job, a campaign, or a tenant's mail.
     Cancel(cancel::CancelArgs),
     /// Manage sending domains and their DNS records.
@@ -288,6 +290,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Init(args) => init::run(args),
         Client::Send(args) => send::run(args).await,
         Client::Status(args) => status::run(args).await,
+        Client::Content(args) => content::run(args).await,
         Client::Cancel(args) => cancel::run(args).await,
         Client::Domain(args) => domain::run(args).await,
         Client::Suppression(args) => suppression::run(args).await,

@@ -5,6 +5,7 @@ mod api_client;
 pub mod apply;
 mod args;
 pub mod cancel;
+pub mod content;
 pub mod domain;
 pub mod events;
 pub mod key;

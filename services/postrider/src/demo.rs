@@ -4,6 +4,7 @@ mod balance;
 mod learning;
 mod progress;
 mod records;
+mod statistics;
 mod traffic;
 mod world;
 
@@ -18,10 +19,11 @@ use runtime::{Shutdown, Tasks};
 
 use self::progress::Progress;
 use self::records::Records;
+use self::statistics::Statistics;
 use self::world::{SENDERS, TENANTS, world};
 use crate::client::{ApiClient, ServerArgs, refuse_flags};
 use crate::local::secrets::random_key;
-use crate::local::{Stack, StackOptions, ledger_in};
+use crate::local::{Service, Stack, StackOptions, ledger_in};
 use crate::print::{print, print_stderr};
 
 /// The demo gives up if no message reaches its outcome for this long. A slow machine only takes longer.
@@ -75,23 +77,35 @@ async fn run_cluster(args: &DemoArgs, shutdown: &Shutdown) -> anyhow::Result<Exi
         started = start(args, dir, &admin_key) => started?,
         () = shutdown.requested() => bail!("interrupted"),
     };
+    let ledger = stack.ledger();
+    let demonstrate = async {
+        let admin = ApiClient::new(&ServerArgs::new(stack.url(), admin_key))?;
+        let records = send_and_watch(args, &mut stack, admin.clone(), &tasks).await?;
+        let statistics = match stack.postgres() {
+            Ok(_) => Some(Statistics::read(&admin, &ledger).await?),
+            Err(_) => None,
+        };
+        Ok((records, statistics))
+    };
     let outcome = tokio::select! {
-        outcome = send_and_watch(args, &mut stack, &admin_key, &tasks) => outcome,
+        outcome = demonstrate => outcome,
         () = shutdown.requested() => Err(anyhow::anyhow!("interrupted")),
     };
     shutdown.request();
-    let ledger = stack.ledger();
     let stopped = stack.stop().await;
     let _ = tasks.finish(SHUTDOWN_GRACE).await;
-    let records = outcome?;
+    let (records, statistics) = outcome?;
     stopped.context("stop the cluster")?;
     let balance = balance::balance(records, args.messages, &ledger)?;
     print(balance.to_string().trim_end())?;
-    Ok(if balance.is_balanced() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    statistics.iter().try_for_each(Statistics::print)?;
+    Ok(
+        if balance.is_balanced() && statistics.iter().all(Statistics::is_exact) {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        },
+    )
 }
 
 /// The working directory, and a guard that deletes it unless `--keep` was given.
@@ -116,7 +130,7 @@ fn directory(args: &DemoArgs) -> anyhow::Result<(std::path::PathBuf, Option<temp
 
 async fn start(args: &DemoArgs, dir: std::path::PathBuf, admin_key: &str) -> anyhow::Result<Stack> {
     print_stderr(format!(
-        "starting NATS, Redis, the simulator, ingest, feedback and {} worker(s) ...",
+        "starting NATS, Redis, PostgreSQL, the simulator, the services and {} worker(s) ...",
         args.workers
     ));
     let program = std::env::current_exe().context("find this program")?;
@@ -130,6 +144,10 @@ async fn start(args: &DemoArgs, dir: std::path::PathBuf, admin_key: &str) -> any
         config,
     })
     .await?;
+    match stack.start_postgres().await {
+        Ok(()) => stack.start_service(&Service::new("events", "events-service"))?,
+        Err(error) => print_stderr(format!("going on without statistics: {error:#}")),
+    }
     stack.start_ingest().await?;
     stack.start_feedback().await?;
     for (tenant, domain) in SENDERS.iter().enumerate() {
@@ -149,7 +167,7 @@ fn worker(number: usize) -> String {
 async fn send_and_watch(
     args: &DemoArgs,
     stack: &mut Stack,
-    admin_key: &str,
+    admin: ApiClient,
     tasks: &Tasks,
 ) -> anyhow::Result<Records> {
     let clients = clients(stack)?;
@@ -160,7 +178,6 @@ async fn send_and_watch(
     let (accepted, mut submitted) = tokio::sync::mpsc::channel(1024);
     tasks.spawn("submit", traffic::submit(clients, args.messages, accepted));
     let (notes, mut noted) = tokio::sync::mpsc::channel(16);
-    let admin = ApiClient::new(&ServerArgs::new(stack.url(), admin_key.to_owned()))?;
     tasks.spawn("watch limits", learning::watch(admin, notes));
 
     let mut records = Records::default();

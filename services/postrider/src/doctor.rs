@@ -1,7 +1,8 @@
 //! `postrider doctor`: checks everything that a service needs, on its machine and with its configuration.
 //!
-//! Changes nothing. Each result has one sentence about the problem, and one about what to do.
+//! Changes nothing, except that it creates missing tables of the message log. Each result has one sentence about the problem, and one about what to do.
 
+mod database;
 mod files;
 mod network;
 mod servers;
@@ -71,13 +72,14 @@ impl Finding {
 
 /// Exit codes: 0 nothing is bad, 1 something is.
 pub(crate) async fn run(config: &Config, args: &DoctorArgs) -> anyhow::Result<ExitCode> {
-    let (queue, services, redis, network) = tokio::join!(
+    let (queue, services, redis, log, network) = tokio::join!(
         with_timeout("nats", servers::nats(config)),
         services::check(config),
         with_timeout("redis", servers::redis(config)),
+        database::check(config),
         ways_out(config, &args.to),
     );
-    let parts = [files::check(config), queue, redis, services, network];
+    let parts = [files::check(config), queue, redis, log, services, network];
     let findings: Vec<Finding> = parts.into_iter().flatten().collect();
     match args.output {
         Output::Text => Page::new().table(&table(&findings)).print()?,

@@ -4,6 +4,7 @@
 //! `--overwrite`, because the operator may have edited it.
 
 mod answers;
+mod database;
 mod files;
 mod machine;
 mod next_steps;
@@ -40,6 +41,14 @@ pub(crate) struct InitArgs {
     /// Send all mail through this relay, such as smtp.example.com:587. Use it if outgoing port 25 is blocked.
     #[arg(long, value_name = "HOST:PORT")]
     relay: Option<Endpoint>,
+
+    /// Keep the message log in an existing PostgreSQL, whose URL is in this file. By default, Postrider gets its own.
+    #[arg(long, value_name = "FILE")]
+    postgres_url_file: Option<PathBuf>,
+
+    /// Run without the message log, and so without search and statistics.
+    #[arg(long, conflicts_with = "postgres_url_file")]
+    no_message_log: bool,
 
     /// The user that the services run as. It must exist.
     #[arg(long, value_name = "USER", default_value = "postrider")]
@@ -85,7 +94,7 @@ struct Directories {
     #[arg(long, value_name = "DIR", default_value = "/etc/postrider")]
     config_dir: PathBuf,
 
-    /// The directory for queued mail and the data of Redis.
+    /// The directory for queued mail, and the data of Redis and PostgreSQL.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/postrider")]
     data_dir: PathBuf,
 

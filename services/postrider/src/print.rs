@@ -9,7 +9,7 @@ mod page;
 mod table;
 
 use std::fmt::Display;
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal as _, Write};
 
 use anyhow::Context as _;
 use jiff::tz::TimeZone;
@@ -29,8 +29,21 @@ pub(crate) fn print_unescaped(text: impl Display) -> anyhow::Result<()> {
     write_line(std::io::stdout().lock(), text)
 }
 
+/// Writes `data` unchanged to a file or a pipe. For a terminal, it is escaped.
+pub(crate) fn print_data(data: &[u8]) -> anyhow::Result<()> {
+    let mut out = std::io::stdout().lock();
+    if out.is_terminal() {
+        return print(String::from_utf8_lossy(data).replace("\r\n", "\n"));
+    }
+    unless_closed(out.write_all(data).and_then(|()| out.flush()))
+}
+
 fn write_line(mut out: impl Write, text: impl Display) -> anyhow::Result<()> {
-    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+    unless_closed(writeln!(out, "{text}").and_then(|()| out.flush()))
+}
+
+fn unless_closed(written: std::io::Result<()>) -> anyhow::Result<()> {
+    match written {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(error).context("write to standard output")
         }

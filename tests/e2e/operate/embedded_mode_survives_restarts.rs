@@ -22,12 +22,13 @@ use crate::PROGRAM;
 /// time may start it.
 pub(crate) static STARTING: Mutex<()> = Mutex::const_new(());
 
-/// One machine: a data directory, and the log of all starts.
-struct Machine(TempDir);
+/// One machine: a data directory, the log of all starts, and more variables.
+struct Machine(TempDir, &'static [(&'static str, &'static str)]);
 
 impl Machine {
-    fn new() -> anyhow::Result<Self> {
-        Ok(Self(tempfile::tempdir().context("make a directory")?))
+    fn new(environment: &'static [(&str, &str)]) -> anyhow::Result<Self> {
+        let dir = tempfile::tempdir().context("make a directory")?;
+        Ok(Self(dir, environment))
     }
 
     fn data(&self) -> PathBuf {
@@ -67,6 +68,7 @@ impl Machine {
             .env("POSTRIDER__MAILSIM__MX_PORT", "0")
             .env("POSTRIDER__LOG__FORMAT", "text")
             .env("POSTRIDER__LOG__FILTER", "trace")
+            .envs(self.1.iter().copied())
             .stdin(Stdio::null())
             .stderr(file)
             .kill_on_drop(true)
@@ -83,19 +85,20 @@ impl Machine {
 
     /// Sends a message under an idempotency key to the process that was started last.
     async fn send(&self) -> anyhow::Result<Value> {
+        let send = "send --from shop@example.com --to ann@gmail.example --text hi --idempotency-key order-4711";
+        let sent = self.run(&Vec::from_iter(send.split(' '))).await?;
+        ensure!(!sent.is_null(), "no message was sent");
+        Ok(sent)
+    }
+
+    /// Runs a command, and returns its JSON. `null`: it printed none.
+    async fn run(&self, args: &[&str]) -> anyhow::Result<Value> {
         let log = self.log()?;
         let line = log.lines().rfind(|line| line.contains("ingest listening"));
         let address = line.and_then(|line| line.split("address=").nth(1));
         let address = address.and_then(|rest| rest.split_whitespace().next());
-        let sent = Command::new(PROGRAM)
-            .args([
-                "send",
-                "--from",
-                "shop@example.com",
-                "--to",
-                "ann@gmail.example",
-            ])
-            .args(["--text", "hi", "--idempotency-key", "order-4711"])
+        let ran = Command::new(PROGRAM)
+            .args(args)
             .args(["--client-config=/dev/null", "-o", "json", "--server"])
             .arg(format!("http://{}", address.context("it listens nowhere")?))
             .env(
@@ -104,12 +107,16 @@ impl Machine {
             )
             .output()
             .await?;
-        serde_json::from_slice(&sent.stdout).with_context(|| format!("{sent:?}"))
+        Ok(serde_json::from_slice(&ran.stdout).unwrap_or_default())
     }
 
     /// The pid of the running nats-server.
     fn nats(&self) -> anyhow::Result<Pid> {
-        let pid = std::fs::read_to_string(self.data().join("nats/nats.pid"))?;
+        self.pid("nats/nats.pid")
+    }
+
+    fn pid(&self, file: &str) -> anyhow::Result<Pid> {
+        let pid = std::fs::read_to_string(self.data().join(file))?;
         Pid::from_raw(pid.parse()?).context("a process has an id")
     }
 }
@@ -117,7 +124,7 @@ impl Machine {
 /// A test that fails kills `all`, which leaves its servers.
 impl Drop for Machine {
     fn drop(&mut self) {
-        for file in ["nats/nats.pid", "redis/redis.pid"] {
+        for file in ["nats/nats.pid", "redis/redis.pid", "postgres/postgres.pid"] {
             let pid = std::fs::read_to_string(self.data().join(file)).ok();
             if let Some(pid) = pid.and_then(|pid| Pid::from_raw(pid.parse().ok()?))
                 && running_in(self.0.path()).is_ok_and(|running| running > 0)
@@ -145,7 +152,7 @@ fn nats_address(data: &Path) -> anyhow::Result<String> {
 #[tokio::test]
 async fn a_kill_loses_and_duplicates_nothing() -> anyhow::Result<()> {
     install().await?;
-    let machine = Machine::new()?;
+    let machine = Machine::new(&[])?;
     let mut first = machine.start("--ignore-signal=HUP").await?;
     let sent = machine.send().await?;
     // As under `nohup`: it stays.
@@ -163,6 +170,16 @@ async fn a_kill_loses_and_duplicates_nothing() -> anyhow::Result<()> {
     assert_eq!(again["replayed"], true, "{again}");
     assert_eq!(again["message_id"], sent["message_id"]);
     keeps_neighbours_out(&machine).await?;
+    let postgres = machine.pid("postgres/postgres.pid")?;
+    kill_process(postgres, Signal::KILL)?;
+    eventually("the message log is back", PATIENCE, async || {
+        let found = machine.run(&["log"]).await?;
+        let is_new = machine
+            .pid("postgres/postgres.pid")
+            .is_ok_and(|pid| pid != postgres);
+        Ok((is_new && found["recipient"] == "ann@gmail.example").then_some(()))
+    })
+    .await?;
 
     signal(&second, Signal::HUP)?;
     let ended = timeout(PATIENCE, second.wait()).await??;
@@ -174,7 +191,12 @@ async fn a_kill_loses_and_duplicates_nothing() -> anyhow::Result<()> {
 /// Neither the servers nor the log reveal anything to other users.
 async fn keeps_neighbours_out(machine: &Machine) -> anyhow::Result<()> {
     let data = machine.data();
-    for (path, expected) in [("nats", 0o700), ("redis", 0o700), ("api-key", 0o600)] {
+    for (path, expected) in [
+        ("nats", 0o700),
+        ("redis", 0o700),
+        ("postgres/data", 0o700),
+        ("api-key", 0o600),
+    ] {
         let mode = std::fs::metadata(data.join(path))?.permissions().mode();
         assert_eq!(mode & 0o777, expected, "{path}");
     }
@@ -209,8 +231,10 @@ async fn keeps_neighbours_out(machine: &Machine) -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_dead_server_is_restarted_up_to_a_limit() -> anyhow::Result<()> {
     install().await?;
-    let machine = Machine::new()?;
+    let machine = Machine::new(&[("POSTRIDER_POSTGRES", "/not/installed")])?;
     let mut all = machine.start("--default-signal=HUP").await?;
+    let log = machine.log()?;
+    ensure!(log.contains("running without the message log"), "{log}");
     let mut killed = machine.nats()?;
     kill_process(killed, Signal::KILL)?;
     eventually("mail is accepted again", PATIENCE, async || {

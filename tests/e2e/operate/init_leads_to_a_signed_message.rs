@@ -65,8 +65,9 @@ impl Machine {
         let ports: [_; 8] = free_ports(8)?.try_into().ok().context("find ports")?;
         let [smtp, feedback, nats, monitor, api, health, dns, mx] = ports;
         let init_flags = format!(
-            "--user $(id -u) --config-dir {dir}/etc --data-dir {dir}/data --unit-dir {dir}/units \
+            "--user {} --config-dir {dir}/etc --data-dir {dir}/data --unit-dir {dir}/units \
              --smtp-listen {smtp} --feedback-listen {feedback} --nats-port {} --nats-monitor-port {}",
+            service_user(),
             nats.port(),
             monitor.port()
         );
@@ -184,7 +185,15 @@ impl Machine {
         let wanted = self.setting(unit, "Wants")?;
         let wanted = wanted.split(' ').filter(|name| name.ends_with(".service"));
         for name in wanted.chain([unit]) {
-            self.spawn(name, &format!("exec {}", self.setting(name, "ExecStart")?))?;
+            let mut command = self.shell(&format!("exec {}", self.setting(name, "ExecStart")?));
+            // PostgreSQL needs the unit's user. That user may be unable to reach the other programs.
+            if let Ok(before) = self.setting(name, "ExecStartPre") {
+                let mut before = self.shell(&before);
+                let ran = before.uid(service_user()).current_dir("/").output().await?;
+                ensure!(ran.status.success(), "{name}: {ran:?}");
+                command.uid(service_user()).current_dir("/");
+            }
+            self.spawn(name, command)?;
         }
         let api = &self.environment["POSTRIDER__INGEST__LISTEN"];
         let health = &self.environment[HEALTH];
@@ -198,9 +207,9 @@ impl Machine {
         ready.await.with_context(log)
     }
 
-    fn spawn(&mut self, name: &str, line: &str) -> anyhow::Result<()> {
+    fn spawn(&mut self, name: &str, mut command: Command) -> anyhow::Result<()> {
         let log = self.file(&format!("{name}.log"));
-        let child = Child::start(name, &mut self.shell(line), &log)?;
+        let child = Child::start(name, &mut command, &log)?;
         self.processes.push(child);
         Ok(())
     }
@@ -208,7 +217,7 @@ impl Machine {
     async fn start_simulator(&mut self) -> anyhow::Result<()> {
         self.spawn(
             "mailsim",
-            &format!("{HEALTH}=127.0.0.1:0 exec postrider mailsim"),
+            self.shell(&format!("{HEALTH}=127.0.0.1:0 exec postrider mailsim")),
         )?;
         let dns = &self.environment["POSTRIDER__MAILSIM__DNS_LISTEN"];
         eventually("the simulator listens", PATIENCE, async || {
@@ -224,6 +233,14 @@ impl Machine {
 }
 
 const HEALTH: &str = "POSTRIDER__HEALTH__LISTEN";
+
+/// The user of the services: the one who runs the test, but not root.
+fn service_user() -> u32 {
+    match rustix::process::geteuid().as_raw() {
+        0 => 65534,
+        own => own,
+    }
+}
 
 fn without_sudo(command: &str) -> String {
     command
@@ -271,7 +288,9 @@ async fn five_steps_lead_to_a_signed_message_and_a_clean_doctor() -> anyhow::Res
         );
     }
     ensure!(
-        doctor.contains("nats sync") && doctor.contains("append-only"),
+        doctor.contains("nats sync")
+            && doctor.contains("PostgreSQL 1")
+            && doctor.contains("append-only"),
         "{doctor}"
     );
     ensure!(
@@ -295,6 +314,11 @@ async fn five_steps_lead_to_a_signed_message_and_a_clean_doctor() -> anyhow::Res
     let admin = "POSTRIDER_API_KEY=$(cat /etc/postrider/admin-key) postrider tenant add acme";
     machine.run(admin).await?;
     bounces_come_back(&machine).await?;
+    eventually("the log has the mail", PATIENCE, async || {
+        let found = machine.attempt("postrider log").await?;
+        Ok(found.out.contains("latebounce@").then_some(()))
+    })
+    .await?;
     for process in machine.processes.drain(..).rev() {
         process.stop(PATIENCE).await?;
     }

@@ -50,6 +50,7 @@ async fn the_demo_survives_a_killed_worker() -> anyhow::Result<()> {
         ended.status.success() && out.contains("All records match"),
         "{out}{err}"
     );
+    ensure!(out.contains("These statistics match"), "{out}{err}");
     ensure!(err.contains("killed with SIGKILL"), "{err}");
     ensure!(running_in(dir.path())? == 0, "something still runs");
     Ok(())

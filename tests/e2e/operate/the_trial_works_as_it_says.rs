@@ -53,8 +53,10 @@ async fn follow(dir: &Path, printed: &str) -> anyhow::Result<()> {
         &format!("postrider() {{ '{PROGRAM}' \"$@\"; }}"),
         &exports.join("\n"),
         send,
-        send,
         &send.replace("gmail.example", "gmail.com"),
+        &format!("id=$({send} | grep -Eom1 '[0-9a-f-]{{36}}')"),
+        "for _ in $(seq 600); do postrider content $id >content && break; sleep 0.2; done",
+        "grep -x 'subject: Hello' content",
         "export POSTRIDER_API_KEY=$(cat postrider-data/admin-key)",
         "postrider tenant add acme",
     ];

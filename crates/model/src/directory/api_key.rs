@@ -32,7 +32,7 @@ pub struct ApiKey {
 }
 
 impl ApiKey {
-    /// A key in the configuration. It has all scopes except `webhooks` for its tenant, everywhere, without an expiry.
+    /// A key in the configuration. It has all scopes except `webhooks` and `content` for its tenant, everywhere, without an expiry.
     pub fn configured(tenant: Tenant, digest: [u8; 32]) -> Self {
         let [a, b, c, d, ..] = digest;
         Self {
@@ -156,16 +156,19 @@ pub enum Scope {
     Keys,
     /// Manage the tenant's webhooks, and choose whether its events have subjects.
     Webhooks,
+    /// Read the content of messages, and choose whether it is kept.
+    Content,
 }
 
 impl Scope {
     /// All of them.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Send,
         Self::Read,
         Self::Domains,
         Self::Keys,
         Self::Webhooks,
+        Self::Content,
     ];
 
     /// Its name, as people write it.
@@ -176,6 +179,7 @@ impl Scope {
             Self::Domains => "domains",
             Self::Keys => "keys",
             Self::Webhooks => "webhooks",
+            Self::Content => "content",
         }
     }
 }
@@ -188,7 +192,7 @@ impl fmt::Display for Scope {
 
 /// Not the name of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a scope; the scopes are send, read, domains, keys and webhooks")]
+#[error("{0:?} is not a scope; the scopes are send, read, domains, keys, webhooks and content")]
 pub struct ScopeError(String);
 
 impl FromStr for Scope {

@@ -13,6 +13,8 @@ pub struct TenantRecord {
     pub added_at: Timestamp,
     /// How much it may send.
     pub quotas: Quotas,
+    /// Whether the message log keeps the content of its messages.
+    pub keep_content: bool,
     /// Whether bounce mail is turned off for this tenant.
     pub without_bounce_mail: bool,
     /// Whether its events leave out the subjects of messages.

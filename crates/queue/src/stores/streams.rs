@@ -10,7 +10,7 @@ use async_nats::jetstream::{self, ErrorCode, kv, object_store};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{failures, large_bodies, reports, webhooks};
+use super::{contents, failures, large_bodies, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
 use crate::{Lane, LaneMap, Settings, SetupError, Stage};
 
@@ -71,6 +71,7 @@ pub(crate) async fn set_up(
         ensure_stream(jetstream, config).await?;
     }
     ensure_stream(jetstream, failures::stream(settings)).await?;
+    ensure_stream(jetstream, contents::stream(settings)).await?;
     ensure_stream(jetstream, webhooks::stream(settings)).await?;
     let max_age = max_age_for(jetstream, WAITING_BODIES, settings).await?;
     ensure_stream(jetstream, waiting_bodies(max_age, settings)).await?;
@@ -281,6 +282,7 @@ pub(crate) async fn missing(
         reports::REPORTS.to_owned(),
         reports::UNREAD.to_owned(),
         failures::FAILURES.to_owned(),
+        contents::CONTENT.to_owned(),
         WAITING_BODIES.to_owned(),
         large_bodies::LARGE_BODIES.to_owned(),
         format!("KV_{CANCELLED}"),

@@ -73,6 +73,7 @@ impl Keys {
             let mut key = ApiKey::configured(tenant.clone(), *digest);
             // A newcomer has one key, and tries everything with it.
             key.scopes.extend(is_trial.then_some(Scope::Webhooks));
+            key.scopes.extend(is_trial.then_some(Scope::Content));
             Arc::new(key)
         });
         let configured: Arc<[_]> = configured.collect();

@@ -45,6 +45,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Webhooks/Replay"
         | "Webhooks/ListAttempts"
         | "Admin/SetSubjects" => &[Scope::Webhooks],
+        "Contents/GetContent" | "Contents/SetKeepContent" => &[Scope::Content],
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],

@@ -21,6 +21,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/messages/retry",              "Operations/Retry",           "retry_messages"),
     ("GET /v1/messages/{id}",                "Messages/Get",               "get_message"),
     ("POST /v1/messages/{id}/cancel",        "Messages/Cancel",            "cancel_message"),
+    ("GET /v1/messages/{id}/content",        "Contents/GetContent",        "get_message_content"),
     ("GET /v1/messages/{id}/explain",        "Operations/Explain",         "explain_message"),
     ("GET /v1/events",                       "Messages/Watch",             "watch_events"),
 
@@ -63,6 +64,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/tenants",                     "Admin/AddTenant",            "add_tenant"),
     ("DELETE /v1/tenants/{name}",            "Admin/RemoveTenant",         "remove_tenant"),
     ("PUT /v1/tenants/{tenant}/quotas",      "Admin/SetQuotas",            "set_quotas"),
+    ("PUT /v1/tenants/{tenant}/content",     "Contents/SetKeepContent",    "set_keep_content"),
     ("PUT /v1/tenants/{tenant}/bounce-mail", "Admin/SetBounceMail",        "set_bounce_mail"),
     ("PUT /v1/tenants/{tenant}/subjects",    "Admin/SetSubjects",          "set_subjects"),
 

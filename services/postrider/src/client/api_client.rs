@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_client::AdminClient;
+use api::v1::contents_client::ContentsClient;
 use api::v1::limits_client::LimitsClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
@@ -83,6 +84,12 @@ impl ApiClient {
     /// `postrider.v1.Admin`.
     pub fn admin(&self) -> AdminClient<InterceptedService<Channel, WithKey>> {
         AdminClient::with_interceptor(self.channel.clone(), self.key.clone())
+            .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.Contents`.
+    pub fn contents(&self) -> ContentsClient<InterceptedService<Channel, WithKey>> {
+        ContentsClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
     }
 

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use api::json::to_json;
 use api::v1::{
-    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetQuotasRequest,
-    SetSubjectsRequest, Tenant,
+    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetKeepContentRequest,
+    SetQuotasRequest, SetSubjectsRequest, Tenant,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use model::ByteSize;
@@ -33,6 +33,8 @@ enum TenantCommand {
     Quota(QuotaArgs),
     /// Switch bounce mail on or off. It tells the sender when a message that was submitted by SMTP has failed.
     BounceMail(SwitchArgs),
+    /// Choose whether the message log keeps the content of new messages.
+    Content(SwitchArgs),
     /// Choose whether events have the subjects of messages.
     Subjects(SwitchArgs),
     /// Remove a tenant. Cancels its waiting mail, and erases its suppression list.
@@ -146,6 +148,7 @@ impl QuotaArgs {
 pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
     let common = match &args.command {
         TenantCommand::Add(args) | TenantCommand::Quota(args) => &args.common,
+        TenantCommand::Content(args) => &args.common,
         TenantCommand::List(common) => common,
         TenantCommand::BounceMail(args) | TenantCommand::Subjects(args) => &args.common,
         TenantCommand::Remove(args) => &args.common,
@@ -154,6 +157,7 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
     let changed = match &args.command {
         TenantCommand::Add(args) => add(&client, args).await,
         TenantCommand::List(_) => client.tenants().await,
+        TenantCommand::Content(args) => set_keep_content(&client, args).await,
         TenantCommand::Quota(args) => set_quotas(&client, args).await,
         TenantCommand::BounceMail(args) => set_bounce_mail(&client, args).await,
         TenantCommand::Subjects(args) => set_subjects(&client, args).await,
@@ -194,6 +198,15 @@ async fn set_quotas(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>,
         revision: known.revision,
     };
     let changed = client.admin().set_quotas(request).await?;
+    Ok(vec![changed.into_inner()])
+}
+
+async fn set_keep_content(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
+    let request = SetKeepContentRequest {
+        tenant: args.name.clone(),
+        keep_content: args.switch == Switch::On,
+    };
+    let changed = client.contents().set_keep_content(request).await?;
     Ok(vec![changed.into_inner()])
 }
 
@@ -263,6 +276,9 @@ fn table(tenants: &[Tenant]) -> Table {
                 "on"
             }),
         ]);
+        if tenant.keep_content {
+            table.note(Text("CONTENT"), "kept");
+        }
         if tenant.without_subjects {
             table.note(Text("SUBJECTS"), "left out of events");
         }

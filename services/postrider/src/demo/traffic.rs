@@ -9,6 +9,8 @@ use tokio::sync::mpsc::Sender;
 use super::world::{PROVIDERS, recipient};
 use crate::client::ApiClient;
 
+/// The campaign of all messages.
+pub(super) const CAMPAIGN: &str = "demo";
 /// The number of concurrent calls.
 const IN_FLIGHT: usize = 64;
 /// Of this many messages, those to the provider that limits the rate are submitted first. Spread among the others,
@@ -122,7 +124,7 @@ fn message(class: Class, recipient: String, parts: MessageParts) -> SubmitReques
         class: class.into(),
         recipients: vec![recipient],
         content: Some(Content::Parts(parts)),
-        campaign: "demo".into(),
+        campaign: CAMPAIGN.into(),
         ..SubmitRequest::default()
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn check(config: &Config) -> Vec<Finding> {
             ingest(&queue),
             patiently(async || workers(&queue).await),
             patiently(async || feedback(config, &queue).await),
-            events(&queue),
+            events(config, &queue),
         );
         queue.close().await;
         let findings = [ingest, workers, feedback].into_iter().flatten();
@@ -99,8 +99,8 @@ async fn feedback(config: &Config, queue: &Queue) -> Result<Finding, QueueError>
     })
 }
 
-/// Finds nothing while no webhook is switched on, because the service is not needed then.
-async fn events(queue: &Queue) -> Option<Finding> {
+/// Finds nothing without a message log and a webhook that is switched on, because the service is not needed then.
+async fn events(config: &Config, queue: &Queue) -> Option<Finding> {
     let (directory, follow) = queue.webhooks(api::read_webhook);
     tokio::select! {
         () = directory.loaded() => {}
@@ -111,15 +111,20 @@ async fn events(queue: &Queue) -> Option<Finding> {
         .list(&api::webhook_prefix(None))
         .into_iter()
         .any(|(_, record)| record.value.is_ok_and(|webhook| webhook.is_enabled()));
-    if !is_needed {
-        return None;
-    }
+    let (grade, problem) = match (is_needed, &config.message_log) {
+        (true, _) => (Grade::Bad, "not running, so no webhook is sent"),
+        (false, Some(_)) => (
+            Grade::Doubtful,
+            "not running, so the message log is not written",
+        ),
+        (false, None) => return None,
+    };
     Some(match queue.has_webhook_sender().await.ok()? {
         true => Finding::fine("events", "running"),
         false => Finding::new(
             "events",
-            Grade::Bad,
-            "not running, so no webhook is sent",
+            grade,
+            problem,
             "Start `postrider events-service`.",
         ),
     })

@@ -10,13 +10,15 @@ use anyhow::{Context as _, ensure};
 use rustix::fs::Mode;
 use rustix::process::{geteuid, umask};
 
+use super::database::Database;
 use super::files::File;
 use super::{InitArgs, Ports, Refusal};
 use crate::local::programs::{self, Search};
 use crate::local::{disk, redis};
 
+const POSTGRES_DIR: &str = "postgres";
+
 /// This machine. All paths are absolute, and need no quoting in a unit, a URL or a configuration file.
-#[derive(Debug)]
 pub(super) struct Machine {
     pub(super) config_dir: PathBuf,
     pub(super) unit_dir: PathBuf,
@@ -24,6 +26,7 @@ pub(super) struct Machine {
     pub(super) postrider: PathBuf,
     pub(super) nats_server: PathBuf,
     pub(super) redis_server: PathBuf,
+    pub(super) database: Database,
     /// The user of the services, by name and by id.
     pub(super) user: String,
     pub(super) uid: u32,
@@ -40,15 +43,23 @@ impl Machine {
         let nats_server = programs::nats_server(Search::Installed).map_err(not_found)?;
         let redis_server = programs::redis_server(Search::Installed).map_err(not_found)?;
         let is_local = UdpSocket::bind((public, 0)).is_ok();
+        let data_dir = plain_path("--data-dir", &directories.data_dir)?;
+        let uid = uid_of(&args.user)?;
+        let database = Database::choose(args, &data_dir.join(POSTGRES_DIR), uid)?;
+        if let Database::Own { programs, .. } = &database {
+            plain_path("postgres", programs)?;
+        }
+        database.url()?;
         let machine = Self {
             config_dir: plain_path("--config-dir", &directories.config_dir)?,
             unit_dir: plain_path("--unit-dir", &directories.unit_dir)?,
-            data_dir: plain_path("--data-dir", &directories.data_dir)?,
+            data_dir,
+            database,
             postrider: plain_path("postrider", &postrider)?,
             nats_server: plain_path("nats-server", &nats_server)?,
             redis_server: plain_path("redis-server", &redis_server)?,
             user: args.user.clone(),
-            uid: uid_of(&args.user)?,
+            uid,
             source_address: is_local.then_some(public).or_else(outgoing_address),
         };
         redis::url(&machine.redis_dir())
@@ -78,11 +89,16 @@ impl Machine {
         self.data_dir.join("redis")
     }
 
+    /// The directory of the installation's own PostgreSQL, if it has one.
+    pub(super) fn postgres_dir(&self) -> Option<PathBuf> {
+        matches!(self.database, Database::Own { .. }).then(|| self.data_dir.join(POSTGRES_DIR))
+    }
+
     pub(super) fn config_file(&self, name: &str) -> PathBuf {
         self.config_dir.join(name)
     }
 
-    /// Creates the missing directories. The user of the services owns only those of the two servers, so it cannot
+    /// Creates the missing directories. The user of the services owns only those of the servers, so it cannot
     /// replace a file that root reads or writes.
     pub(super) fn create_directories(&self) -> anyhow::Result<()> {
         // The services must be able to enter every new directory, and nobody else may write to it.
@@ -96,7 +112,8 @@ impl Machine {
                 .with_context(|| format!("create {} (this needs sudo)", dir.display()))?;
             refuse_shared(flag, dir)?;
         }
-        for dir in [self.nats_dir(), self.redis_dir()] {
+        let servers = [self.nats_dir(), self.redis_dir()];
+        for dir in servers.into_iter().chain(self.postgres_dir()) {
             disk::private(&dir)?;
             chown(&dir, Some(self.uid), None).with_context(|| {
                 format!("give {} to {} (this needs sudo)", dir.display(), self.user)
@@ -107,7 +124,7 @@ impl Machine {
 
     /// Problems that will keep the services from starting, or mail from arriving.
     pub(super) fn warnings(&self, public: Ipv4Addr, ports: &Ports, files: &[File]) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(self.database.warning());
         if !is_public(public) {
             warnings.push(format!(
                 "{public} is not a public address, and receivers on the internet will see another one; \

@@ -161,6 +161,7 @@ fn configuration(
         event_bytes = limits.event_bytes,
         redis_url = redis::url(&machine.redis_dir())?,
         redis_password = secrets.redis_password.text,
+        database_url = toml::Value::from(machine.database.url()?),
         secret_file = secrets.secret.path.display(),
         admin_key_sha256 = key_sha256(&secrets.admin_key.text),
         api_key_sha256 = key_sha256(&secrets.api_key.text),

@@ -1,15 +1,20 @@
-//! The systemd units: NATS, Redis, and one process that runs all services of Postrider.
+//! The systemd units: NATS, Redis, PostgreSQL, and one process that runs all services of Postrider.
 
+use super::database::Database;
 use super::machine::Machine;
 use super::plan::{CONFIG, NATS_CONFIG, REDIS_CONFIG};
+use crate::local::postgres::{CREATION, SETTINGS};
 
-/// Every unit, as its file name and its text. Only `postrider.service` is enabled: it starts the other two.
-pub(super) fn all(machine: &Machine) -> [(&'static str, String); 3] {
-    [
+/// Every unit, as its file name and its text. Only `postrider.service` is enabled: it starts the others.
+pub(super) fn all(machine: &Machine) -> Vec<(&'static str, String)> {
+    let mut units = vec![
         ("postrider-nats.service", nats(machine)),
         ("postrider-redis.service", redis(machine)),
-        ("postrider.service", postrider(machine)),
-    ]
+    ];
+    units.extend(postgres(machine).map(|text| ("postrider-postgres.service", text)));
+    let servers: Vec<&str> = units.iter().map(|(name, _)| *name).collect();
+    units.push(("postrider.service", postrider(machine, &servers.join(" "))));
+    units
 }
 
 fn nats(machine: &Machine) -> String {
@@ -48,13 +53,41 @@ ReadWritePaths={dir}
     )
 }
 
-fn postrider(machine: &Machine) -> String {
+fn postgres(machine: &Machine) -> Option<String> {
+    let Database::Own { programs, data } = &machine.database else {
+        return None;
+    };
+    Some(format!(
+        "[Unit]
+Description=PostgreSQL for Postrider: the message log
+RequiresMountsFor={dir}
+
+[Service]
+# Creates the database at the first start. An interrupted start leaves no half of one.
+ExecStartPre=/bin/sh -c 'test -d {data} || (rm -rf {data}.new && {programs}/initdb {creation} {data}.new && mv {data}.new {data})'
+ExecStart={programs}/postgres -D {data} -k {data} -c {settings}
+ReadWritePaths={dir}
+# SIGINT is the signal for a clean shutdown. The server ends its other processes itself.
+KillSignal=SIGINT
+KillMode=mixed
+TimeoutStopSec=5min
+{common}",
+        dir = machine.postgres_dir()?.display(),
+        data = data.display(),
+        programs = programs.display(),
+        creation = CREATION.join(" "),
+        settings = SETTINGS.join(" -c "),
+        common = common(machine),
+    ))
+}
+
+fn postrider(machine: &Machine, servers: &str) -> String {
     format!(
         "[Unit]
 Description=Postrider: ingest, delivery, feedback and events
 # The servers start before Postrider, and stop after it. Postrider keeps running while one of them restarts.
-Wants=network-online.target postrider-nats.service postrider-redis.service
-After=network-online.target postrider-nats.service postrider-redis.service
+Wants=network-online.target {servers}
+After=network-online.target {servers}
 
 [Service]
 ExecStart={program} all --config {config}
@@ -73,7 +106,7 @@ WantedBy=multi-user.target
     )
 }
 
-/// The settings that all three services share.
+/// The settings that all services share.
 fn common(machine: &Machine) -> String {
     format!(
         "Type=exec

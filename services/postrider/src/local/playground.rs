@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use api::v1::SetKeepContentRequest;
 use ingest::Publishing;
 
 use super::Embedded;
@@ -21,6 +22,7 @@ const API_PORT: u16 = 50051;
 /// A trial that waits for its API to start.
 pub(crate) struct Playground {
     api_key: Option<String>,
+    has_log: bool,
     access: String,
     dir: PathBuf,
     zone_file: PathBuf,
@@ -59,6 +61,7 @@ impl Playground {
         let zone_file = config.mailsim.zone_file.get_or_insert(zone_file);
         Self {
             api_key: embedded.api_key().map(str::to_owned),
+            has_log: config.message_log.is_some(),
             access: embedded.access().to_owned(),
             dir: embedded.dir().to_owned(),
             zone_file: zone_file.clone(),
@@ -74,6 +77,9 @@ impl Playground {
                 "sample domain not added, its mail is not signed"
             );
         }
+        if let Err(error) = self.keep_content(api).await {
+            tracing::warn!(error = format!("{error:#}"), "content is not kept");
+        }
         print_stderr(self.welcome(api, health));
     }
 
@@ -84,6 +90,22 @@ impl Playground {
         let server = format!("http://{api}");
         let client = ApiClient::new(&ServerArgs::new(server, api_key))?;
         add_domain(&client, SAMPLE_DOMAIN, &self.zone_file).await
+    }
+
+    /// Keeps the content of the generated tenant, unless somebody has changed its settings.
+    async fn keep_content(&self, api: SocketAddr) -> anyhow::Result<()> {
+        let Some(api_key) = self.api_key.clone().filter(|_| self.has_log) else {
+            return Ok(());
+        };
+        let client = ApiClient::new(&ServerArgs::new(format!("http://{api}"), api_key))?;
+        if client.tenants().await?.iter().all(|own| own.revision == 0) {
+            let request = SetKeepContentRequest {
+                tenant: String::new(),
+                keep_content: true,
+            };
+            client.contents().set_keep_content(request).await?;
+        }
+        Ok(())
     }
 
     /// The addresses and keys of the trial, and the first commands.

@@ -26,7 +26,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The log file, relative to the server's directory.
 pub(super) const LOG: &str = "postgres.log";
 /// The data directory, relative to the server's directory. It also holds the socket.
-const DATA: &str = "data";
+pub(crate) const DATA: &str = "data";
 const SOCKET: &str = ".s.PGSQL.5432";
 const PID_FILE: &str = "postmaster.pid";
 /// The characters that are escaped in a URL.
@@ -149,11 +149,6 @@ pub(crate) fn url(dir: &Path) -> anyhow::Result<String> {
 /// The major version that created the data in `data`; `None` if there is no data. No other version can read it.
 pub(crate) fn version_of(data: &Path) -> Option<u32> {
     secrets::read(&data.join("PG_VERSION"))?.parse().ok()
-}
-
-/// Whether a server has ever been started in `dir`.
-pub(super) fn has_data(dir: &Path) -> bool {
-    dir.join(DATA).exists()
 }
 
 /// A server's directory, the programs that can read its data, and the account that runs them.

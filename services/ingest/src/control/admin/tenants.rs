@@ -53,7 +53,7 @@ impl Tenants {
         check_revision(name, read, revision.unwrap_or_default())?;
         let set = self.store(name, change, revision).await?;
         let (quotas, without_bounce_mail) = (set.quotas, set.without_bounce_mail);
-        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, "settings of a tenant changed");
+        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, set.keep_content, "settings of a tenant changed");
         self.show(name)
     }
 
@@ -158,6 +158,7 @@ impl Tenants {
                 name: name.clone(),
                 added_at: self.clock.now(),
                 quotas: Quotas::default(),
+                keep_content: false,
                 without_bounce_mail: false,
                 without_subjects: false,
             },
@@ -230,6 +231,7 @@ fn describe(tenant: &mut v1::Tenant, record: &Record<DirectoryRecord>) {
     if let Ok(DirectoryRecord::Tenant(known)) = record.value.as_deref() {
         tenant.added_at = Some(api::timestamp_to_wire(known.added_at));
         tenant.quotas = Some(api::quotas_to_wire(&known.quotas));
+        tenant.keep_content = known.keep_content;
         tenant.without_bounce_mail = known.without_bounce_mail;
         tenant.without_subjects = known.without_subjects;
     }

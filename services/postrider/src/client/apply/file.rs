@@ -42,6 +42,8 @@ struct RawTenant {
     keys: Vec<RawKey>,
     /// All quotas. If missing, they stay unchanged.
     quotas: Option<RawQuotas>,
+    /// Whether the content of messages is kept. If missing, the setting stays unchanged.
+    keep_content: Option<bool>,
     /// Whether senders get bounce mail. If missing, the setting stays unchanged.
     bounce_mail: Option<bool>,
     /// Tables with a name and the settings of a webhook.
@@ -89,6 +91,7 @@ pub(super) struct Wanted {
     pub(super) domains: BTreeMap<Domain, WantedDomain>,
     pub(super) keys: BTreeMap<KeyName, CreateKeyRequest>,
     pub(super) quotas: Option<Quotas>,
+    pub(super) keep_content: Option<bool>,
     pub(super) bounce_mail: Option<bool>,
     pub(super) webhooks: WantedWebhooks,
     pub(super) subjects: Option<bool>,
@@ -111,6 +114,7 @@ pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<Installation
             domains: domains(&tenant.domains, directory, &at)?,
             keys: keys(&name, &tenant.keys, &at)?,
             quotas: tenant.quotas.map(|raw| quotas(&raw, &at)).transpose()?,
+            keep_content: tenant.keep_content,
             bounce_mail: tenant.bounce_mail,
             webhooks: webhook::read(tenant.webhooks, directory, &at)?,
             subjects: tenant.subjects,

@@ -3,7 +3,8 @@
 use api::v1::{
     AddDomainRequest, AddTenantRequest, ApiKey, ChangeKeyRequest, CreateKeyRequest, Quotas,
     RemoveDomainRequest, RemoveTenantRequest, RevokeKeyRequest, RotateDkimRequest, SendingDomain,
-    SetBounceMailRequest, SetQuotasRequest, SetReturnPathRequest, Tenant, Webhook,
+    SetBounceMailRequest, SetKeepContentRequest, SetQuotasRequest, SetReturnPathRequest, Tenant,
+    Webhook,
 };
 use model::Timestamp;
 use serde_json::{Value, json};
@@ -31,6 +32,7 @@ pub(super) enum Step {
     AddTenant(AddTenantRequest),
     SetQuotas(SetQuotasRequest),
     SetBounceMail(SetBounceMailRequest),
+    SetKeepContent(SetKeepContentRequest),
     AddDomain(AddDomainRequest),
     SetReturnPath(SetReturnPathRequest),
     RotateDkim(RotateDkimRequest),
@@ -57,6 +59,13 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
                 without_bounce_mail: wanted.bounce_mail == Some(false),
             })),
             (Some(own), quotas) => changes.extend(set(own, quotas, wanted.bounce_mail)),
+        }
+        let keep_content = !own.is_some_and(|own| own.keep_content);
+        if wanted.keep_content == Some(keep_content) {
+            changes.push(Step::SetKeepContent(SetKeepContentRequest {
+                tenant: tenant.to_string(),
+                keep_content,
+            }));
         }
         for (name, domain) in &wanted.domains {
             let mut domains = known.domains.iter();
@@ -188,6 +197,7 @@ impl Step {
             Self::AddTenant(_)
             | Self::SetQuotas(_)
             | Self::SetBounceMail(_)
+            | Self::SetKeepContent(_)
             | Self::AddDomain(_)
             | Self::SetReturnPath(_)
             | Self::RotateDkim(_)
@@ -235,6 +245,10 @@ impl Step {
                 };
                 format!("~ bounce mail of tenant {}: {switch}", tenant.tenant)
             }
+            Self::SetKeepContent(set) => {
+                let state = if set.keep_content { "on" } else { "off" };
+                format!("~ kept content of tenant {}: {state}", set.tenant)
+            }
             Self::Webhook(step) => step.text(),
             Self::AddDomain(domain) => {
                 format!("+ domain {} of tenant {}", domain.name, domain.tenant)
@@ -272,6 +286,9 @@ impl Step {
             Self::Limits(step) => step.json(),
             Self::Sources(step) => step.json(),
             Self::Webhook(step) => step.json(),
+            Self::SetKeepContent(set) => {
+                json!({ "change": "change", "tenant": set.tenant, "keep_content": set.keep_content })
+            }
             Self::AddTenant(tenant) => json!({ "change": "add", "tenant": tenant.name }),
             Self::SetQuotas(SetQuotasRequest { tenant, quotas, .. }) => {
                 let quotas = shown(&quotas.unwrap_or_default());
@@ -330,6 +347,9 @@ impl Step {
                 }));
             }
             Self::Webhook(step) => return step.make(client).await,
+            Self::SetKeepContent(request) => {
+                client.contents().set_keep_content(request).await?;
+            }
             Self::ChangeKey(request) => admin.change_key(request).await.map(drop)?,
             Self::RevokeKey(request) => admin.revoke_key(request).await.map(drop)?,
             Self::RemoveDomain(request) => admin.remove_domain(request).await.map(drop)?,

@@ -1,0 +1,103 @@
+//! Moves the content of messages from the stream CONTENT into the message log, and deletes it when it has expired.
+//!
+//! A batch leaves the stream only after the database has it. Storing it again changes nothing.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::internal::{ContentBatch, ContentRecord};
+use futures_util::TryStreamExt as _;
+use message_log::{Content, MessageLog};
+use model::{Clock, RecipientKey, Tenant};
+use prost::Message as _;
+use queue::{Contents, PulledContent, QueueError};
+use runtime::Tasks;
+
+use crate::Deps;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Starts the tasks, if there is a message log.
+pub(crate) async fn start(deps: &Deps, tasks: &Tasks) -> Result<(), QueueError> {
+    let Some(log) = deps.log.clone() else {
+        return Ok(());
+    };
+    let until = || tasks.shutdown().token();
+    let expiring = expire(log.clone(), Arc::clone(&deps.clock));
+    tasks.spawn("expire content", until().run_until_cancelled_owned(expiring));
+    let stream = deps.queue.open_contents().await?;
+    let writing = ContentWriter { stream, log }.run();
+    tasks.spawn("write content", until().run_until_cancelled_owned(writing));
+    Ok(())
+}
+
+async fn expire(log: MessageLog, clock: Arc<dyn Clock>) {
+    loop {
+        // The writer of events reports a database that is away.
+        if let Err(error) = log.expire_content(clock.now()).await {
+            tracing::debug!(%error, "old content not deleted yet");
+        }
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+    }
+}
+
+struct ContentWriter {
+    stream: Contents,
+    log: MessageLog,
+}
+
+impl ContentWriter {
+    async fn run(self) {
+        loop {
+            if let Err(error) = self.follow().await {
+                tracing::debug!(%error, "content not pulled, trying again");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn follow(&self) -> Result<(), QueueError> {
+        let mut batches = pin!(self.stream.pull().await?);
+        while let Some(batch) = batches.try_next().await? {
+            match decode(&batch) {
+                Some((tenant, messages)) => self.store(&tenant, &messages).await,
+                None => tracing::warn!("batch of content is unreadable, skipping it"),
+            }
+            batch.settle().await?;
+        }
+        Ok(())
+    }
+
+    /// Tries until the database has `messages`.
+    async fn store(&self, tenant: &Tenant, messages: &[Content]) {
+        let mut has_warned = false;
+        while let Err(error) = self.log.keep_content(tenant, messages).await {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(%error, "content not stored yet, trying again");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+fn decode(batch: &PulledContent) -> Option<(Tenant, Vec<Content>)> {
+    let (tenant, bytes) = batch.read()?;
+    let records = ContentBatch::decode(bytes).ok()?.records.into_iter();
+    Some((tenant, records.map(content).collect::<Option<_>>()?))
+}
+
+fn content(record: ContentRecord) -> Option<Content> {
+    let accepted_at = api::timestamp_from_wire(&record.accepted_at?)?;
+    let send_at = record.send_at.as_ref().and_then(api::timestamp_from_wire);
+    let key = |number: &u64| RecipientKey::from_bytes(number.to_be_bytes());
+    Some(Content {
+        message: record.message_id.parse().ok()?,
+        accepted_at,
+        kept_from: send_at.unwrap_or(accepted_at).max(accepted_at),
+        size: record.size_bytes,
+        recipients: record.recipient_keys.iter().map(key).collect(),
+        raw: record.raw.into(),
+    })
+}
