@@ -178,7 +178,7 @@ pub fn event_from_wire(wire: v1::Event) -> Result<Event, DecodeError> {
     })
 }
 
-fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
+pub(crate) fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
     v1::MessageSummary {
         subject: message.subject.clone(),
         from: message.from.clone(),
@@ -188,7 +188,7 @@ fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
     }
 }
 
-fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
+pub(crate) fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
     MessageSummary {
         subject: message.subject,
         from: message.from,

@@ -16,6 +16,7 @@ mod failure;
 mod job;
 pub mod json;
 mod limits;
+mod logged;
 mod order;
 mod sending_domain;
 mod sources;
@@ -34,6 +35,7 @@ pub use event::{
 pub use failure::{decode_failure, encode_failure};
 pub use job::{DecodeError, JOB_VERSION, decode_job, encode_job};
 pub use limits::{encode_limits, limits_from_wire, limits_to_wire};
+pub use logged::{logged_event, take_details};
 pub use order::{encode_order, read_order, selection_to_wire};
 pub use sending_domain::{
     algorithm_from_wire, algorithm_to_wire, encode_domain, encode_domain_event, state_to_wire,

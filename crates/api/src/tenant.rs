@@ -20,6 +20,7 @@ pub fn encode_tenant(tenant: &TenantRecord) -> Vec<u8> {
         quotas: Some(quotas_to_wire(&tenant.quotas)),
         without_bounce_mail: tenant.without_bounce_mail,
         without_subjects: tenant.without_subjects,
+        counted_tags: tenant.counted_tags.clone(),
     };
     wire.encode_to_vec()
 }
@@ -35,6 +36,7 @@ pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
         quotas: quotas_from_wire(wire.quotas.unwrap_or_default()),
         without_bounce_mail: wire.without_bounce_mail,
         without_subjects: wire.without_subjects,
+        counted_tags: wire.counted_tags,
     })
 }
 
@@ -190,6 +192,7 @@ mod tests {
             },
             without_bounce_mail: true,
             without_subjects: true,
+            counted_tags: vec!["plan".into()],
         };
         assert_eq!(decode_tenant(&encode_tenant(&tenant)).unwrap(), tenant);
     }

@@ -1,5 +1,6 @@
 //! Events: records of what happened to a job.
 
+pub(crate) mod details;
 pub(crate) mod failure;
 pub(crate) mod reply;
 pub(crate) mod verdict;

@@ -44,6 +44,7 @@ pub use directory::{
     DirectoryRecord, api_key_key, api_key_prefix, covering_domain, domain_key, domain_prefix,
     removal_key, removal_prefix, tenant_key, tenant_prefix,
 };
+pub use event::details::JobDetails;
 pub use event::failure::Failure;
 pub use event::reply::{EnhancedCode, Reply};
 pub use event::verdict::{BounceClass, Permanence, Verdict};

@@ -17,6 +17,8 @@ pub struct TenantRecord {
     pub without_bounce_mail: bool,
     /// Whether its events leave out the subjects of messages.
     pub without_subjects: bool,
+    /// The names of the tags that its statistics are counted by.
+    pub counted_tags: Vec<String>,
 }
 
 /// The quotas of a tenant. If a quota is not set, only the limits of the installation apply.
