@@ -177,7 +177,8 @@ pub enum Since {
 pub struct RecordedBatch {
     /// Its position, for [`Since::Cursor`].
     pub cursor: Cursor,
-    stored_at: Timestamp,
+    /// When JetStream stored it.
+    pub stored_at: Timestamp,
     /// The encoded events.
     pub payload: Bytes,
 }

@@ -3,9 +3,12 @@
 use async_nats::jetstream::consumer;
 use async_nats::jetstream::stream::Info;
 use futures_util::{Stream, TryStreamExt as _};
+use model::Timestamp;
 
 use super::{EventReader, RecordedBatch, Since};
 use crate::QueueError;
+use crate::nats::recreated::creation_time;
+use crate::nats::time::timestamp;
 use crate::stores::cursor::Cursor;
 use crate::stores::streams::EVENTS;
 
@@ -14,6 +17,21 @@ impl EventReader {
     pub async fn retire(&self, name: &str) -> Result<(), QueueError> {
         let removed = self.jetstream.delete_consumer_from_stream(name, EVENTS);
         removed.await.map(drop).map_err(QueueError::from_request)
+    }
+
+    /// The position before the oldest stored batch, and the time from which the stream has every event.
+    pub async fn beginning(&self) -> Result<(Cursor, Timestamp), QueueError> {
+        let events = self.stream_info().await?;
+        let cursor = Cursor {
+            created_at: creation_time(&events),
+            sequence: events.state.first_sequence.saturating_sub(1),
+        };
+        let since = match (cursor.sequence, events.state.messages) {
+            (0, _) => events.created,
+            (_, 0) => events.state.last_timestamp,
+            _ => events.state.first_timestamp,
+        };
+        Ok((cursor, timestamp(since)?))
     }
 
     /// Gives an error in place of a batch if the ones before it were removed before they were read.
