@@ -69,6 +69,8 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
         v1::EventKind::Suppressed => Some(EventKind::Suppressed),
         v1::EventKind::Complained => Some(EventKind::Complained),
         v1::EventKind::Unsubscribed => Some(EventKind::Unsubscribed),
+        v1::EventKind::Opened => Some(EventKind::Opened),
+        v1::EventKind::Clicked => Some(EventKind::Clicked),
     }
 }
 
@@ -85,6 +87,8 @@ pub fn kind_to_wire(kind: EventKind) -> v1::EventKind {
         EventKind::Suppressed => v1::EventKind::Suppressed,
         EventKind::Complained => v1::EventKind::Complained,
         EventKind::Unsubscribed => v1::EventKind::Unsubscribed,
+        EventKind::Opened => v1::EventKind::Opened,
+        EventKind::Clicked => v1::EventKind::Clicked,
     }
 }
 
@@ -133,6 +137,7 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
             .unwrap_or_default(),
         message: event.message.as_deref().map(summary_to_wire),
         webhook: String::new(),
+        engagement: None,
     }
 }
 

@@ -36,13 +36,22 @@ pub enum EventKind {
     Complained,
     /// Its recipient asked for no more mail of this kind.
     Unsubscribed,
+    /// Its tracking pixel was loaded.
+    Opened,
+    /// One of its tracked links was followed.
+    Clicked,
 }
 
 impl EventKind {
     /// Whether this kind ends a queued job. For an event, use [`Event::is_terminal`].
     pub fn is_terminal(self) -> bool {
         match self {
-            Self::Accepted | Self::Deferred | Self::Complained | Self::Unsubscribed => false,
+            Self::Accepted
+            | Self::Deferred
+            | Self::Complained
+            | Self::Unsubscribed
+            | Self::Opened
+            | Self::Clicked => false,
             Self::Delivered
             | Self::Bounced
             | Self::Expired
@@ -61,7 +70,9 @@ impl EventKind {
             | Self::Delivered
             | Self::Cancelled
             | Self::Complained
-            | Self::Unsubscribed => false,
+            | Self::Unsubscribed
+            | Self::Opened
+            | Self::Clicked => false,
         }
     }
 
@@ -78,6 +89,8 @@ impl EventKind {
             Self::Suppressed => "suppressed",
             Self::Complained => "complained",
             Self::Unsubscribed => "unsubscribed",
+            Self::Opened => "opened",
+            Self::Clicked => "clicked",
         }
     }
 }

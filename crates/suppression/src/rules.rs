@@ -57,7 +57,9 @@ pub(crate) fn meaning(event: &RecipientEvent) -> Option<Meaning> {
         | EventKind::Deferred
         | EventKind::Quarantined
         | EventKind::Cancelled
-        | EventKind::Suppressed => None,
+        | EventKind::Suppressed
+        | EventKind::Opened
+        | EventKind::Clicked => None,
     }
 }
 

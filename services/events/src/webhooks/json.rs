@@ -4,7 +4,7 @@
 //! event, which is too slow for every event of a busy installation.
 
 use api::json::short;
-use api::v1::{BounceClass, Class, Event, EventKind, Hop, MessageSummary, Reply};
+use api::v1::{BounceClass, Class, Engagement, Event, EventKind, Hop, MessageSummary, Reply};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -67,7 +67,7 @@ impl<'a> Object<'a> {
 /// Appends `{"type": ..., "timestamp": ..., "data": event}`, the payload that Standard Webhooks recommends.
 pub(super) fn write_envelope(event: &Event, out: &mut Vec<u8>) {
     let kind = short(event.kind().as_str_name(), "EVENT_KIND_");
-    let event_type = match event.job_id.is_empty() {
+    let event_type = match api::kind_from_wire(event.kind).is_none() {
         true => kind.replacen('_', ".", 1),
         false => format!("message.{kind}"),
     };
@@ -85,6 +85,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
         id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list, accepted_at,
         next_attempt_at, reply, bounce_class, detail, hop, domain, is_dead_address, recipient_key, report_id, sender,
         traceparent, at_submission, from_domain, message, webhook,
+        engagement,
     } = event;
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
@@ -98,6 +99,18 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     object.object("message", message.as_ref(), write_message);
     object.object("reply", reply.as_ref(), write_reply);
     object.object("hop", hop.as_ref(), write_hop);
+    object.object("engagement", engagement.as_ref(), write_engagement);
+}
+
+fn write_engagement(engagement: &Engagement, object: &mut Object<'_>) {
+    let Engagement {
+        url,
+        machine,
+        is_first,
+        is_anonymous,
+        user_agent,
+    } = engagement;
+    fields!(object: url, machine, is_first, is_anonymous, user_agent);
 }
 
 fn write_message(message: &MessageSummary, object: &mut Object<'_>) {
@@ -160,6 +173,7 @@ mod tests {
             }),
             reply: Some(Reply::default()),
             hop: Some(Hop::default()),
+            engagement: Some(Engagement::default()),
             ..Event::default()
         };
         let verified = Event {

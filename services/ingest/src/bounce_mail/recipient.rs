@@ -85,7 +85,9 @@ impl<'a> FailedRecipient<'a> {
             | EventKind::Delivered
             | EventKind::Cancelled
             | EventKind::Complained
-            | EventKind::Unsubscribed => Diagnosis {
+            | EventKind::Unsubscribed
+            | EventKind::Opened
+            | EventKind::Clicked => Diagnosis {
                 reason: self.reason,
                 suppresses: self.event.is_dead_address,
             }

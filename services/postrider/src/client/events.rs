@@ -18,7 +18,7 @@ use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
 pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
-    complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled";
+    complained, unsubscribed, opened, clicked, domain_verified, domain_degraded or webhook_disabled";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub struct EventsArgs {
     id: Option<String>,
 
     /// Only events of this kind: accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed,
-    /// complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled. Repeat it for more kinds.
+    /// complained, unsubscribed, opened, clicked, domain_verified, domain_degraded or webhook_disabled. Repeat it for more kinds.
     /// With the admin key: warm_up_changed.
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,

@@ -43,6 +43,14 @@ pub(crate) fn event_details(event: &Event, zone: &TimeZone) -> String {
     if !event.detail.is_empty() {
         line.push_str(&format!("  {}", event.detail));
     }
+    if let Some(engagement) = &event.engagement {
+        if !engagement.url.is_empty() {
+            line.push_str(&format!("  {}", engagement.url));
+        }
+        if !engagement.machine.is_empty() {
+            line.push_str(&format!("  (machine: {})", engagement.machine));
+        }
+    }
     let bounce = BounceClass::try_from(event.bounce_class).unwrap_or_default();
     if bounce != BounceClass::Unspecified {
         line.push_str(&format!(

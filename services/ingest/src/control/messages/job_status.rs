@@ -69,10 +69,14 @@ fn state(decisive: Option<&v1::Event>) -> JobState {
     match decisive.and_then(|event| api::kind_from_wire(event.kind)) {
         None | Some(EventKind::Accepted) => JobState::Queued,
         Some(EventKind::Deferred) => JobState::Deferred,
-        // A complaint or an unsubscribe shows that the message arrived.
-        Some(EventKind::Delivered | EventKind::Complained | EventKind::Unsubscribed) => {
-            JobState::Delivered
-        }
+        // What a recipient does shows that the message arrived.
+        Some(
+            EventKind::Delivered
+            | EventKind::Complained
+            | EventKind::Unsubscribed
+            | EventKind::Opened
+            | EventKind::Clicked,
+        ) => JobState::Delivered,
         Some(EventKind::Bounced) => JobState::Bounced,
         Some(EventKind::Expired) => JobState::Expired,
         Some(EventKind::Quarantined) => JobState::Quarantined,
