@@ -1,1 +1,33 @@
-//! The message log in PostgreSQL.
+//! The message log in PostgreSQL: one row for each recipient of a message, its events, and counts (ADR 57).
+//!
+//! Owns all SQL, and migrates the schema itself. One process at a time is the [`Writer`]. Any number of processes
+//! [search](MessageLog::search) and read [statistics](MessageLog::statistics). It does not look into events' payloads.
+//!
+//! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Every query for
+//! mail names its tenant. No text stops the writer.
+
+mod coverage;
+mod database;
+mod entry;
+mod error;
+mod filter;
+mod mail;
+mod outcome;
+mod partitions;
+mod retention;
+mod schema;
+mod search;
+mod statistics;
+mod text;
+mod write;
+
+pub use coverage::{Coverage, Gap};
+pub use database::{Database, MessageLog, Settings};
+pub use entry::{Entry, Reaction};
+pub use error::LogError;
+pub use filter::{Filter, OTHER_PROVIDERS};
+pub use mail::Mail;
+pub use outcome::{Outcome, State};
+pub use search::{Found, Place, Recipient, Search, Status};
+pub use statistics::{Counts, Dimension, Group, Interval, Statistics, Table};
+pub use write::{Position, Writer};

@@ -1,0 +1,94 @@
+//! Which events the log has, and which it has missed.
+
+use jiff::Timestamp;
+use tokio_postgres::GenericClient;
+
+use crate::mail::Columns;
+use crate::text::storable;
+use crate::{LogError, MessageLog, Position, Writer};
+
+/// Which events an answer includes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Coverage {
+    /// Later events are not written yet. `None`: nothing is.
+    pub written_until: Option<Timestamp>,
+    /// Set if earlier events had expired when the log was switched on.
+    pub began_at: Option<Timestamp>,
+    /// Earlier mail was dropped, and is counted by day.
+    pub details_since: Timestamp,
+    /// The gaps that can affect the answer, oldest first. At most the latest 100.
+    pub gaps: Vec<Gap>,
+}
+
+/// A time whose events expired before they were written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gap {
+    /// Its start.
+    pub since: Timestamp,
+    /// Its end.
+    pub until: Timestamp,
+}
+
+impl MessageLog {
+    /// Until when the log is written. `None`: nothing is.
+    pub async fn written_until(&self) -> Result<Option<Timestamp>, LogError> {
+        self.read(None, async |client| {
+            let progress = client.query_one("SELECT written_until FROM progress", &[]);
+            Ok(progress.await?.try_get(0)?)
+        })
+        .await
+    }
+
+    /// The coverage of mail that was accepted from `since` to `until`. Its events can come for as long as it is kept.
+    pub(crate) async fn coverage(
+        &self,
+        client: &impl GenericClient,
+        since: Option<Timestamp>,
+        until: Option<Timestamp>,
+    ) -> Result<Coverage, LogError> {
+        let query = "
+            WITH found AS (
+              SELECT * FROM gap WHERE until >= $1 AND since < $2::timestamptz + make_interval(days => $3)
+              ORDER BY since DESC LIMIT 100
+            )
+            SELECT written_until, began_at, first_day::timestamptz,
+                   ARRAY(SELECT since FROM found ORDER BY since), ARRAY(SELECT until FROM found ORDER BY since)
+            FROM progress";
+        let since = storable(since.unwrap_or_default());
+        let until = storable(until.unwrap_or(Timestamp::MAX));
+        let days = self.settings.retention_days.cast_signed();
+        let row = client.query_one(query, &[&since, &until, &days]).await?;
+        let mut columns = Columns::of(&row);
+        Ok(Coverage {
+            written_until: columns.take()?,
+            began_at: columns.take()?,
+            details_since: columns.take()?,
+            gaps: std::iter::zip(columns.take::<Vec<_>>()?, columns.take::<Vec<_>>()?)
+                .map(|(since, until)| Gap { since, until })
+                .collect(),
+        })
+    }
+}
+
+impl Writer {
+    /// Continues at `position`, because the stream has lost the events before it. Records and returns the gap, unless
+    /// the log has those events already, or is new.
+    pub async fn skip_to(&mut self, position: &Position) -> Result<Option<Gap>, LogError> {
+        // All parts of the statement see the row of `progress` as it was before.
+        let skip = "
+            WITH advance AS (
+              UPDATE progress SET cursor = $1, written_until = greatest(written_until, $2),
+                                  began_at = CASE WHEN written_until IS NULL THEN $2 ELSE began_at END
+            )
+            INSERT INTO gap (since, until)
+            SELECT coalesce((SELECT min(since) FROM gap WHERE until = written_until), written_until), $2
+            FROM progress WHERE written_until < $2
+            ON CONFLICT (since) DO UPDATE SET until = excluded.until RETURNING since, until";
+        let Position { cursor, time } = position;
+        let Some(row) = self.client.query_opt(skip, &[cursor, time]).await? else {
+            return Ok(None);
+        };
+        let (since, until) = (row.try_get(0)?, row.try_get(1)?);
+        Ok(Some(Gap { since, until }))
+    }
+}

@@ -1,0 +1,190 @@
+//! The connections to PostgreSQL, and each tenant's share of them.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use deadpool_postgres::{Client, Hook, HookError, Manager, Pool, Runtime};
+use model::Tenant;
+use parking_lot::Mutex;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_postgres::config::SslMode;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::{LogError, schema};
+
+/// The connections of a process, and how many of them one tenant's queries may use.
+const CONNECTIONS: usize = 8;
+const TENANT_CONNECTIONS: usize = 3;
+/// How long a query waits for a free connection, and for a new one.
+const WAIT: Duration = Duration::from_secs(5);
+/// How long a reader waits for a server that is silent. A working server stops each statement after 10 seconds.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this time, a connection to a machine that is gone is closed.
+const SILENCE: Duration = Duration::from_secs(30);
+
+/// The address of a database, and how to check its certificate. Its `Debug` shows no password.
+#[derive(Clone)]
+pub struct Database {
+    config: tokio_postgres::Config,
+    tls: MakeRustlsConnect,
+}
+
+impl Database {
+    /// Parses a connection URL. TLS is used if it has `sslmode=require` or stricter, or if there is a `ca_file`. The
+    /// certificate is then always verified: against `ca_file`, or else against the system's roots.
+    ///
+    /// Errors do not repeat the URL, which may hold a password.
+    pub fn new(url: &str, ca_file: Option<&Path>) -> Result<Self, String> {
+        const EXAMPLE: &str = "write it like postgresql://user:password@host:5432/database";
+        let url = url.replace("sslmode=verify-full", "sslmode=require");
+        let url = url.replace("sslmode=verify-ca", "sslmode=require");
+        let is_url = url.starts_with("postgresql://") || url.starts_with("postgres://");
+        let config = url.parse::<tokio_postgres::Config>().ok();
+        let mut config = config
+            .filter(|config| is_url && !config.get_hosts().is_empty())
+            .ok_or(format!("is no URL of PostgreSQL with known options; {EXAMPLE}"))?;
+        let uses_tls = config.get_ssl_mode() == SslMode::Require || ca_file.is_some();
+        let (mode, roots) = match uses_tls {
+            true => (SslMode::Require, roots(ca_file)?),
+            false => (SslMode::Disable, RootCertStore::empty()),
+        };
+        config.ssl_mode(mode).application_name("postrider");
+        config.keepalives_idle(SILENCE).tcp_user_timeout(SILENCE);
+        let tls = ClientConfig::builder().with_root_certificates(roots);
+        let tls = MakeRustlsConnect::new(tls.with_no_client_auth());
+        Ok(Self { config, tls })
+    }
+}
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.config.get_hosts().fmt(f)
+    }
+}
+
+fn roots(ca_file: Option<&Path>) -> Result<RootCertStore, String> {
+    let certificates = match ca_file {
+        None => rustls_native_certs::load_native_certs().certs,
+        Some(file) => CertificateDer::pem_file_iter(file)
+            .and_then(Iterator::collect)
+            .map_err(|error| format!("its ca_file {} cannot be read: {error}", file.display()))?,
+    };
+    let mut roots = RootCertStore::empty();
+    match roots.add_parsable_certificates(certificates) {
+        (0, _) => Err("needs TLS, but no root certificate was found; set ca_file".to_owned()),
+        _ => Ok(roots),
+    }
+}
+
+/// Where the log is, and how long it keeps what.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The database.
+    pub database: Database,
+    /// For how many whole days mail and its events are kept.
+    pub retention_days: u32,
+    /// For how many whole days counts are kept.
+    pub statistics_days: u32,
+}
+
+/// The message log; cheap to clone.
+#[derive(Debug, Clone)]
+pub struct MessageLog {
+    pool: Pool,
+    pub(crate) settings: Arc<Settings>,
+    /// The shares of the tenants with queries in progress. `None`: queries about all tenants.
+    shares: Arc<Mutex<HashMap<Option<Tenant>, Arc<Semaphore>>>>,
+}
+
+impl MessageLog {
+    /// Does not connect. Each new connection first brings the schema up to date.
+    pub fn new(settings: Settings) -> Self {
+        let Database { config, tls } = settings.database.clone();
+        let prepare = Hook::async_fn(|client, _| {
+            Box::pin(async { schema::prepare(client).await.map_err(HookError::Backend) })
+        });
+        let pool = Pool::builder(Manager::new(config, tls))
+            .max_size(CONNECTIONS)
+            .wait_timeout(Some(WAIT))
+            .create_timeout(Some(WAIT))
+            .post_create(prepare)
+            .runtime(Runtime::Tokio1);
+        Self {
+            pool: pool.build().expect("the pool has a runtime"),
+            settings: Arc::new(settings),
+            shares: Arc::default(),
+        }
+    }
+
+    /// Connects, migrates the schema, and returns the server's version.
+    pub async fn check(&self) -> Result<String, LogError> {
+        self.read(None, async |client| {
+            let version = client.query_one("SHOW server_version", &[]).await?;
+            Ok(version.try_get(0)?)
+        })
+        .await
+    }
+
+    /// A connection whose statements end after 10 seconds, and whose time zone is UTC.
+    pub(crate) async fn client(&self) -> Result<Client, LogError> {
+        Ok(self.pool.get().await?)
+    }
+
+    /// Runs `query` within the share of `tenant`, and within a time limit.
+    pub(crate) async fn read<T, Reading>(
+        &self,
+        tenant: Option<&Tenant>,
+        query: impl FnOnce(Client) -> Reading,
+    ) -> Result<T, LogError>
+    where
+        Reading: Future<Output = Result<T, LogError>>,
+    {
+        let share = self.share(tenant);
+        let turn = timeout(WAIT, share.acquire()).await;
+        let _turn = turn.map_err(|_| LogError::Busy)?;
+        let reading = async { query(self.client().await?).await };
+        let silent = |_| LogError::Unavailable("PostgreSQL does not answer".to_owned());
+        timeout(READ_TIMEOUT, reading).await.map_err(silent)?
+    }
+
+    fn share(&self, tenant: Option<&Tenant>) -> Arc<Semaphore> {
+        let mut shares = self.shares.lock();
+        shares.retain(|_, share| Arc::strong_count(share) > 1);
+        let share = shares.entry(tenant.cloned());
+        Arc::clone(share.or_insert_with(|| Arc::new(Semaphore::new(TENANT_CONNECTIONS))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_never_shown() {
+        let database = Database::new("postgresql://ann:hunter2@db.example/log", None).unwrap();
+        assert!(!format!("{database:?}").contains("hunter2"));
+        for url in [
+            "mysql://ann:hunter2@db.example/log",
+            "postgresql://ann:hunter2@db.example/log?sslmode=hunter2",
+            "postgresql://ann:hunter2@db.example:port/log",
+            "password=hunter2 host=db.example",
+        ] {
+            let error = Database::new(url, None).unwrap_err();
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_missing_root_certificate_is_no_reason_to_go_without_tls() {
+        let url = "postgresql://db.example/log";
+        let error = Database::new(url, Some(Path::new("/nonexistent.pem"))).unwrap_err();
+        assert!(error.contains("/nonexistent.pem"), "{error}");
+    }
+}

@@ -1,0 +1,82 @@
+//! An event as the writer takes it.
+
+use jiff::Timestamp;
+use model::{JobDetails, JobId, Tenant};
+
+use crate::State;
+use crate::text::{clean, make_clean, storable};
+
+/// An event of a job.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// The tenant of the job.
+    pub tenant: Tenant,
+    /// The job. An anonymous event has an id of its own here.
+    pub job: JobId,
+    /// Tells the event from the job's other events. Empty: the event is counted, but not stored.
+    pub id: String,
+    /// When it happened.
+    pub at: Timestamp,
+    /// Without details, the event is written only if the log has its job.
+    pub details: Option<JobDetails>,
+    /// The state that the job has reached at least.
+    pub state: State,
+    /// The number of the attempt.
+    pub attempt: u32,
+    /// The reason for a failure. Can be empty.
+    pub bounce_class: String,
+    /// The provider of its connection. Empty without a connection.
+    pub provider: String,
+    /// The source of its connection.
+    pub source: String,
+    /// What the recipient did.
+    pub reaction: Option<Reaction>,
+    /// The rest of the event, which is returned as it is.
+    pub payload: Vec<u8>,
+}
+
+/// What a person did with a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reaction {
+    /// Reported it as spam.
+    Complained,
+    /// Asked for no more mail of this kind.
+    Unsubscribed,
+    /// Opened it.
+    Opened {
+        /// Whether an earlier, anonymous event has counted this recipient.
+        is_counted: bool,
+    },
+    /// Followed a link in it.
+    Clicked {
+        /// Whether an earlier, anonymous event has counted this recipient.
+        is_counted: bool,
+    },
+}
+
+impl Entry {
+    /// Makes every field storable, and equal to what is read back.
+    pub(crate) fn make_storable(&mut self) {
+        self.at = storable(self.at);
+        let (id, class) = (&mut self.id, &mut self.bounce_class);
+        [id, class, &mut self.provider, &mut self.source].into_iter().for_each(make_clean);
+        let Some(details) = &mut self.details else {
+            return;
+        };
+        details.accepted_at = storable(details.accepted_at);
+        details.send_at = details.send_at.map(storable);
+        let labels = &mut details.labels;
+        let (campaign, list) = (&mut labels.campaign, &mut labels.list);
+        [campaign, list, &mut details.recipient, &mut details.from_domain].into_iter().for_each(make_clean);
+        let mut tags = labels.tags.iter();
+        if tags.any(|(name, value)| clean(name) != *name || clean(value) != *value) {
+            let tags = labels.tags.iter();
+            let tags = tags.map(|(name, value)| (clean(name).into(), clean(value).into()));
+            labels.tags = tags.collect();
+        }
+        if let Some(message) = &mut details.message {
+            let (subject, id) = (&mut message.subject, &mut message.header_message_id);
+            [subject, id, &mut message.from, &mut message.api_key].into_iter().for_each(make_clean);
+        }
+    }
+}

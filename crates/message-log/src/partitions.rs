@@ -1,0 +1,36 @@
+//! The partitions of tables that have one for each day: `mail_20260131`.
+
+use jiff::civil::Date;
+use tokio_postgres::Client;
+
+use crate::LogError;
+
+fn name(table: &str, day: Date) -> String {
+    format!("{table}_{}", day.strftime("%Y%m%d"))
+}
+
+/// Creates the partition of `day`, unless it exists. Attaching it waits for no query, unlike `PARTITION OF`.
+pub(crate) async fn create(client: &Client, table: &str, day: Date) -> Result<(), LogError> {
+    let (name, next) = (name(table, day), day.tomorrow().unwrap_or(day));
+    let create = format!(
+        "DO $$ BEGIN IF to_regclass('{name}') IS NULL THEN
+           CREATE TABLE {name} (LIKE {table} INCLUDING ALL);
+           ALTER TABLE {table} ATTACH PARTITION {name} FOR VALUES FROM ('{day}') TO ('{next}');
+         END IF; END $$"
+    );
+    Ok(client.batch_execute(&create).await?)
+}
+
+/// Drops the partitions before `day`. Fails if a query or a backup holds the table for more than a moment, because new
+/// queries would wait too.
+pub(crate) async fn drop_before(client: &Client, table: &str, day: Date) -> Result<(), LogError> {
+    let old = "SELECT relname::text FROM pg_inherits JOIN pg_class ON oid = inhrelid
+               WHERE inhparent = to_regclass($1::text) AND relname::text < $2 COLLATE \"C\"";
+    for row in client.query(old, &[&table, &name(table, day)]).await? {
+        let name: &str = row.try_get(0)?;
+        // Statements that are sent together are one transaction.
+        let drop = format!("SET LOCAL lock_timeout = '1s'; DROP TABLE \"{name}\"");
+        client.batch_execute(&drop).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,234 @@
+//! Finds mail, and its events.
+
+use std::collections::HashMap;
+
+use jiff::Timestamp;
+use model::{Domain, JobId, MessageId, RecipientKey, Tenant};
+use uuid::Uuid;
+
+use crate::filter::Conditions;
+use crate::mail::{COLUMNS, Columns, job_uuid, key_number};
+use crate::text::{clean, day_of, storable};
+use crate::{Coverage, Filter, LogError, Mail, MessageLog};
+
+/// What to find. All fields must match, and `None` matches all mail.
+#[derive(Debug, Clone, Default)]
+pub struct Search {
+    /// Mail that was accepted at or after this time.
+    pub since: Option<Timestamp>,
+    /// Mail that was accepted before this time.
+    pub until: Option<Timestamp>,
+    /// The recipient.
+    pub recipient: Option<Recipient>,
+    /// The address in From, in any case.
+    pub from: Option<String>,
+    /// A part of the subject, in any case.
+    pub subject: Option<String>,
+    /// The header field Message-ID, with its angle brackets.
+    pub header_message_id: Option<String>,
+    /// The name of the API key.
+    pub api_key: Option<String>,
+    /// Mail with any of these. Empty: all mail.
+    pub statuses: Vec<Status>,
+    /// Mail that bounced for this reason.
+    pub bounce_class: Option<String>,
+    /// The filters that statistics have too.
+    pub filter: Filter,
+    /// Only mail that follows this place in the results.
+    pub after: Option<Place>,
+    /// The maximum number of results.
+    pub limit: usize,
+}
+
+/// The recipients to find.
+#[derive(Debug, Clone)]
+pub enum Recipient {
+    /// The address with this key.
+    Key(RecipientKey),
+    /// All addresses at a domain.
+    At(Domain),
+}
+
+/// A place in the results: when the mail was accepted, and its job.
+pub type Place = (Timestamp, JobId);
+
+/// What has happened to mail. Each matches the rows of the field of [`Counts`](crate::Counts) with the same name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "see Counts")]
+pub enum Status {
+    Accepted,
+    Queued,
+    Deferred,
+    Delivered,
+    Bounced,
+    BouncedLate,
+    Expired,
+    Quarantined,
+    Cancelled,
+    Suppressed,
+    Complained,
+    Unsubscribed,
+    Opened,
+    Clicked,
+}
+
+impl Status {
+    fn condition(self) -> &'static str {
+        match self {
+            Self::Accepted => "state <> 'not_queued'",
+            Self::Queued => "state = 'queued'",
+            Self::Deferred => "state = 'deferred'",
+            Self::Delivered => "state = 'delivered'",
+            Self::Bounced => "state IN ('bounced', 'bounced_late')",
+            Self::BouncedLate => "state = 'bounced_late'",
+            Self::Expired => "state = 'expired'",
+            Self::Quarantined => "state = 'quarantined'",
+            Self::Cancelled => "state = 'cancelled'",
+            Self::Suppressed => "state IN ('suppressed', 'not_queued')",
+            Self::Complained => "complained",
+            Self::Unsubscribed => "unsubscribed",
+            Self::Opened => "opened",
+            Self::Clicked => "clicked",
+        }
+    }
+}
+
+/// The results of a search.
+#[derive(Debug)]
+pub struct Found {
+    /// The newest first, each with the payload of the event that decided its state. Queued mail has none.
+    pub mail: Vec<(Mail, Option<Vec<u8>>)>,
+    /// Which events the results include.
+    pub coverage: Coverage,
+}
+
+impl MessageLog {
+    /// Finds mail of `tenant`.
+    pub async fn search(&self, tenant: &Tenant, search: &Search) -> Result<Found, LogError> {
+        let conditions = search.conditions(tenant);
+        let (sql, limit) = (&conditions.sql, search.limit);
+        let query = format!(
+            "SELECT found.*, (SELECT payload FROM event
+                              WHERE (job, id, tenant, day) = (found.job, state_event, found.tenant, found.day))
+             FROM (SELECT {COLUMNS} FROM mail WHERE {sql} ORDER BY accepted_at DESC, job DESC LIMIT {limit}) found
+             ORDER BY accepted_at DESC, job DESC"
+        );
+        self.read(Some(tenant), async |client| {
+            let client: &tokio_postgres::Client = &client;
+            // First the coverage, so that the results have at least what it promises.
+            let coverage = self.coverage(client, search.since, search.until).await?;
+            let mut mail = Vec::new();
+            for row in client.query(&query, &conditions.values()).await? {
+                let mut columns = Columns::of(&row);
+                mail.push((Mail::read(&mut columns)?, columns.take()?));
+            }
+            Ok(Found { mail, coverage })
+        })
+        .await
+    }
+
+    /// The mail of a message, or of one job, by its `id`. The first recipient comes first.
+    pub async fn mail(&self, tenant: &Tenant, id: MessageId) -> Result<Vec<Mail>, LogError> {
+        let query = format!(
+            "WITH found AS MATERIALIZED (SELECT {COLUMNS} FROM mail WHERE message = $2 OR job = $2)
+             SELECT * FROM found WHERE tenant = $1 AND recipient <> '' ORDER BY job <> $3, job"
+        );
+        let first = job_uuid(id.first_job_id());
+        let (name, id) = (tenant.as_str(), Uuid::from_bytes(*id.as_bytes()));
+        self.read(Some(tenant), async |client| {
+            let rows = client.query(&query, &[&name, &id, &first]).await?;
+            let mail = rows.iter().map(|row| Mail::read(&mut Columns::of(row)));
+            mail.collect()
+        })
+        .await
+    }
+
+    /// The payloads of the events of `mail`, by job, in no order. The event `accepted` has none.
+    pub async fn events(
+        &self,
+        tenant: &Tenant,
+        mail: &[Mail],
+    ) -> Result<HashMap<JobId, Vec<Vec<u8>>>, LogError> {
+        let query = "SELECT job, payload FROM event WHERE tenant = $1 AND job = ANY($2) AND day = ANY($3)";
+        let keys = mail.iter().map(|mail| (job_uuid(mail.job), mail.day));
+        let ((jobs, days), name): ((Vec<_>, Vec<_>), _) = (keys.unzip(), tenant.as_str());
+        self.read(Some(tenant), async |client| {
+            let mut events = HashMap::<JobId, Vec<Vec<u8>>>::new();
+            for row in client.query(query, &[&name, &jobs, &days]).await? {
+                let job = JobId::from_bytes(row.try_get::<_, Uuid>(0)?.into_bytes());
+                events.entry(job).or_default().push(row.try_get(1)?);
+            }
+            Ok(events)
+        })
+        .await
+    }
+}
+
+impl Search {
+    fn conditions(&self, tenant: &Tenant) -> Conditions {
+        let mut all = Conditions::of(&self.filter);
+        all.add_text("tenant = ?", Some(tenant.as_str()));
+        let since = self.since.map(storable);
+        all.add("day >= ?", since.map(day_of));
+        all.add("accepted_at >= ?", since);
+        all.add("accepted_at < ?", self.until.map(storable));
+        if let Some((time, job)) = self.after {
+            let time = all.parameter(storable(time));
+            let after = format!("accepted_at <= {time} AND (accepted_at < {time} OR job < ?)");
+            all.add(&after, Some(job_uuid(job)));
+        }
+        self.choose_index(&mut all);
+        if let Some(Recipient::At(domain)) = &self.recipient {
+            let suffix = format!("%@{}", domain.to_string().replace('_', "\\_"));
+            all.add_text("lower(recipient) LIKE ?", Some(&suffix));
+        }
+        all.add_text("lower(from_address) = lower(?)", self.from.as_deref());
+        all.add_text("api_key = ?", self.api_key.as_deref());
+        if let Some(part) = &self.subject {
+            add_subject(&mut all, &clean(part).to_lowercase());
+        }
+        if !self.statuses.is_empty() {
+            let any: Vec<&str> = self.statuses.iter().map(|it| it.condition()).collect();
+            all.and(&format!("({})", any.join(" OR ")));
+        }
+        let bounced = format!("{} AND bounce_class = ?", Status::Bounced.condition());
+        all.add_text(&bounced, self.bounce_class.as_deref());
+        all
+    }
+
+    /// The indexes by time cover only rows with a recipient. A search by address or Message-ID finds no other rows, and
+    /// does not say so. Then the planner cannot prefer those indexes to the right one.
+    fn choose_index(&self, all: &mut Conditions) {
+        let key = match self.recipient {
+            Some(Recipient::Key(key)) => Some(key_number(key)),
+            Some(Recipient::At(_)) | None => None,
+        };
+        all.add("recipient_key = ?", key);
+        all.add_text(
+            "header_message_id <> '' AND hashtext(header_message_id) = hashtext(?) AND header_message_id = ?",
+            self.header_message_id.as_deref(),
+        );
+        if key.is_none() && self.header_message_id.is_none() {
+            all.and("recipient <> ''");
+        }
+    }
+}
+
+/// Adds the condition that the subject contains `part`, which is in lower case. In the locale C, PostgreSQL knows the
+/// case of ASCII letters only, so the other letters of `part` are translated.
+fn add_subject(all: &mut Conditions, part: &str) {
+    let others = part.chars().filter(|letter| !letter.is_ascii());
+    let pairs = others.filter_map(|lower| {
+        let mut upper = lower.to_uppercase();
+        Some((upper.next().filter(|_| upper.next().is_none())?, lower))
+    });
+    let (upper, lower): (String, String) = pairs.unzip();
+    let subject = match upper.is_empty() {
+        true => "subject".to_owned(),
+        false => {
+            let (upper, lower) = (all.parameter(upper), all.parameter(lower));
+            format!("translate(subject, {upper}, {lower})")
+        }
+    };
+    all.add_text(&format!("strpos(lower({subject}), ?) > 0"), Some(part));
+}

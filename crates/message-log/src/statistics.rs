@@ -1,0 +1,280 @@
+//! Adds up the counts.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use model::Tenant;
+use tokio_postgres::{IsolationLevel, Row, Transaction};
+
+use crate::filter::Conditions;
+use crate::mail::Columns;
+use crate::text::{DAY, HOUR, start_of, storable};
+use crate::{Coverage, Filter, LogError, MessageLog, State};
+
+/// What to count.
+#[derive(Debug, Clone, Default)]
+pub struct Statistics {
+    /// Mail that was accepted from the hour of this time on.
+    pub since: Option<Timestamp>,
+    /// Mail that was accepted before this time, rounded up to the hour.
+    pub until: Timestamp,
+    /// The length of the periods. `None`: one period.
+    pub interval: Option<Interval>,
+    /// What to group by.
+    pub dimensions: Vec<Dimension>,
+    /// The mail to count.
+    pub filter: Filter,
+    /// The maximum number of groups.
+    pub limit: usize,
+}
+
+/// The length of a period, in UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interval {
+    /// An hour.
+    Hour,
+    /// A day.
+    Day,
+}
+
+/// What mail can be grouped by.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Dimension {
+    /// Its tenant.
+    Tenant,
+    /// The domain in From.
+    FromDomain,
+    /// Its campaign.
+    Campaign,
+    /// The provider of its last attempt.
+    Provider,
+    /// The source of its last attempt.
+    Source,
+    /// Its class.
+    Class,
+    /// The value of the counted tag with this name.
+    Tag(String),
+}
+
+/// The result of [`MessageLog::statistics`].
+#[derive(Debug)]
+pub struct Table {
+    /// With an interval, the oldest period first. Without, the latest mail first. Then the most recipients.
+    pub groups: Vec<Group>,
+    /// Whether there are more groups than the limit.
+    pub is_truncated: bool,
+    /// The sum of all groups, including those beyond the limit.
+    pub total: Counts,
+    /// The start of the time range, after rounding.
+    pub since: Option<Timestamp>,
+    /// The end of the time range, after rounding.
+    pub until: Timestamp,
+    /// Which events the counts include.
+    pub coverage: Coverage,
+}
+
+/// The counts of one period and one value of each dimension.
+#[derive(Debug)]
+pub struct Group {
+    /// The start of the period.
+    pub period: Option<Timestamp>,
+    /// The values, in the order of the dimensions.
+    pub values: Vec<String>,
+    /// The first hour with mail.
+    pub first_hour: Timestamp,
+    /// The last hour with mail.
+    pub last_hour: Timestamp,
+    /// Its recipients.
+    pub counts: Counts,
+}
+
+/// Numbers of recipients.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// By state. Each recipient has one.
+    pub states: BTreeMap<State, u64>,
+    /// Those that bounced, at once or later, by reason.
+    pub bounce_classes: BTreeMap<String, u64>,
+    /// Those that were delivered, by an upper bound of the time that it took, in seconds. `u32::MAX`: more than a day.
+    pub delivery_times: BTreeMap<u32, u64>,
+    /// Those that complained.
+    pub complained: u64,
+    /// Those that unsubscribed.
+    pub unsubscribed: u64,
+    /// Those with at least one open.
+    pub opened: u64,
+    /// Those with at least one click.
+    pub clicked: u64,
+    /// All opens.
+    pub opens: u64,
+    /// All clicks.
+    pub clicks: u64,
+}
+
+impl Counts {
+    fn add(&mut self, measure: &str, detail: &str, amount: u64) {
+        let state = State::named(measure);
+        if let Some(state) = state {
+            *self.states.entry(state).or_default() += amount;
+        }
+        *match (state, measure) {
+            (Some(State::Bounced | State::BouncedLate), _) => {
+                self.bounce_classes.entry(detail.to_owned()).or_default()
+            }
+            (Some(State::Delivered), _) => {
+                let bound = detail.parse().unwrap_or(u32::MAX);
+                self.delivery_times.entry(bound).or_default()
+            }
+            (_, "complained") => &mut self.complained,
+            (_, "unsubscribed") => &mut self.unsubscribed,
+            (_, "opened") => &mut self.opened,
+            (_, "clicked") => &mut self.clicked,
+            (_, "opens") => &mut self.opens,
+            (_, "clicks") => &mut self.clicks,
+            _ => return,
+        } += amount;
+    }
+}
+
+impl MessageLog {
+    /// Counts the mail of `tenant`, or of all tenants.
+    pub async fn statistics(
+        &self,
+        tenant: Option<&Tenant>,
+        asked: &Statistics,
+    ) -> Result<Table, LogError> {
+        self.read(tenant, async |mut client| {
+            // One snapshot, so that the total is the sum of the groups.
+            let snapshot = tokio_postgres::Client::build_transaction(&mut client);
+            let snapshot = snapshot.isolation_level(IsolationLevel::RepeatableRead);
+            let snapshot = snapshot.read_only(true).start().await?;
+            let since = asked.since.map(|since| start_of(since, HOUR));
+            let coverage = self.coverage(&snapshot, since, Some(asked.until)).await?;
+            let asked = asked.rounded(coverage.details_since);
+            let mut groups = asked.groups(&snapshot, tenant).await?;
+            let total = match asked.interval.is_none() && asked.dimensions.is_empty() {
+                true => groups.first().map(|all| all.counts.clone()),
+                false => {
+                    let all = asked.ungrouped().groups(&snapshot, tenant).await?.pop();
+                    all.map(|all| all.counts)
+                }
+            };
+            let is_truncated = groups.len() > asked.limit;
+            groups.truncate(asked.limit);
+            Ok(Table {
+                groups,
+                is_truncated,
+                total: total.unwrap_or_default(),
+                since: asked.since,
+                until: asked.until,
+                coverage,
+            })
+        })
+        .await
+    }
+}
+
+impl Statistics {
+    /// Widens the time range to whole hours, or to whole days before `hourly_since`.
+    fn rounded(&self, hourly_since: Timestamp) -> Self {
+        let step = |time| if time < hourly_since { DAY } else { HOUR };
+        let until = storable(self.until);
+        let almost = SignedDuration::from_secs(step(until)) - SignedDuration::from_micros(1);
+        Self {
+            since: self.since.map(|since| start_of(since, step(since))),
+            until: start_of(until + almost, step(until)),
+            ..self.clone()
+        }
+    }
+
+    fn ungrouped(&self) -> Self {
+        Self {
+            interval: None,
+            dimensions: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// Reads up to one group more than the limit.
+    async fn groups(
+        &self,
+        snapshot: &Transaction<'_>,
+        tenant: Option<&Tenant>,
+    ) -> Result<Vec<Group>, LogError> {
+        let mut conditions = Conditions::of(&self.filter);
+        conditions.add_text("counts.tenant = ?", tenant.map(Tenant::as_str));
+        conditions.add("hour >= ? AND day >= ?::date", self.since);
+        conditions.add("hour < ? AND day <= ?::date", Some(self.until));
+        let values = self.dimensions.iter().map(|dimension| match dimension {
+            Dimension::Tenant => "counts.tenant".to_owned(),
+            Dimension::FromDomain => "from_domain".to_owned(),
+            Dimension::Campaign => "campaign".to_owned(),
+            Dimension::Provider => "provider".to_owned(),
+            Dimension::Source => "source".to_owned(),
+            Dimension::Class => "class".to_owned(),
+            Dimension::Tag(name) => conditions.tag(name),
+        });
+        let values = Vec::from_iter(values).join(", ");
+        let (period, order) = match self.interval {
+            None => ("NULL::timestamptz", "last_hour DESC"),
+            Some(Interval::Hour) => ("hour", "period"),
+            Some(Interval::Day) => ("day::timestamptz", "period"),
+        };
+        let (sql, limit) = (&conditions.sql, self.limit + 1);
+        let states = State::ALL.map(State::as_str).join(",");
+        let query = format!(
+            "SELECT period, labels, min(first), max(last) AS last_hour, array_agg(measure), array_agg(detail), array_agg(amount)
+             FROM (
+               SELECT {period} AS period, ARRAY[{values}]::text[] COLLATE \"C\" AS labels, measure, detail,
+                      min(hour) AS first, max(hour) AS last, sum(recipients)::bigint AS amount
+               FROM counts JOIN series ON (series.tenant, day, id) = (counts.tenant, hour::date, counts.series)
+               WHERE {sql} GROUP BY 1, 2, 3, 4 HAVING sum(recipients) > 0
+             ) measures
+             GROUP BY period, labels
+             ORDER BY {order}, sum(amount) FILTER (WHERE measure = ANY('{{{states}}}')) DESC NULLS LAST, labels
+             LIMIT {limit}"
+        );
+        let rows = snapshot.query(&query, &conditions.values()).await?;
+        rows.iter().map(group).collect()
+    }
+}
+
+fn group(row: &Row) -> Result<Group, LogError> {
+    let mut columns = Columns::of(row);
+    let mut group = Group {
+        period: columns.take()?,
+        values: columns.take()?,
+        first_hour: columns.take()?,
+        last_hour: columns.take()?,
+        counts: Counts::default(),
+    };
+    let (measures, details): (Vec<&str>, Vec<&str>) = (columns.take()?, columns.take()?);
+    let amounts: Vec<i64> = columns.take()?;
+    for ((measure, detail), amount) in measures.into_iter().zip(details).zip(amounts) {
+        group.counts.add(measure, detail, amount.cast_unsigned());
+    }
+    Ok(group)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_range_is_widened_to_what_is_counted() {
+        let time = |text: &str| format!("2026-03-{text}:00Z").parse::<Timestamp>().unwrap();
+        let rounded = |since, until| {
+            let asked = Statistics {
+                since: Some(time(since)),
+                until: time(until),
+                ..Statistics::default()
+            };
+            let rounded = asked.rounded(time("10T00:00"));
+            (rounded.since.unwrap(), rounded.until)
+        };
+        let range = |since, until| (time(since), time(until));
+        assert_eq!(rounded("10T08:30", "10T09:01"), range("10T08:00", "10T10:00"));
+        assert_eq!(rounded("10T08:00", "10T09:00"), range("10T08:00", "10T09:00"));
+        assert_eq!(rounded("08T08:30", "09T09:01"), range("08T00:00", "10T00:00"));
+    }
+}

@@ -1,0 +1,103 @@
+//! What a row of `mail` adds to the table `counts`.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use jiff::civil::Date;
+use model::Tenant;
+use tokio_postgres::Transaction;
+
+use crate::text::{DAY, HOUR, day_of, start_of};
+use crate::{LogError, Mail, OTHER_PROVIDERS, State};
+
+/// The upper bounds of the buckets of delivery times, in seconds. They are the `detail` of the measure "delivered".
+const DELIVERY_TIMES: [i64; 11] = [1, 2, 5, 10, 30, 60, 300, 900, 3600, 21_600, 86_400];
+
+/// The tenant, the hour, the series, the provider and the source.
+type Key = (Tenant, Timestamp, i64, String, String);
+/// A measure and its detail.
+type Measure = (&'static str, Cow<'static, str>);
+
+/// Amounts to add to the counts.
+pub(super) struct Changes {
+    amounts: BTreeMap<Key, BTreeMap<Measure, i64>>,
+    /// The hours of earlier days are folded. Scheduled mail of these days can still change.
+    first_day: Date,
+}
+
+impl Changes {
+    /// The changes that remove `rows`.
+    pub(super) fn without(rows: &[Mail], first_day: Date) -> Self {
+        let amounts = BTreeMap::new();
+        let mut changes = Self { amounts, first_day };
+        rows.iter().for_each(|mail| changes.count(mail, -1));
+        changes
+    }
+
+    pub(super) fn add(&mut self, rows: &[Mail]) {
+        rows.iter().for_each(|mail| self.count(mail, 1));
+    }
+
+    fn count(&mut self, mail: &Mail, sign: i64) {
+        let outcome = &mail.outcome;
+        // Providers without a name are known by their hosts. There are as many of these as domains.
+        let provider = match outcome.provider.contains('.') {
+            true => OTHER_PROVIDERS,
+            false => &outcome.provider,
+        };
+        let accepted_at = mail.details.accepted_at;
+        let is_folded = day_of(accepted_at) < self.first_day;
+        let hour = start_of(accepted_at, if is_folded { DAY } else { HOUR });
+        let (tenant, source) = (mail.tenant.clone(), outcome.source.clone());
+        let key = (tenant, hour, mail.series, provider.to_owned(), source);
+        let measures = self.amounts.entry(key).or_default();
+        let is_recipient = outcome.state != State::Anonymous;
+        for (measure, detail, amount) in [
+            (outcome.state.as_str(), detail(mail), is_recipient.into()),
+            ("complained", "".into(), outcome.complained.into()),
+            ("unsubscribed", "".into(), outcome.unsubscribed.into()),
+            ("opened", "".into(), outcome.opened.into()),
+            ("clicked", "".into(), outcome.clicked.into()),
+            ("opens", "".into(), i64::from(outcome.opens)),
+            ("clicks", "".into(), i64::from(outcome.clicks)),
+        ] {
+            if amount != 0 {
+                *measures.entry((measure, detail)).or_default() += sign * amount;
+            }
+        }
+    }
+
+    pub(super) async fn store(&self, transaction: &Transaction<'_>) -> Result<(), LogError> {
+        let mut columns = (vec![], vec![], vec![], vec![], vec![], vec![], vec![], vec![]);
+        for ((tenant, hour, series, provider, source), measures) in &self.amounts {
+            let tenant = tenant.as_str();
+            for ((measure, detail), amount) in measures.iter().filter(|(_, sum)| **sum != 0) {
+                let (measure, detail) = (*measure, &**detail);
+                columns.extend([(tenant, hour, series, provider, source, measure, detail, amount)]);
+            }
+        }
+        let add = "INSERT INTO counts (tenant, hour, series, provider, source, measure, detail, recipients)
+            SELECT * FROM unnest($1::text[], $2::timestamptz[], $3::bigint[], $4::text[], $5::text[], $6::text[],
+                                 $7::text[], $8::bigint[])
+            ON CONFLICT (tenant, hour, series, provider, source, measure, detail)
+            DO UPDATE SET recipients = counts.recipients + excluded.recipients";
+        let (a, b, c, d, e, f, g, h) = &columns;
+        transaction.execute(add, &[a, b, c, d, e, f, g, h]).await?;
+        Ok(())
+    }
+}
+
+/// The reason of a bounce, or the bucket of a delivery time. The bucket after the last bound is empty.
+fn detail(mail: &Mail) -> Cow<'static, str> {
+    match mail.outcome.state {
+        State::Bounced | State::BouncedLate => mail.outcome.bounce_class.clone().into(),
+        State::Delivered => {
+            let took = mail.outcome.state_at.duration_since(mail.details.due_at());
+            let mut bounds = DELIVERY_TIMES.into_iter();
+            let bound = bounds.find(|bound| took <= jiff::SignedDuration::from_secs(*bound));
+            bound.map(|it| it.to_string()).unwrap_or_default().into()
+        }
+        _ => "".into(),
+    }
+}
