@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use crate::workspace::{Kind, Member, members};
 
 /// Which members alone may be built from a library that speaks to a server (ADR 1 for Redis).
-const GATES: [(&str, &[&str]); 4] = [
+const GATES: [(&str, &[&str]); 5] = [
     ("async-nats", &["queue"]),
     ("redis", &["history", "throttle"]),
+    ("tokio-postgres", &["message-log"]),
     ("hickory-resolver", &["routing"]),
     ("hickory-server", &["mailsim"]),
 ];

@@ -49,7 +49,9 @@ impl Database {
         let config = url.parse::<tokio_postgres::Config>().ok();
         let mut config = config
             .filter(|config| is_url && !config.get_hosts().is_empty())
-            .ok_or(format!("is no URL of PostgreSQL with known options; {EXAMPLE}"))?;
+            .ok_or(format!(
+                "is no URL of PostgreSQL with known options; {EXAMPLE}"
+            ))?;
         let uses_tls = config.get_ssl_mode() == SslMode::Require || ca_file.is_some();
         let (mode, roots) = match uses_tls {
             true => (SslMode::Require, roots(ca_file)?),

@@ -47,7 +47,9 @@ impl Writer {
         let transaction = self.client.transaction().await?;
         let advance = "UPDATE progress SET first_day = $1";
         transaction.execute(advance, &[&first_day]).await?;
-        transaction.execute(EXPIRE_COUNTS, &[&first_counted]).await?;
+        transaction
+            .execute(EXPIRE_COUNTS, &[&first_counted])
+            .await?;
         let days = [self.first_day, first_day];
         transaction.execute(FOLD, &[&days[0], &days[1]]).await?;
         transaction.commit().await?;

@@ -149,7 +149,8 @@ impl MessageLog {
         tenant: &Tenant,
         mail: &[Mail],
     ) -> Result<HashMap<JobId, Vec<Vec<u8>>>, LogError> {
-        let query = "SELECT job, payload FROM event WHERE tenant = $1 AND job = ANY($2) AND day = ANY($3)";
+        let query =
+            "SELECT job, payload FROM event WHERE tenant = $1 AND job = ANY($2) AND day = ANY($3)";
         let keys = mail.iter().map(|mail| (job_uuid(mail.job), mail.day));
         let ((jobs, days), name): ((Vec<_>, Vec<_>), _) = (keys.unzip(), tenant.as_str());
         self.read(Some(tenant), async |client| {

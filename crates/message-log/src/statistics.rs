@@ -273,8 +273,17 @@ mod tests {
             (rounded.since.unwrap(), rounded.until)
         };
         let range = |since, until| (time(since), time(until));
-        assert_eq!(rounded("10T08:30", "10T09:01"), range("10T08:00", "10T10:00"));
-        assert_eq!(rounded("10T08:00", "10T09:00"), range("10T08:00", "10T09:00"));
-        assert_eq!(rounded("08T08:30", "09T09:01"), range("08T00:00", "10T00:00"));
+        assert_eq!(
+            rounded("10T08:30", "10T09:01"),
+            range("10T08:00", "10T10:00")
+        );
+        assert_eq!(
+            rounded("10T08:00", "10T09:00"),
+            range("10T08:00", "10T09:00")
+        );
+        assert_eq!(
+            rounded("08T08:30", "09T09:01"),
+            range("08T00:00", "10T00:00")
+        );
     }
 }

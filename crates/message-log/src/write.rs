@@ -148,7 +148,8 @@ impl Batch {
             let day = jobs.entry(earliest_day(entry)).or_default();
             day.insert(job_uuid(entry.job));
         }
-        let take = format!("DELETE FROM mail WHERE day >= $1 AND job = ANY($2) RETURNING {COLUMNS}");
+        let take =
+            format!("DELETE FROM mail WHERE day >= $1 AND job = ANY($2) RETURNING {COLUMNS}");
         let mut batch = Self::default();
         for (day, jobs) in jobs {
             let jobs = Vec::from_iter(jobs);
@@ -207,7 +208,13 @@ impl Batch {
             let mail = &self.rows[*index];
             let payload = Some(&entry.payload[..]).filter(|_| !mail.is_nameless());
             let (job, tenant) = (job_uuid(entry.job), entry.tenant.as_str());
-            columns.extend([(job, mail.day, tenant, &*entry.id, payload.unwrap_or_default())]);
+            columns.extend([(
+                job,
+                mail.day,
+                tenant,
+                &*entry.id,
+                payload.unwrap_or_default(),
+            )]);
         }
         let insert = "INSERT INTO event (job, day, tenant, id, payload)
             SELECT * FROM unnest($1::uuid[], $2::date[], $3::text[], $4::text[], $5::bytea[])

@@ -18,7 +18,7 @@ use tracing_subscriber::{Layer, Registry};
 use crate::log_escaping::{EscapedFields, EscapedJson};
 
 /// Libraries that log passwords, API keys or mail below the level INFO, or might do so after an update.
-const SENSITIVE_TARGETS: [&str; 9] = [
+const SENSITIVE_TARGETS: [&str; 10] = [
     "async_nats",
     "fast_socks5",
     "h2",
@@ -26,6 +26,7 @@ const SENSITIVE_TARGETS: [&str; 9] = [
     "hyper_util",
     "redis",
     "reqwest",
+    "tokio_postgres",
     "tonic",
     "tower",
 ];

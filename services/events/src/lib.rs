@@ -1,10 +1,12 @@
 //! Events: reads the event stream, and passes events on to other systems.
 //!
-//! `webhooks` posts them to the tenants' endpoints.
+//! `webhooks` posts them to the tenants' endpoints, and `log` writes them to the message log.
 //!
 //! Invariant: mail never waits for this service.
 
+mod batch;
 pub mod config;
+mod log;
 pub mod metrics;
 mod service;
 mod webhooks;

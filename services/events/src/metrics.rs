@@ -6,12 +6,21 @@ use std::time::Duration;
 
 use api::StoredWebhook;
 use api::v1::WebhookState;
-use model::Tenant;
+use model::{Clock, Tenant, Timestamp};
 use parking_lot::Mutex;
 use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, Unit};
 
 /// Every metric of the events service.
-pub const METRICS: &[&Metric] = &[&REQUESTS, &DELAY, &DROPPED, &WAITING, &ENDPOINTS];
+pub const METRICS: &[&Metric] = &[
+    &REQUESTS,
+    &DELAY,
+    &DROPPED,
+    &WAITING,
+    &ENDPOINTS,
+    &LOG_LAG,
+    &LOG_WRITTEN,
+    &LOG_GAPS,
+];
 
 /// HTTP requests, by result.
 pub const REQUESTS: Metric = Metric {
@@ -60,6 +69,34 @@ pub const ENDPOINTS: Metric = Metric {
     labels: &["state"],
     about: "Webhooks by state: active, failing or disabled. Each process reports its own webhooks, so add them up.",
     question: "Are endpoints failing?",
+};
+/// How far the message log is behind.
+pub const LOG_LAG: Metric = Metric {
+    name: "postrider.log.lag",
+    kind: Kind::Gauge,
+    unit: Unit::Seconds,
+    labels: &[],
+    about: "The time since the last moment whose events the message log has. A few seconds are normal. It grows while the \
+         database cannot be reached. Each process of the events service reports it, so take the lowest.",
+    question: "Are search and statistics up to date?",
+};
+/// Events that the writer has taken.
+pub const LOG_WRITTEN: Metric = Metric {
+    name: "postrider.log.written",
+    kind: Kind::Counter,
+    unit: Unit::Things("event"),
+    labels: &[],
+    about: "Events that were written to the message log, including repeated ones.",
+    question: "How fast is the message log written?",
+};
+/// Gaps in the message log.
+pub const LOG_GAPS: Metric = Metric {
+    name: "postrider.log.gaps",
+    kind: Kind::Counter,
+    unit: Unit::Things("gap"),
+    labels: &[],
+    about: "How often events had expired before they were written to the message log.",
+    question: "Does the message log miss events?",
 };
 
 /// The maximum number of tenants with their own label.
@@ -133,5 +170,50 @@ impl Tally {
         let owned = owned
             .map(|(webhook, waiting)| (webhook.tenant.clone(), webhook.shown.state(), waiting));
         *self.owned.lock() = owned.collect();
+    }
+}
+
+/// Measures the message log.
+pub(crate) struct LogTally {
+    written: Counter,
+    gaps: Counter,
+    written_until: Arc<Mutex<Option<Timestamp>>>,
+}
+
+impl LogTally {
+    /// Until the database has said more, the lag counts from now.
+    pub(crate) fn new(metrics: &Metrics, clock: Arc<dyn Clock>) -> Self {
+        let tally = Self {
+            written: metrics.counter(&LOG_WRITTEN),
+            gaps: metrics.counter(&LOG_GAPS),
+            written_until: Arc::default(),
+        };
+        tally.written(0);
+        tally.gaps.add(0, &[]);
+        let (written_until, started) = (Arc::clone(&tally.written_until), clock.now());
+        metrics.observe(&LOG_LAG, move |readings| {
+            let written_until = written_until.lock().unwrap_or(started);
+            let lag = clock.now().duration_since(written_until);
+            readings.set(lag.as_secs_f64().max(0.0), &[]);
+        });
+        tally
+    }
+
+    pub(crate) fn written(&self, events: usize) {
+        self.written.add(events as u64, &[]);
+    }
+
+    pub(crate) fn gap(&self) {
+        self.gaps.add(1, &[]);
+    }
+
+    pub(crate) fn written_until(&self) -> Option<Timestamp> {
+        *self.written_until.lock()
+    }
+
+    /// Notes that the log has all events before `time`.
+    pub(crate) fn advance(&self, time: Timestamp) {
+        let mut written_until = self.written_until.lock();
+        *written_until = written_until.max(Some(time));
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use message_log::MessageLog;
 use model::Clock;
 use queue::Queue;
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
@@ -10,7 +11,7 @@ use signing::Sealer;
 use telemetry::Metrics;
 
 use crate::config::Config;
-use crate::webhooks;
+use crate::{log, webhooks};
 
 /// How long shutdown waits, beyond the timeout of open requests.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
@@ -21,6 +22,8 @@ pub struct Deps {
     pub queue: Queue,
     /// Decrypts the secrets of webhooks. Without it, no request can be signed.
     pub sealer: Option<Arc<Sealer>>,
+    /// The message log, if there is a database.
+    pub log: Option<MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// Reports whether the service can read events.
@@ -34,6 +37,9 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
     let tasks = Tasks::new(shutdown.child());
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
     webhooks::start(config.webhooks, &deps, &tasks).await?;
+    if let Some(message_log) = deps.log.clone() {
+        log::start(message_log, &deps, &tasks);
+    }
     let until = tasks.shutdown().token();
     tasks.spawn(
         "keep time",

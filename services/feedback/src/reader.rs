@@ -10,13 +10,14 @@ use api::internal;
 use api::v1;
 use futures_util::{FutureExt as _, StreamExt as _};
 use history::{History, HistoryError};
+use message_log::MessageLog;
 use model::{Clock, JobId, MessageId, Tenant, Timestamp};
 use prost::Message as _;
 use queue::{EventRecorder, PulledReport, QueueError, Reports};
 use runtime::Tasks;
 use telemetry::Traces;
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::failures::FailureNotes;
 use crate::judge::{Conclusion, Finding, Judge};
@@ -36,6 +37,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// report is this old.
 const MAX_HISTORY_LAG: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a report waits for the message log.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Turns stored reports into events.
 pub(crate) struct Reader {
@@ -45,6 +48,7 @@ pub(crate) struct Reader {
     pub(crate) repeats: Repeats,
     pub(crate) tally: Tally,
     pub(crate) history: History,
+    pub(crate) log: Option<MessageLog>,
     pub(crate) events: EventRecorder,
     pub(crate) failures: FailureNotes,
     pub(crate) traces: Traces,
@@ -173,11 +177,25 @@ impl Reader {
                 None
             });
             let waited = self.clock.now().duration_since(received_at);
-            if known.as_ref().is_some_and(is_delivery) || waited.unsigned_abs() >= MAX_HISTORY_LAG {
+            if known.as_ref().is_some_and(is_delivery) {
                 return known;
+            }
+            if waited.unsigned_abs() >= MAX_HISTORY_LAG {
+                let logged = timeout(LOG_TIMEOUT, self.logged_delivery(tenant, job)).await;
+                return logged.ok().flatten().or(known);
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// The event of the job's delivery from the message log, if that answers.
+    async fn logged_delivery(&self, tenant: &Tenant, job: JobId) -> Option<v1::Event> {
+        let (log, id) = (self.log.as_ref()?, MessageId::from_bytes(*job.as_bytes()));
+        let mail = log.mail(tenant, id).await.ok()?;
+        let rests = log.events(tenant, &mail).await.ok()?.remove(&job)?;
+        let details = &mail.iter().find(|mail| mail.job == job)?.details;
+        let whole = |rest: &Vec<u8>| api::logged_event(tenant, job, details, Some(rest));
+        rests.iter().map(whole).find(is_delivery)
     }
 
     /// The event of the job's delivery, or else its first event.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use classify::Classifier;
 use history::History;
+use message_log::MessageLog;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
 use routing::Providers;
@@ -43,6 +44,8 @@ pub struct Deps {
     pub queue: Queue,
     /// The timelines and completion records of jobs.
     pub history: History,
+    /// The message log, which knows jobs for longer.
+    pub log: Option<MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The keys that check return paths.
@@ -203,6 +206,7 @@ fn reader(
         tenants,
         tally: Tally::new(&deps.metrics),
         history: deps.history.clone(),
+        log: deps.log.clone(),
         events,
         traces: deps.traces.clone(),
         clock: Arc::clone(&deps.clock),

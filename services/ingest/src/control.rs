@@ -1,7 +1,8 @@
-//! The gRPC services that do not accept mail: limits, messages, operations, sources, suppressions, webhooks and administration.
+//! The gRPC services that do not accept mail: limits, the log, messages, operations, sources, suppressions, webhooks and administration.
 
 pub(crate) mod admin;
 pub(crate) mod limits;
+pub(crate) mod log;
 pub(crate) mod messages;
 pub(crate) mod operations;
 pub(crate) mod sources;

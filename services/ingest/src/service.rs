@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
 use api::v1::limits_server::LimitsServer;
+use api::v1::log_server::LogServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
 use api::v1::sources_server::SourcesServer;
@@ -18,6 +19,7 @@ use api::v1::webhooks_server::WebhooksServer;
 use axum::Router;
 use classify::Classifier;
 use history::History;
+use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
 use queue::{Directory, Queue};
 use runtime::{ServiceHealth, Shutdown, Tasks};
@@ -41,6 +43,7 @@ use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::limits::LimitsService;
+use crate::control::log::LogService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::control::sources::{Checker, SourcesService};
@@ -62,6 +65,8 @@ pub struct Deps {
     pub queue: Queue,
     /// The timelines.
     pub history: History,
+    /// The message log, if there is a database.
+    pub log: Option<MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The dependencies for managing sending domains.
@@ -238,6 +243,7 @@ async fn start_services(
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, tasks).await?)
+        .add_service(log(deps, tenants.clone()))
         .add_service(AdminServer::new(AdminService {
             domains,
             tenants,
@@ -416,6 +422,7 @@ async fn messages(
     let canceller = deps.queue.canceller().await;
     let service = MessagesServer::new(MessagesService {
         history: deps.history.clone(),
+        log: deps.log.clone(),
         directory,
         reader: deps.queue.event_reader(),
         canceller: canceller.context("open the cancellations")?,
@@ -426,6 +433,15 @@ async fn messages(
     Ok(service
         .send_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Zstd))
+}
+
+fn log(deps: &Deps, tenants: Tenants) -> LogServer<LogService> {
+    LogServer::new(LogService {
+        log: deps.log.clone(),
+        history: deps.history.clone(),
+        tenants,
+        clock: Arc::clone(&deps.clock),
+    })
 }
 
 fn submission(

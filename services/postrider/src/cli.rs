@@ -13,6 +13,7 @@ use clap::{Parser, Subcommand};
 use runtime::{Shutdown, Tasks};
 use telemetry::Telemetry;
 
+use crate::client::log::{self, stats, usage};
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
@@ -77,7 +78,7 @@ enum Service {
     Feedback,
     /// Let workers send from this machine's addresses. This is a SOCKS5 proxy for mail. It needs neither NATS nor Redis.
     Egress,
-    /// Send webhooks. This is the events service.
+    /// Send webhooks, and write the message log. This is the events service.
     #[command(name = "events-service")]
     Events,
     /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
@@ -129,6 +130,12 @@ enum Client {
     Send(Box<send::SendArgs>),
     /// Show what happened to a message, or to one recipient's job.
     Status(status::StatusArgs),
+    /// Search past mail by recipient, subject, status and more.
+    Log(Box<log::LogArgs>),
+    /// Count what was delivered, bounced and opened. The default is the last 7 days, or the whole of a campaign.
+    Stats(Box<stats::StatsArgs>),
+    /// Show how much of the daily quota is used.
+    Usage(usage::UsageArgs),
     /// Cancel mail that is not sent yet. Select a message, one recipient's job, a campaign, or a tenant's mail.
     Cancel(cancel::CancelArgs),
     /// Manage sending domains and their DNS records.
@@ -288,6 +295,9 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Init(args) => init::run(args),
         Client::Send(args) => send::run(args).await,
         Client::Status(args) => status::run(args).await,
+        Client::Log(args) => log::run(args).await,
+        Client::Stats(args) => stats::run(args).await,
+        Client::Usage(args) => usage::run(args).await,
         Client::Cancel(args) => cancel::run(args).await,
         Client::Domain(args) => domain::run(args).await,
         Client::Suppression(args) => suppression::run(args).await,

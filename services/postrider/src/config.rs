@@ -3,6 +3,7 @@
 mod domains;
 mod health;
 mod log;
+mod message_log;
 mod nats;
 mod own_lanes;
 mod redis;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use self::domains::{Domains, RawDomains};
 pub use self::health::{HealthPort, RawHealthPort};
 pub use self::log::{Log, RawLog};
+pub use self::message_log::RawMessageLog;
 pub use self::nats::{Nats, RawNats};
 pub use self::own_lanes::RawOwnLanes;
 pub use self::redis::{RawRedis, Redis};
@@ -42,6 +44,8 @@ pub struct RawConfig {
     pub nats: RawNats,
     /// Shared limits, completion records and timelines.
     pub redis: RawRedis,
+    /// The database for search and statistics.
+    pub message_log: RawMessageLog,
     /// The domains that mail is sent from.
     pub domains: RawDomains,
     /// When addresses are suppressed.
@@ -54,7 +58,7 @@ pub struct RawConfig {
     pub feedback: feedback::config::RawConfig,
     /// The SOCKS5 proxy for machines that hold sending addresses.
     pub egress: egress::config::RawConfig,
-    /// The service that sends webhooks.
+    /// The service that sends webhooks and writes the message log.
     pub events: events::config::RawConfig,
     /// The simulator.
     pub mailsim: mailsim::config::RawConfig,
@@ -73,6 +77,8 @@ pub struct Config {
     pub nats: Nats,
     /// Shared limits, completion records and timelines.
     pub redis: Redis,
+    /// The database for search and statistics, if `message_log.url` is set.
+    pub message_log: Option<::message_log::Settings>,
     /// The domains that mail is sent from.
     pub domains: Domains,
     /// When addresses are suppressed.
@@ -85,7 +91,7 @@ pub struct Config {
     pub feedback: feedback::config::Config,
     /// The proxy, if `egress.listen` is set.
     pub egress: Option<egress::config::Config>,
-    /// The service that sends webhooks.
+    /// The service that sends webhooks and writes the message log.
     pub events: events::config::Config,
     /// The simulator.
     pub mailsim: mailsim::config::Config,
@@ -128,6 +134,7 @@ impl TryFrom<RawConfig> for Config {
         let telemetry = keep(&mut faults, Telemetry::try_from(raw.telemetry));
         let nats = keep(&mut faults, Nats::try_from(raw.nats));
         let redis = keep(&mut faults, Redis::try_from(raw.redis));
+        let message_log = keep(&mut faults, raw.message_log.validate());
         let domains = keep(&mut faults, Domains::try_from(raw.domains));
         let suppression = keep(&mut faults, raw.suppression.try_into());
         let ingest = keep(&mut faults, raw.ingest.try_into());
@@ -143,6 +150,7 @@ impl TryFrom<RawConfig> for Config {
                 telemetry: telemetry?,
                 nats: nats?,
                 redis: redis?,
+                message_log: message_log?,
                 domains: domains?,
                 suppression: suppression?,
                 ingest: ingest?,

@@ -22,7 +22,7 @@ const YEAR_2100: i64 = 4_102_444_800;
 
 /// The expected status of each call about acme's resources, for: a stranger, another tenant, acme
 /// with a read-only key, acme with a full key, and the administrator.
-const TABLE: [(&str, [Code; 5]); 16] = [
+const TABLE: [(&str, [Code; 5]); 17] = [
     ("AddDomain", [Unknown, Denied, Denied, Done, Done]),
     ("GetDomain", [Unknown, Denied, Done, Done, Done]),
     ("ListDomains", [Unknown, Denied, Done, Done, Done]),
@@ -36,6 +36,7 @@ const TABLE: [(&str, [Code; 5]); 16] = [
     ("SetBounceMail", [Unknown, Denied, Denied, Denied, Done]),
     // Keys in the configuration lack the scope `webhooks`.
     ("SetSubjects", [Unknown, Denied, Denied, Denied, Done]),
+    ("SetCountedTags", [Unknown, Denied, Denied, Denied, Done]),
     ("CreateKey", [Unknown, Denied, Denied, Done, Done]),
     ("ChangeKey", [Unknown, Denied, Denied, Done, Done]),
     ("ListKeys", [Unknown, Denied, Denied, Done, Done]),
@@ -177,6 +178,11 @@ async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
                 without_subjects: true,
             };
             admin.set_subjects(request).await.map(drop)
+        }
+        "SetCountedTags" => {
+            let tags = vec!["plan".to_owned()];
+            let request = api::v1::SetCountedTagsRequest { tenant, tags };
+            admin.set_counted_tags(request).await.map(drop)
         }
         "RemoveTenant" => {
             let request = RemoveTenantRequest {

@@ -1,6 +1,7 @@
 //! The alerts, with the text of their runbooks.
 
 mod capacity;
+mod log;
 mod processes;
 mod sources;
 mod webhooks;
@@ -40,6 +41,8 @@ pub(crate) fn alerts() -> Vec<Alert> {
         limits_are_not_shared(),
         job_is_quarantined(),
         webhooks::webhooks_fail(),
+        log::log_is_behind(),
+        log::log_has_a_gap(),
         processes::process_restarts(),
     ]
 }

@@ -69,12 +69,23 @@ impl Changes {
     }
 
     pub(super) async fn store(&self, transaction: &Transaction<'_>) -> Result<(), LogError> {
-        let mut columns = (vec![], vec![], vec![], vec![], vec![], vec![], vec![], vec![]);
+        let mut columns = (
+            vec![],
+            vec![],
+            vec![],
+            vec![],
+            vec![],
+            vec![],
+            vec![],
+            vec![],
+        );
         for ((tenant, hour, series, provider, source), measures) in &self.amounts {
             let tenant = tenant.as_str();
             for ((measure, detail), amount) in measures.iter().filter(|(_, sum)| **sum != 0) {
                 let (measure, detail) = (*measure, &**detail);
-                columns.extend([(tenant, hour, series, provider, source, measure, detail, amount)]);
+                columns.extend([(
+                    tenant, hour, series, provider, source, measure, detail, amount,
+                )]);
             }
         }
         let add = "INSERT INTO counts (tenant, hour, series, provider, source, measure, detail, recipients)

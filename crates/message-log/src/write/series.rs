@@ -28,7 +28,9 @@ struct Series<'a> {
 impl<'a> Series<'a> {
     fn of(details: &'a JobDetails, counted_tags: &[String]) -> Self {
         let all = &details.labels.tags;
-        let tags = counted_tags.iter().filter_map(|name| all.get_key_value(name));
+        let tags = counted_tags
+            .iter()
+            .filter_map(|name| all.get_key_value(name));
         Self {
             from_domain: &details.from_domain,
             campaign: &details.labels.campaign,
@@ -91,7 +93,10 @@ pub(super) async fn assign(
             let insert = "INSERT INTO series (tenant, day, id, from_domain, campaign, class, tags)
                 SELECT $1::text, $2::date, * FROM unnest($3::bigint[], $4::text[], $5::text[], $6::text[], $7::jsonb[])";
             transaction
-                .execute(insert, &[&tenant, &day, ids, domains, campaigns, classes, tags])
+                .execute(
+                    insert,
+                    &[&tenant, &day, ids, domains, campaigns, classes, tags],
+                )
                 .await?;
         }
     }

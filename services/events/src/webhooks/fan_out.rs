@@ -13,6 +13,7 @@ use prost::Message as _;
 use queue::{Derived, Directory, QueueError};
 
 use super::{RETRY_DELAY, Shared, body, outbox, readable, time};
+use crate::batch::decode;
 
 /// The name that all processes share, so that each batch is read by one of them.
 const READER: &str = "webhooks";
@@ -105,14 +106,6 @@ async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) 
         tracing::warn!(%error, "webhook requests not stored yet, trying again");
     }
     failed.is_none()
-}
-
-/// Decodes the events of a batch. An unreadable batch is logged and skipped.
-pub(super) fn decode(batch: Bytes) -> Vec<Event> {
-    api::decode_batch(batch).unwrap_or_else(|error| {
-        tracing::error!(%error, "batch of events is not readable, skipping it");
-        Vec::new()
-    })
 }
 
 /// Stores the requests that the outbox has room for. The others are dropped, so that no other webhook waits.

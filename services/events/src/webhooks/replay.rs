@@ -47,7 +47,7 @@ async fn queue_from(
         let Some(current) = shared.current(webhook) else {
             break;
         };
-        let events = fan_out::decode(batch.payload);
+        let events = crate::batch::decode(batch.payload);
         let payloads =
             fan_out::encode(&body::requests(&current, events.iter().filter(is_replayed)));
         if !payloads.is_empty() {

@@ -27,7 +27,7 @@ use crate::refusal::violations::{Violations, quoted, read_time};
 
 /// The maximum length of a campaign or list name, in bytes.
 const LABEL_LIMIT: usize = 128;
-const TAG_NAME_LIMIT: usize = 64;
+pub(crate) const TAG_NAME_LIMIT: usize = 64;
 const TAG_VALUE_LIMIT: usize = 256;
 
 /// This sender selects the null reverse-path (RFC 5321 section 4.5.5).

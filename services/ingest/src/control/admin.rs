@@ -238,6 +238,17 @@ impl Admin for AdminService {
             .map(Response::new)
     }
 
+    async fn set_counted_tags(
+        &self,
+        request: Request<v1::SetCountedTagsRequest>,
+    ) -> Result<Response<v1::Tenant>, Status> {
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
+        let tags = super::log::counted_tags(request.into_inner().tags)?;
+        let set = |record: &mut TenantRecord| record.counted_tags = tags;
+        let changed = self.tenants.change(&tenant, set, 0);
+        changed.await.map(Response::new)
+    }
+
     async fn remove_tenant(
         &self,
         request: Request<RemoveTenantRequest>,

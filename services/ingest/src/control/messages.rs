@@ -1,6 +1,7 @@
-//! The gRPC service `Messages`: timelines from Redis, and events as they happen.
+//! The gRPC service `Messages`: timelines from Redis or from the message log, and events as they happen.
 
 mod job_status;
+mod logged;
 pub(crate) mod look_up;
 pub(crate) mod projection;
 mod watch_filter;
@@ -16,6 +17,7 @@ use api::v1::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
 use history::{History, Timeline};
+use message_log::MessageLog;
 use model::{Class, Clock, DirectoryRecord, Domain, JobId, MessageId, Tenant, Timestamp};
 use prost::Message as _;
 use queue::{Canceller, Directory, EventReader, QueueError};
@@ -47,6 +49,7 @@ const UNKNOWN_IDS_RETRY: Duration = Duration::from_secs(3600);
 /// The service `postrider.v1.Messages`.
 pub(crate) struct MessagesService {
     pub(crate) history: History,
+    pub(crate) log: Option<MessageLog>,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) reader: EventReader,
     pub(crate) canceller: Canceller,
@@ -64,17 +67,33 @@ impl Messages for MessagesService {
         let permits = request.extensions().get::<MessagePermits>().cloned();
         let GetRequest { id, page_token, .. } = request.into_inner();
         let id = message_id(&id)?;
-        let Some(found) = self.find(&tenant, id).await? else {
-            return Err(unknown_id(&self.history, id).await);
+        let log_token = page_token.strip_prefix(logged::TOKEN_PREFIX);
+        let found = match log_token {
+            Some(_) => Ok(None),
+            None => self.find_recent(&tenant, id).await,
         };
-        let jobs = jobs_after(&found.jobs, &page_token)?;
-        self.acquire_answer_memory(&tenant, permits).await?;
-        let (jobs, next_page_token) = page(&self.history, &tenant, jobs).await?;
-        Ok(Response::new(GetResponse {
-            message_id: found.message.to_string(),
-            jobs,
-            next_page_token,
-        }))
+        if self.log.is_some() || matches!(found, Ok(Some(_))) {
+            self.acquire_answer_memory(&tenant, permits).await?;
+        }
+        let recent = match found {
+            Ok(Some(found)) => {
+                let page = self.recent(&tenant, &found, &page_token).await?;
+                if !page_token.is_empty() || logged::is_whole(&page, found.jobs.len()) {
+                    return Ok(Response::new(page));
+                }
+                Ok(Some(page))
+            }
+            other => other.map(|_| None),
+        };
+        match (
+            self.logged(&tenant, id, log_token.unwrap_or_default())
+                .await,
+            recent,
+        ) {
+            (Ok(Some(page)), _) | (_, Ok(Some(page))) => Ok(Response::new(page)),
+            (_, Err(status)) | (Err(status), _) => Err(status),
+            (Ok(None), Ok(None)) => Err(unknown_id(&self.history, id).await),
+        }
     }
 
     async fn cancel(
@@ -182,6 +201,34 @@ impl MessagesService {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Like [`find`](Self::find), but does not wait for a message that is already in the log.
+    async fn find_recent(
+        &self,
+        tenant: &Tenant,
+        id: MessageId,
+    ) -> Result<Option<MessageJobs>, Status> {
+        match look_up(&self.history, &self.directory, tenant, id).await? {
+            None if !self.is_logged(tenant, id).await => self.find(tenant, id).await,
+            found => Ok(found),
+        }
+    }
+
+    /// The page of the timelines of `found` that follows `token`.
+    async fn recent(
+        &self,
+        tenant: &Tenant,
+        found: &MessageJobs,
+        token: &str,
+    ) -> Result<GetResponse, Status> {
+        let jobs = jobs_after(&found.jobs, token)?;
+        let (jobs, next_page_token) = page(&self.history, tenant, jobs).await?;
+        Ok(GetResponse {
+            message_id: found.message.to_string(),
+            jobs,
+            next_page_token,
+        })
     }
 
     /// Waits for memory for a large answer. The call keeps it until the answer has been sent.
@@ -297,7 +344,7 @@ fn not_an_id(text: &str) -> String {
     let (problem, remedy) = match text.contains('@') {
         true => (
             "is an email address, not an id",
-            "to find the ids for a recipient, search the output of: postrider events --since 1h",
+            "to find the ids for a recipient, use postrider log --to ADDRESS, or postrider events --since 1h",
         ),
         false => (
             "is not an id",

@@ -19,6 +19,9 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Suppressions/Import" => &[Scope::Send],
         "Messages/Get"
         | "Messages/Watch"
+        | "Log/Search"
+        | "Log/Statistics"
+        | "Log/GetUsage"
         | "Operations/Top"
         | "Operations/Explain"
         | "Operations/ListSuspensions"
@@ -44,6 +47,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Webhooks/Test"
         | "Webhooks/Replay"
         | "Webhooks/ListAttempts"
+        | "Admin/SetCountedTags"
         | "Admin/SetSubjects" => &[Scope::Webhooks],
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],

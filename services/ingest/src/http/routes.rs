@@ -24,6 +24,11 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET /v1/messages/{id}/explain",        "Operations/Explain",         "explain_message"),
     ("GET /v1/events",                       "Messages/Watch",             "watch_events"),
 
+    ("GET /v1/log",                          "Log/Search",                 "search_log"),
+    ("GET /v1/statistics",                   "Log/Statistics",             "get_statistics"),
+    ("GET /v1/usage",                        "Log/GetUsage",               "get_usage"),
+    ("PUT /v1/tenants/{tenant}/counted-tags", "Admin/SetCountedTags",      "set_counted_tags"),
+
     ("GET /v1/queue",                        "Operations/Top",             "get_queue"),
     ("GET /v1/suspensions",                  "Operations/ListSuspensions", "list_suspensions"),
     ("POST /v1/suspensions",                 "Operations/Suspend",         "suspend"),

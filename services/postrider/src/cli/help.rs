@@ -19,6 +19,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Send messages",
         &["send", "status", "events", "webhook", "cancel"],
     ),
+    ("Look at past mail", &["log", "stats", "usage"]),
     (
         "Watch and control the queue",
         &["top", "why", "suspend", "resume", "retry", "limit"],

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1::admin_client::AdminClient;
 use api::v1::limits_client::LimitsClient;
+use api::v1::log_client::LogClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
 use api::v1::sources_client::SourcesClient;
@@ -111,6 +112,11 @@ impl ApiClient {
     /// `postrider.v1.Limits`.
     pub fn limits(&self) -> LimitsClient<InterceptedService<Channel, WithKey>> {
         LimitsClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Log`.
+    pub fn log(&self) -> LogClient<InterceptedService<Channel, WithKey>> {
+        LogClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Messages`.

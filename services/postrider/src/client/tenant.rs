@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use api::json::to_json;
 use api::v1::{
-    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetQuotasRequest,
-    SetSubjectsRequest, Tenant,
+    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetCountedTagsRequest,
+    SetQuotasRequest, SetSubjectsRequest, Tenant,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use model::ByteSize;
@@ -35,6 +35,8 @@ enum TenantCommand {
     BounceMail(SwitchArgs),
     /// Choose whether events have the subjects of messages.
     Subjects(SwitchArgs),
+    /// Choose up to three tags that statistics are counted by. It applies to new mail.
+    CountedTags(TagsArgs),
     /// Remove a tenant. Cancels its waiting mail, and erases its suppression list.
     Remove(RemoveArgs),
 }
@@ -81,6 +83,18 @@ struct SwitchArgs {
 enum Switch {
     On,
     Off,
+}
+
+#[derive(Debug, Args)]
+struct TagsArgs {
+    /// The name of the tenant.
+    name: String,
+
+    /// The names of the tags. Without any, no tag is counted.
+    tags: Vec<String>,
+
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -148,6 +162,7 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
         TenantCommand::Add(args) | TenantCommand::Quota(args) => &args.common,
         TenantCommand::List(common) => common,
         TenantCommand::BounceMail(args) | TenantCommand::Subjects(args) => &args.common,
+        TenantCommand::CountedTags(args) => &args.common,
         TenantCommand::Remove(args) => &args.common,
     };
     let client = ApiClient::new(&common.server)?;
@@ -157,6 +172,7 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
         TenantCommand::Quota(args) => set_quotas(&client, args).await,
         TenantCommand::BounceMail(args) => set_bounce_mail(&client, args).await,
         TenantCommand::Subjects(args) => set_subjects(&client, args).await,
+        TenantCommand::CountedTags(args) => set_counted_tags(&client, args).await,
         TenantCommand::Remove(args) => remove(&client, args).await,
     };
     let tenants = match changed {
@@ -216,6 +232,15 @@ async fn set_subjects(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenan
     Ok(vec![changed.into_inner()])
 }
 
+async fn set_counted_tags(client: &ApiClient, args: &TagsArgs) -> Result<Vec<Tenant>, Status> {
+    let request = SetCountedTagsRequest {
+        tenant: args.name.clone(),
+        tags: args.tags.clone(),
+    };
+    let changed = client.admin().set_counted_tags(request).await?;
+    Ok(vec![changed.into_inner()])
+}
+
 async fn remove(client: &ApiClient, args: &RemoveArgs) -> Result<Vec<Tenant>, Status> {
     let request = RemoveTenantRequest {
         name: args.name.clone(),
@@ -263,6 +288,7 @@ fn table(tenants: &[Tenant]) -> Table {
                 "on"
             }),
         ]);
+        table.note(Text("COUNTED TAGS"), &tenant.counted_tags.join(", "));
         if tenant.without_subjects {
             table.note(Text("SUBJECTS"), "left out of events");
         }

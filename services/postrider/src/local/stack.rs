@@ -155,7 +155,7 @@ impl Stack {
     /// Starts a database for the message log. Services that start later use it.
     pub async fn start_postgres(&mut self) -> anyhow::Result<()> {
         let server = PostgresServer::start(&self.dir.join("postgres")).await?;
-        self.reconfigure(|config| config.log.url.clone_from(&server.url))?;
+        self.reconfigure(|config| config.message_log.url.clone_from(&server.url))?;
         self.postgres = Some(server);
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use history::{History, Persistence};
 use ingest::{DomainDeps, SuppressionDeps};
+use message_log::MessageLog;
 use model::{Domain, SystemClock};
 use queue::{Queue, SetupError};
 use routing::Records;
@@ -133,6 +134,11 @@ async fn await_keys(history: &History, shutdown: &Shutdown) {
     }
 }
 
+/// The message log, if there is a database. It connects when it is first used.
+pub(crate) fn message_log(config: &Config) -> Option<MessageLog> {
+    config.message_log.clone().map(MessageLog::new)
+}
+
 /// The limits all workers share, with the heartbeat running in `tasks`.
 pub(crate) fn throttle(config: &Config, tasks: &Tasks) -> anyhow::Result<Throttle> {
     let settings = throttle::Settings::for_worker(config.redis.cell.clone(), process_name());
@@ -155,6 +161,7 @@ pub(crate) async fn ingest(
     Ok(ingest::Deps {
         queue: queue.clone(),
         history,
+        log: message_log(config),
         clock: Arc::new(SystemClock),
         domains: domains(config)?,
         suppressions: SuppressionDeps {
@@ -245,6 +252,7 @@ pub(crate) async fn feedback(
     Ok(Some(feedback::Deps {
         queue: queue.clone(),
         history: history(config).await?,
+        log: message_log(config),
         clock: Arc::new(SystemClock),
         keys,
         host,
@@ -263,6 +271,7 @@ pub(crate) fn events(
     Ok(events::Deps {
         queue: queue.clone(),
         sealer: config.domains.sealer()?,
+        log: message_log(config),
         clock: Arc::new(SystemClock),
         health: observed.health.of("events"),
         metrics: observed.metrics.clone(),

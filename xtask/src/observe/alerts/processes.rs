@@ -108,7 +108,7 @@ pub(super) fn no_events() -> Alert {
         after: "5m",
         severity: Severity::Warning,
         summary: "No process of the events service is ready",
-        meaning: "No webhook is sent. Mail is not affected. The service catches up when it runs again, as far as \
+        meaning: "No webhook is sent, and the message log is not written. Mail is not affected. The service catches up when it runs again, as far as \
              [events are kept](../observe.md#how-long-events-are-kept).",
         look: &[
             "Is `postrider events-service` running? If not, its last log lines say why it ended.",

@@ -160,6 +160,7 @@ impl Tenants {
                 quotas: Quotas::default(),
                 without_bounce_mail: false,
                 without_subjects: false,
+                counted_tags: Vec::new(),
             },
         };
         change(&mut record);
@@ -232,6 +233,7 @@ fn describe(tenant: &mut v1::Tenant, record: &Record<DirectoryRecord>) {
         tenant.quotas = Some(api::quotas_to_wire(&known.quotas));
         tenant.without_bounce_mail = known.without_bounce_mail;
         tenant.without_subjects = known.without_subjects;
+        tenant.counted_tags.clone_from(&known.counted_tags);
     }
 }
 

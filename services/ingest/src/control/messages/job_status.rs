@@ -9,7 +9,11 @@ use prost::Message as _;
 /// The state of `job`, with its events.
 pub(super) fn job_status(job: JobId, timeline: Timeline) -> JobStatus {
     let decode = |event: &Bytes| v1::Event::decode(event.clone()).ok();
-    let mut events: Vec<v1::Event> = timeline.events.iter().filter_map(decode).collect();
+    status_of(job, timeline.events.iter().filter_map(decode).collect())
+}
+
+/// The state of `job`, from its `events`, the oldest first.
+pub(super) fn status_of(job: JobId, mut events: Vec<v1::Event>) -> JobStatus {
     restore_accepted(&mut events);
     let decisive = decisive(&events);
     JobStatus {

@@ -40,7 +40,9 @@ pub(crate) async fn look_up(
 pub(crate) async fn unknown_id(history: &History, id: MessageId) -> Status {
     let cause = match history.fullness().await {
         Ok(History::FULL..) => "unknown; Redis is full, and stores no status for new messages",
-        Ok(_) | Err(_) => "unknown, older than redis.retention, or of another tenant",
+        Ok(_) | Err(_) => {
+            "unknown, older than redis.retention and the message log, or of another tenant"
+        }
     };
     let problem =
         format!("id: {cause}. To search the events instead: postrider events --since 7d --id {id}");

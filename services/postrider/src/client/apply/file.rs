@@ -49,6 +49,8 @@ struct RawTenant {
     webhooks: Vec<toml::Table>,
     /// Whether events have subjects. If missing, the setting stays unchanged.
     subjects: Option<bool>,
+    /// The tags that statistics are counted by. If missing, the setting stays unchanged.
+    counted_tags: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -92,6 +94,7 @@ pub(super) struct Wanted {
     pub(super) bounce_mail: Option<bool>,
     pub(super) webhooks: WantedWebhooks,
     pub(super) subjects: Option<bool>,
+    pub(super) counted_tags: Option<BTreeSet<String>>,
 }
 
 pub(super) fn read(file: &Path) -> anyhow::Result<Installation> {
@@ -114,6 +117,7 @@ pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<Installation
             bounce_mail: tenant.bounce_mail,
             webhooks: webhook::read(tenant.webhooks, directory, &at)?,
             subjects: tenant.subjects,
+            counted_tags: tenant.counted_tags,
         };
         let is_new = installation.insert(name, wanted).is_none();
         ensure!(

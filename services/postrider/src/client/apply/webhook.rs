@@ -1,12 +1,12 @@
-//! The webhooks in the file, whether events have subjects, and the steps that apply both.
+//! The webhooks in the file, whether events have subjects, the tags that are counted, and the steps that apply them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use api::v1::{
-    AddWebhookRequest, ChangeWebhookRequest, RemoveWebhookRequest, SetSubjectsRequest, Webhook,
-    WebhookSettings,
+    AddWebhookRequest, ChangeWebhookRequest, RemoveWebhookRequest, SetCountedTagsRequest,
+    SetSubjectsRequest, Webhook, WebhookSettings,
 };
 use model::KeyName;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ pub(super) type WantedWebhooks = BTreeMap<String, WebhookSettings>;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct WebhookStep {
     tenant: String,
-    /// The name of the webhook. Empty for [`Change::Subjects`].
+    /// The name of the webhook. Empty for a setting of the tenant.
     name: String,
     change: Change,
 }
@@ -36,6 +36,8 @@ enum Change {
     Remove,
     /// Whether events have subjects.
     Subjects(bool),
+    /// The tags that statistics are counted by.
+    CountedTags(Vec<String>),
 }
 
 /// Reads the tables of one tenant. Files that they name are relative to `directory`.
@@ -97,6 +99,13 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<WebhookSte
         if wanted.subjects == Some(!has_subjects) {
             step("", Change::Subjects(!has_subjects));
         }
+        let record = known.tenants.iter().find(|own| own.name == tenant.as_str());
+        let counted = record.map_or(&[][..], |own| &own.counted_tags);
+        if let Some(tags) = &wanted.counted_tags
+            && !tags.iter().eq(counted)
+        {
+            step("", Change::CountedTags(tags.iter().cloned().collect()));
+        }
         let own = || {
             known
                 .webhooks
@@ -136,6 +145,9 @@ impl WebhookStep {
             }
             Change::Subjects(true) => format!("~ subjects in events of tenant {tenant}: on"),
             Change::Subjects(false) => format!("~ subjects in events of tenant {tenant}: off"),
+            Change::CountedTags(tags) => {
+                format!("~ counted tags of tenant {tenant}: [{}]", tags.join(", "))
+            }
         }
     }
 
@@ -151,6 +163,9 @@ impl WebhookStep {
             Change::Remove => json!({ "change": "remove", "tenant": tenant, "webhook": name }),
             Change::Subjects(subjects) => {
                 json!({ "change": "change", "tenant": tenant, "subjects": subjects })
+            }
+            Change::CountedTags(tags) => {
+                json!({ "change": "change", "tenant": tenant, "counted_tags": tags })
             }
         }
     }
@@ -201,6 +216,10 @@ impl WebhookStep {
                     without_subjects: !subjects,
                 };
                 client.admin().set_subjects(request).await?;
+            }
+            Change::CountedTags(tags) => {
+                let request = SetCountedTagsRequest { tenant, tags };
+                client.admin().set_counted_tags(request).await?;
             }
         }
         Ok(None)

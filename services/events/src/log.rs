@@ -1,0 +1,200 @@
+//! Writes the message log (ADR 57).
+//!
+//! One process at a time is the writer, and the others stand by. It reads EVENTS in order, from the position that the
+//! database has stored with the last batch. [`entry`] converts the events.
+//!
+//! Invariant: an event is written, or it is inside a recorded gap.
+
+mod entry;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::v1::Event;
+use futures_util::{Stream, StreamExt as _};
+use message_log::{Gap, MessageLog, Position, Writer};
+use model::{Clock, DirectoryRecord, Tenant, Timestamp, tenant_key};
+use queue::{Cursor, Directory, EventReader, QueueError, RecordedBatch, Since};
+use runtime::Tasks;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::Deps;
+use crate::batch::decode;
+use crate::metrics::LogTally;
+
+/// How long events are gathered for one transaction. A job that is accepted and delivered within it is written once.
+const LINGER: Duration = Duration::from_secs(1);
+/// Gathering ends early at this many bytes: about 3,000 events.
+const MAX_BYTES: usize = 1 << 20;
+/// After this time without events, the writer notes that the log is up to date.
+const IDLE: Duration = Duration::from_secs(2);
+/// The pause after an error, and between the attempts to become the writer.
+const PAUSE: Duration = Duration::from_secs(1);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
+
+/// What the writer needs.
+struct Log {
+    log: MessageLog,
+    reader: EventReader,
+    directory: Directory<DirectoryRecord>,
+    clock: Arc<dyn Clock>,
+    tally: LogTally,
+}
+
+/// Starts the task that writes the log. Shutdown ends it at once: an open transaction is then written again.
+pub(crate) fn start(log: MessageLog, deps: &Deps, tasks: &Tasks) {
+    let until = || tasks.shutdown().token();
+    let (directory, follow) = deps.queue.directory(api::read_record);
+    let following = until().run_until_cancelled_owned(follow);
+    tasks.spawn("follow directory", following);
+    let log = Log {
+        log,
+        reader: deps.queue.event_reader(),
+        directory,
+        clock: Arc::clone(&deps.clock),
+        tally: LogTally::new(&deps.metrics, Arc::clone(&deps.clock)),
+    };
+    let writing = until().run_until_cancelled_owned(log.run());
+    tasks.spawn("write the message log", writing);
+}
+
+impl Log {
+    async fn run(self) {
+        self.directory.loaded().await;
+        // An outage is logged once, and again when its cause changes.
+        let mut last_error = String::new();
+        loop {
+            let written = self.tally.written_until();
+            if let Err(error) = self.take_turn().await {
+                let error = format!("{error:#}");
+                if error != last_error || written != self.tally.written_until() {
+                    tracing::warn!(error, "message log not written, trying again");
+                }
+                last_error = error;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Writes until something fails. Returns at once if another process writes.
+    async fn take_turn(&self) -> anyhow::Result<()> {
+        let written_until = self.log.written_until().await;
+        if let Some(time) = written_until.context("use message_log.url")? {
+            self.tally.advance(time);
+        }
+        let Some(mut writer) = self.log.writer().await? else {
+            return Ok(());
+        };
+        tracing::info!("this process writes the message log");
+        loop {
+            let cursor = self.resume(&mut writer).await?;
+            self.follow(&mut writer, cursor).await?;
+        }
+    }
+
+    /// Where to read on. Records a gap if the stream has lost the events that follow the stored position.
+    async fn resume(&self, writer: &mut Writer) -> anyhow::Result<Cursor> {
+        let stored = writer.cursor().await?;
+        let stored: Option<Cursor> = stored.and_then(|cursor| cursor.parse().ok());
+        let (beginning, time) = self.reader.beginning().await?;
+        let end = self.reader.end().await?;
+        match stored {
+            Some(stored) if (beginning..=end).contains(&stored) => return Ok(stored),
+            None if self.reader.oldest().await?.is_none() => return Ok(beginning),
+            Some(_) | None => {}
+        }
+        if let Some(Gap { since, until }) = writer.skip_to(&position(beginning, time)).await? {
+            self.tally.gap();
+            tracing::error!(
+                %since, %until,
+                "events were removed before the message log got them; raise nats.event_bytes or nats.event_age"
+            );
+        }
+        Ok(beginning)
+    }
+
+    /// Writes the events after `cursor`. Returns if some of them were removed before they were read.
+    async fn follow(&self, writer: &mut Writer, mut cursor: Cursor) -> anyhow::Result<()> {
+        let mut batches = pin!(self.reader.tail(Since::Cursor(cursor)).await?);
+        let mut next_expiry = Instant::now();
+        loop {
+            let gathered = gather(&mut batches).await?;
+            let is_next = gathered.first().map(|it| it.cursor.before()) == Some(cursor);
+            if !is_next && !self.reader.reaches_back_to(Since::Cursor(cursor)).await? {
+                return Ok(());
+            }
+            let time = match gathered.last() {
+                Some(last) => {
+                    cursor = last.cursor;
+                    last.stored_at
+                }
+                None => {
+                    let now = self.clock.now();
+                    if self.reader.end().await? != cursor {
+                        continue;
+                    }
+                    now
+                }
+            };
+            let events = gathered.into_iter().flat_map(|it| decode(it.payload));
+            self.store(writer, events.collect(), &position(cursor, time))
+                .await?;
+            if Instant::now() >= next_expiry {
+                next_expiry = Instant::now() + EXPIRY_INTERVAL;
+                if let Err(error) = writer.expire(time.min(self.clock.now())).await {
+                    tracing::warn!(%error, "old mail not removed from the message log yet");
+                }
+            }
+        }
+    }
+
+    async fn store(
+        &self,
+        writer: &mut Writer,
+        events: Vec<Event>,
+        position: &Position,
+    ) -> anyhow::Result<()> {
+        let entries: Vec<_> = events.into_iter().filter_map(entry::entry).collect();
+        let count = entries.len();
+        let counted_tags = |tenant: &Tenant| self.counted_tags(tenant);
+        writer.write(entries, position, counted_tags).await?;
+        self.tally.written(count);
+        self.tally.advance(position.time);
+        Ok(())
+    }
+
+    fn counted_tags(&self, tenant: &Tenant) -> Vec<String> {
+        let record = self.directory.get(&tenant_key(tenant));
+        match record.and_then(|record| record.value.ok()).as_deref() {
+            Some(DirectoryRecord::Tenant(tenant)) => tenant.counted_tags.clone(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+fn position(cursor: Cursor, time: Timestamp) -> Position {
+    let cursor = cursor.to_string();
+    Position { cursor, time }
+}
+
+/// The batches for one transaction. Empty if none comes within [`IDLE`].
+async fn gather(
+    batches: &mut (impl Stream<Item = Result<RecordedBatch, QueueError>> + Unpin),
+) -> anyhow::Result<Vec<RecordedBatch>> {
+    let (mut gathered, mut bytes) = (Vec::new(), 0);
+    let mut next = timeout(IDLE, batches.next()).await;
+    let until = Instant::now() + LINGER;
+    while let Ok(batch) = next {
+        let batch = batch.context("the events have ended")?;
+        let batch = batch.context("read events")?;
+        bytes += batch.payload.len();
+        gathered.push(batch);
+        if bytes >= MAX_BYTES {
+            break;
+        }
+        next = timeout_at(until, batches.next()).await;
+    }
+    Ok(gathered)
+}

@@ -1,0 +1,98 @@
+//! Converts events for the message log.
+
+use std::mem::take;
+
+use api::json::short;
+use api::v1::{BounceClass, Event};
+use message_log::{Entry, Reaction, State};
+use model::EventKind;
+use prost::Message as _;
+
+/// `None` if the event is not about mail, or is not readable.
+pub(super) fn entry(mut event: Event) -> Option<Entry> {
+    let kind = api::kind_from_wire(event.kind)?;
+    let (state, reaction) = (state(kind, &event), reaction(kind, &event));
+    if state == State::Anonymous {
+        // A machine's request counts nowhere.
+        reaction?;
+        stand_in_for_job(&mut event);
+    }
+    let job = take(&mut event.job_id);
+    let id = event.id.strip_prefix(&job).unwrap_or(&event.id);
+    event.id = id.trim_start_matches(':').to_owned();
+    let at = event
+        .occurred_at
+        .as_ref()
+        .and_then(api::timestamp_from_wire);
+    let (Ok(tenant), Ok(job), Some(at)) = (take(&mut event.tenant).parse(), job.parse(), at) else {
+        tracing::error!(job, event = event.id, "event is not readable, skipping it");
+        return None;
+    };
+    let details = api::take_details(&mut event);
+    // The details are all there is to `accepted`.
+    let (id, payload) = match kind {
+        EventKind::Accepted => Default::default(),
+        _ => (event.id.clone(), event.encode_to_vec()),
+    };
+    let bounce_class = match event.bounce_class() {
+        BounceClass::Unspecified => String::new(),
+        class => short(class.as_str_name(), "BOUNCE_CLASS_"),
+    };
+    let hop = event.hop.unwrap_or_default();
+    Some(Entry {
+        tenant,
+        job,
+        id,
+        at,
+        details,
+        state,
+        attempt: event.attempt,
+        bounce_class,
+        provider: hop.provider,
+        source: hop.source,
+        reaction,
+        payload,
+    })
+}
+
+/// The state that the job of `event` has reached at least.
+fn state(kind: EventKind, event: &Event) -> State {
+    if event.engagement.as_ref().is_some_and(|it| it.is_anonymous) {
+        return State::Anonymous;
+    }
+    match kind {
+        EventKind::Suppressed if event.at_submission => State::NotQueued,
+        EventKind::Accepted
+        | EventKind::Complained
+        | EventKind::Unsubscribed
+        | EventKind::Opened
+        | EventKind::Clicked => State::Queued,
+        EventKind::Deferred => State::Deferred,
+        EventKind::Suppressed => State::Suppressed,
+        EventKind::Cancelled => State::Cancelled,
+        EventKind::Quarantined => State::Quarantined,
+        EventKind::Expired => State::Expired,
+        EventKind::Bounced if event.report_id.is_empty() => State::Bounced,
+        EventKind::Delivered => State::Delivered,
+        EventKind::Bounced => State::BouncedLate,
+    }
+}
+
+fn reaction(kind: EventKind, event: &Event) -> Option<Reaction> {
+    let of_person = event.engagement.as_ref().filter(|it| it.machine.is_empty());
+    let is_counted = of_person.map(|it| it.is_anonymous && !it.is_first);
+    match kind {
+        EventKind::Complained => Some(Reaction::Complained),
+        EventKind::Unsubscribed => Some(Reaction::Unsubscribed),
+        EventKind::Opened => is_counted.map(|is_counted| Reaction::Opened { is_counted }),
+        EventKind::Clicked => is_counted.map(|is_counted| Reaction::Clicked { is_counted }),
+        _ => None,
+    }
+}
+
+/// Makes an anonymous open or click a job of its own, so that it is counted once, in the hour in which it happened.
+fn stand_in_for_job(event: &mut Event) {
+    event.job_id = std::mem::replace(&mut event.id, "0".to_owned());
+    event.message_id.clone_from(&event.job_id);
+    event.accepted_at = event.occurred_at;
+}

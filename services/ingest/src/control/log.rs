@@ -1,0 +1,138 @@
+//! The gRPC service `Log`: search and statistics from the message log, and the use of quotas from Redis.
+
+mod answers;
+mod requests;
+
+use std::sync::Arc;
+
+use api::v1::log_server::Log;
+use api::v1::{
+    GetUsageRequest, SearchRequest, SearchResponse, StatisticsRequest, StatisticsResponse, Usage,
+};
+use history::History;
+use message_log::{LogError, MessageLog};
+use model::{Clock, DirectoryRecord, Tenant, TenantRecord, Timestamp, tenant_key};
+use tonic::{Code, Request, Response, Status};
+
+pub(crate) use self::requests::counted_tags;
+use super::admin::Tenants;
+use crate::accept::idempotency::day;
+use crate::access::caller::Caller;
+use crate::refusal::violations;
+
+/// The service `postrider.v1.Log`.
+pub(crate) struct LogService {
+    /// `None`: the installation has no database.
+    pub(crate) log: Option<MessageLog>,
+    pub(crate) history: History,
+    pub(crate) tenants: Tenants,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+#[tonic::async_trait]
+impl Log for LogService {
+    async fn search(
+        &self,
+        request: Request<SearchRequest>,
+    ) -> Result<Response<SearchResponse>, Status> {
+        let tenant = self.tenant(&request, &request.get_ref().tenant)?;
+        let log = self.log.as_ref().ok_or_else(no_database)?;
+        let mut search = requests::search(request.into_inner())?;
+        // A tenant inherits no mail from a removed one with the same name.
+        let removal = self.tenants.directory.removal(&tenant);
+        search.since = search.since.max(removal.map(|removal| removal.at));
+        let page_size = search.limit;
+        search.limit += 1;
+        let found = log.search(&tenant, &search).await.map_err(status)?;
+        Ok(Response::new(answers::search(found, page_size)))
+    }
+
+    async fn statistics(
+        &self,
+        request: Request<StatisticsRequest>,
+    ) -> Result<Response<StatisticsResponse>, Status> {
+        let tenant = match Caller::of(&request).tenant(&request.get_ref().tenant)? {
+            Some(tenant) => Some(self.tenant(&request, tenant.as_str())?),
+            None => None,
+        };
+        let log = self.log.as_ref().ok_or_else(no_database)?;
+        let record = tenant.as_ref().map(|tenant| self.record(tenant));
+        let counted = record.map(|record| record.map(|it| it.counted_tags).unwrap_or_default());
+        let (request, now) = (request.into_inner(), self.clock.now());
+        let asked = requests::statistics(request, counted.as_deref(), now)?;
+        let table = log.statistics(tenant.as_ref(), &asked).await;
+        let answer = answers::statistics(table.map_err(status)?, &asked.dimensions);
+        Ok(Response::new(answer))
+    }
+
+    async fn get_usage(
+        &self,
+        request: Request<GetUsageRequest>,
+    ) -> Result<Response<Usage>, Status> {
+        let tenant = self.tenant(&request, &request.get_ref().tenant)?;
+        let quotas = self.record(&tenant).map(|record| record.quotas);
+        let (alias, today) = (self.tenants.directory.alias(&tenant), day(self.clock.now()));
+        let messages_today = self.history.spent(&alias, today).await.map_err(|error| {
+            tracing::warn!(%error, "use of a quota not read");
+            let problem = "Redis is not responding, so the use of quotas is unknown; mail is still being sent";
+            violations::status(Code::Unavailable, "HISTORY_UNAVAILABLE", problem)
+        })?;
+        let midnight = Timestamp::from_second((i64::from(today) + 1) * 86_400);
+        Ok(Response::new(Usage {
+            tenant: tenant.to_string(),
+            quotas: Some(api::quotas_to_wire(&quotas.unwrap_or_default())),
+            messages_today,
+            resets_at: midnight.ok().map(api::timestamp_to_wire),
+        }))
+    }
+}
+
+impl LogService {
+    /// The tenant of a request that names `asked`. An administrator's typo must not look like a tenant without mail.
+    fn tenant<T>(&self, request: &Request<T>, asked: &str) -> Result<Tenant, Status> {
+        let tenant = Caller::of(request).one_tenant(asked)?;
+        let checked = self.tenants.check_exists(&tenant);
+        match self.tenants.keys.has_network(&tenant) {
+            true => Ok(tenant),
+            false => checked.map(|()| tenant),
+        }
+    }
+
+    fn record(&self, tenant: &Tenant) -> Option<TenantRecord> {
+        let record = self.tenants.directory.get(&tenant_key(tenant))?;
+        match &*record.value.ok()? {
+            DirectoryRecord::Tenant(record) => Some(record.clone()),
+            _ => None,
+        }
+    }
+}
+
+/// The answer of an installation without a database.
+pub(crate) fn no_database() -> Status {
+    let problem = "the message log is switched off; set message_log.url to a PostgreSQL database for ingest, feedback \
+                   and the events service, and restart them. Until then, use: postrider events --since 1h";
+    violations::status(Code::FailedPrecondition, "LOG_NOT_CONFIGURED", problem)
+}
+
+/// The answer if the log cannot be read. Only the operator learns why.
+pub(crate) fn status(error: LogError) -> Status {
+    let (code, reason, problem) = match error {
+        LogError::Unavailable(_) => {
+            tracing::warn!(%error, "message log not read");
+            let problem = "the database of the message log cannot be used at the moment; mail is still being sent, and \
+                           the log catches up";
+            (Code::Unavailable, "LOG_UNAVAILABLE", problem)
+        }
+        LogError::TooSlow => (
+            Code::DeadlineExceeded,
+            "QUERY_TOO_SLOW",
+            "the query took more than 10 seconds; shorten the time with since and until, or name a recipient or a campaign",
+        ),
+        LogError::Busy => (
+            Code::ResourceExhausted,
+            "LOG_BUSY",
+            "too many queries of the message log are in progress; try again when they have ended",
+        ),
+    };
+    violations::status(code, reason, problem)
+}

@@ -1,0 +1,125 @@
+//! What `log` and `stats` print alike: CSV, and warnings about missing events.
+
+use anyhow::Context as _;
+use api::v1::LogCoverage;
+use clap::Args;
+use jiff::SignedDuration;
+use jiff::tz::TimeZone;
+use model::{Clock as _, SystemClock, Timestamp, escape_line};
+
+use crate::client::args::Output;
+use crate::print::{local_time, print_stderr, print_unescaped, time_in};
+
+/// A log that is further behind gets a warning.
+const MAX_LAG: SignedDuration = SignedDuration::from_secs(30);
+
+/// The flags that choose the output format.
+#[derive(Debug, Args)]
+pub(super) struct FormatArgs {
+    /// The output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    output: Output,
+
+    /// Print CSV, with times in UTC.
+    #[arg(long, conflicts_with = "output")]
+    csv: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Text,
+    Json,
+    Csv,
+}
+
+impl FormatArgs {
+    pub(super) fn chosen(&self) -> Format {
+        match self.output {
+            _ if self.csv => Format::Csv,
+            Output::Text => Format::Text,
+            Output::Json => Format::Json,
+        }
+    }
+}
+
+/// A time for CSV. Empty if there is none.
+pub(super) fn utc(time: Option<prost_types::Timestamp>) -> String {
+    time_in(time.as_ref(), &TimeZone::UTC).unwrap_or_default()
+}
+
+pub(super) fn print_csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::Result<()> {
+    match csv(lines)?.strip_suffix('\n') {
+        Some(text) => print_unescaped(text),
+        None => Ok(()),
+    }
+}
+
+/// Quotes every text, so that a spreadsheet that splits at semicolons finds no new cell in it.
+fn csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::Result<String> {
+    let mut writer = csv::WriterBuilder::new()
+        .quote_style(csv::QuoteStyle::NonNumeric)
+        .from_writer(Vec::new());
+    for line in lines {
+        let cells = line.as_ref().iter().map(|text| harmless(text));
+        writer.write_record(cells).context("write a line of CSV")?;
+    }
+    String::from_utf8(writer.into_inner().context("write CSV")?).context("write CSV")
+}
+
+/// Strangers write subjects, addresses and replies. An apostrophe keeps a spreadsheet from running one as a formula.
+fn harmless(text: &str) -> String {
+    let text = escape_line(text);
+    match text.trim_start().starts_with(['=', '+', '-', '@']) {
+        true => format!("'{text}"),
+        false => text,
+    }
+}
+
+/// Says on standard error which events an answer about the mail from `since` on lacks.
+pub(super) fn warn_about(coverage: &LogCoverage, since: Option<prost_types::Timestamp>) {
+    for warning in warnings(coverage, since, SystemClock.now()) {
+        print_stderr(format!("warning: {warning}"));
+    }
+}
+
+fn warnings(
+    coverage: &LogCoverage,
+    since: Option<prost_types::Timestamp>,
+    now: Timestamp,
+) -> Vec<String> {
+    let time = |time: Option<prost_types::Timestamp>| api::timestamp_from_wire(&time?);
+    let local = |time: Option<prost_types::Timestamp>| local_time(time.as_ref(), "");
+    let mut warnings = Vec::new();
+    match time(coverage.written_until) {
+        None => warnings.push("the log is not written yet; is the events service running?".into()),
+        Some(written) if now.duration_since(written) > MAX_LAG => warnings.push(format!(
+            "the log is behind: it has the events until {}",
+            local(coverage.written_until)
+        )),
+        Some(_) => {}
+    }
+    if since.is_some() && time(since) < time(coverage.began_at) {
+        warnings.push(format!("the log began at {}", local(coverage.began_at)));
+    }
+    for gap in &coverage.gaps {
+        let (since, until) = (local(gap.since), local(gap.until));
+        warnings.push(format!(
+            "the log has a gap: the events from {since} to {until} expired before they were written"
+        ));
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spreadsheet_finds_no_formula_and_a_terminal_no_command() {
+        let line = ["=1+1", " @SUM(A1)", "a;=1", "\t=1", "\x1b[2J\n", "7"].map(String::from);
+        assert_eq!(
+            csv([line].into_iter()).unwrap(),
+            "\"'=1+1\",\"' @SUM(A1)\",\"a;=1\",\"\\u0009=1\",\"\\u001b[2J\\u000a\",7\n"
+        );
+    }
+}

@@ -1,0 +1,81 @@
+//! The section `[message_log]`.
+
+use std::path::Path;
+
+use message_log::{Database, Settings};
+use model::parse_nonzero_duration;
+use runtime::{ConfigError, Faults};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+const DAY_SECONDS: u64 = 86_400;
+const MAX_DAYS: u64 = 3660;
+
+/// The section as it is written.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RawMessageLog {
+    /// The PostgreSQL database: postgresql://user:password@host:5432/database. Add ?sslmode=require for TLS with a verified
+    /// certificate. Empty: there is no message log. Ingest, feedback and the events service need it.
+    pub url: String,
+    /// A PEM file with the authority of the database's certificate. It also switches TLS on. Empty: this machine's authorities.
+    pub ca_file: String,
+    /// For how many days mail can be searched. Mail that waits for longer keeps its last state in the statistics.
+    pub retention: String,
+    /// For how many days statistics are kept.
+    pub statistics_retention: String,
+}
+
+impl Default for RawMessageLog {
+    fn default() -> Self {
+        Self {
+            url: String::new(),
+            ca_file: String::new(),
+            retention: "30d".into(),
+            statistics_retention: "730d".into(),
+        }
+    }
+}
+
+/// Leaves out the URL, which may hold a password.
+impl std::fmt::Debug for RawMessageLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RawMessageLog").finish_non_exhaustive()
+    }
+}
+
+impl RawMessageLog {
+    /// The settings, if there is a URL.
+    pub fn validate(&self) -> Result<Option<Settings>, ConfigError> {
+        let mut faults = Faults::new("message_log");
+        let retention = faults.check("retention", days(&self.retention));
+        let statistics = faults.check("statistics_retention", days(&self.statistics_retention));
+        if statistics.is_some() && statistics < retention {
+            let problem = "must be at least message_log.retention";
+            faults.add("statistics_retention", problem);
+        }
+        if self.url.is_empty() {
+            return faults.finish(Some(None));
+        }
+        let ca_file = (!self.ca_file.is_empty()).then(|| Path::new(&self.ca_file));
+        let database = faults.check("url", Database::new(&self.url, ca_file));
+        let settings = || {
+            Some(Settings {
+                database: database?,
+                retention_days: retention?,
+                statistics_days: statistics?,
+            })
+        };
+        faults.finish(settings().map(Some))
+    }
+}
+
+fn days(text: &str) -> Result<u32, String> {
+    let duration = parse_nonzero_duration(text).map_err(|error| error.to_string())?;
+    let days = duration.as_secs() / DAY_SECONDS;
+    let is_whole = duration.as_secs().is_multiple_of(DAY_SECONDS);
+    match is_whole && (1..=MAX_DAYS).contains(&days) {
+        true => Ok(days as u32),
+        false => Err(format!("must be whole days, from 1d to {MAX_DAYS}d")),
+    }
+}
