@@ -21,6 +21,7 @@ pub fn encode_tenant(tenant: &TenantRecord) -> Vec<u8> {
         keep_content: tenant.keep_content,
         without_bounce_mail: tenant.without_bounce_mail,
         without_subjects: tenant.without_subjects,
+        counted_tags: tenant.counted_tags.clone(),
     };
     wire.encode_to_vec()
 }
@@ -37,6 +38,7 @@ pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
         keep_content: wire.keep_content,
         without_bounce_mail: wire.without_bounce_mail,
         without_subjects: wire.without_subjects,
+        counted_tags: wire.counted_tags,
     })
 }
 
@@ -195,6 +197,7 @@ mod tests {
             keep_content: true,
             without_bounce_mail: true,
             without_subjects: true,
+            counted_tags: vec!["plan".into()],
         };
         assert_eq!(decode_tenant(&encode_tenant(&tenant)).unwrap(), tenant);
     }

@@ -161,6 +161,7 @@ impl Tenants {
                 keep_content: false,
                 without_bounce_mail: false,
                 without_subjects: false,
+                counted_tags: Vec::new(),
             },
         };
         change(&mut record);
@@ -234,6 +235,7 @@ fn describe(tenant: &mut v1::Tenant, record: &Record<DirectoryRecord>) {
         tenant.keep_content = known.keep_content;
         tenant.without_bounce_mail = known.without_bounce_mail;
         tenant.without_subjects = known.without_subjects;
+        tenant.counted_tags.clone_from(&known.counted_tags);
     }
 }
 
