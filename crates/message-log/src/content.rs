@@ -55,7 +55,10 @@ impl MessageLog {
         let raw = column(all, |one| one.raw.as_slice());
         let (client, tenant) = (self.client().await?, tenant.as_str());
         client
-            .execute(INSERT, &[&tenant, &ids, &accepted, &kept_from, &sizes, &keys, &raw])
+            .execute(
+                INSERT,
+                &[&tenant, &ids, &accepted, &kept_from, &sizes, &keys, &raw],
+            )
             .await?;
         Ok(())
     }

@@ -94,6 +94,8 @@ pub struct Settings {
     pub retention_days: u32,
     /// For how many whole days counts are kept.
     pub statistics_days: u32,
+    /// For how many days the content of messages is kept.
+    pub content_days: u32,
 }
 
 /// The message log; cheap to clone.

@@ -6,6 +6,7 @@
 //! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Every query for
 //! mail names its tenant. No text stops the writer.
 
+mod content;
 mod coverage;
 mod database;
 mod entry;
@@ -21,6 +22,7 @@ mod statistics;
 mod text;
 mod write;
 
+pub use content::Content;
 pub use coverage::{Coverage, Gap};
 pub use database::{Database, MessageLog, Settings};
 pub use entry::{Entry, Reaction};

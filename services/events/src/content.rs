@@ -19,14 +19,14 @@ use crate::Deps;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Starts the tasks, if there is a message log.
-pub(crate) async fn start(deps: &Deps, tasks: &Tasks) -> Result<(), QueueError> {
-    let Some(log) = deps.log.clone() else {
-        return Ok(());
-    };
+/// Starts the tasks that write and delete content.
+pub(crate) async fn start(log: MessageLog, deps: &Deps, tasks: &Tasks) -> Result<(), QueueError> {
     let until = || tasks.shutdown().token();
     let expiring = expire(log.clone(), Arc::clone(&deps.clock));
-    tasks.spawn("expire content", until().run_until_cancelled_owned(expiring));
+    tasks.spawn(
+        "expire content",
+        until().run_until_cancelled_owned(expiring),
+    );
     let stream = deps.queue.open_contents().await?;
     let writing = ContentWriter { stream, log }.run();
     tasks.spawn("write content", until().run_until_cancelled_owned(writing));

@@ -6,6 +6,7 @@
 
 mod batch;
 pub mod config;
+mod content;
 mod log;
 pub mod metrics;
 mod service;

@@ -11,7 +11,7 @@ use signing::Sealer;
 use telemetry::Metrics;
 
 use crate::config::Config;
-use crate::{log, webhooks};
+use crate::{content, log, webhooks};
 
 /// How long shutdown waits, beyond the timeout of open requests.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
@@ -38,6 +38,7 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
     webhooks::start(config.webhooks, &deps, &tasks).await?;
     if let Some(message_log) = deps.log.clone() {
+        content::start(message_log.clone(), &deps, &tasks).await?;
         log::start(message_log, &deps, &tasks);
     }
     let until = tasks.shutdown().token();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
+use api::v1::contents_server::ContentsServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::log_server::LogServer;
 use api::v1::messages_server::MessagesServer;
@@ -32,6 +33,7 @@ use tonic_health::server::HealthReporter;
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::alignment::Alignment;
 use crate::accept::copy_memory::CopyMemory;
+use crate::accept::kept_content::ContentKeeper;
 use crate::accept::lane_chooser::LaneChooser;
 use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
@@ -42,6 +44,7 @@ use crate::access::memory::Memory;
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
+use crate::control::contents::ContentsService;
 use crate::control::limits::LimitsService;
 use crate::control::log::LogService;
 use crate::control::messages::{MessagesService, projection};
@@ -243,6 +246,11 @@ async fn start_services(
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, tasks).await?)
+        .add_service(ContentsServer::new(ContentsService {
+            log: deps.log.clone(),
+            tenants: tenants.clone(),
+            memory: Arc::clone(memory),
+        }))
         .add_service(log(deps, tenants.clone()))
         .add_service(AdminServer::new(AdminService {
             domains,
@@ -485,6 +493,12 @@ async fn agent(
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
     let until = tasks.shutdown().token();
     tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
+    let contents = match deps.log {
+        Some(_) => Some(deps.queue.open_contents().await?),
+        None => None,
+    };
+    let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
+    let contents = contents.map(keep);
     let acceptor = Acceptor {
         config: Arc::new(config),
         memory: Arc::clone(memory),
@@ -494,6 +508,7 @@ async fn agent(
         copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
         events,
         failures: deps.queue.failures(),
+        contents,
         events_are_stuck: AtomicBool::new(false),
         history: deps.history.clone(),
         clock: Arc::clone(&deps.clock),

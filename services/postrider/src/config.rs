@@ -79,6 +79,8 @@ pub struct Config {
     pub redis: Redis,
     /// The database for search and statistics, if `message_log.url` is set.
     pub message_log: Option<::message_log::Settings>,
+    /// That section as it is written, for [`Self::use_database`].
+    raw_message_log: RawMessageLog,
     /// The domains that mail is sent from.
     pub domains: Domains,
     /// When addresses are suppressed.
@@ -113,6 +115,14 @@ impl Config {
             shared.insert("domains.secret".to_owned(), sealer.name());
         }
         shared
+    }
+
+    /// Keeps the message log in the embedded database at `url`.
+    pub(crate) fn use_database(&mut self, url: &str) -> Result<(), ConfigError> {
+        url.clone_into(&mut self.raw_message_log.url);
+        self.raw_message_log.ca_file.clear();
+        self.message_log = self.raw_message_log.validate()?;
+        Ok(())
     }
 
     /// The proxy's section, or an error that says what the proxy needs.
@@ -151,6 +161,7 @@ impl TryFrom<RawConfig> for Config {
                 nats: nats?,
                 redis: redis?,
                 message_log: message_log?,
+                raw_message_log: raw.message_log,
                 domains: domains?,
                 suppression: suppression?,
                 ingest: ingest?,

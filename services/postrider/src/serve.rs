@@ -27,7 +27,7 @@ use crate::local::{Embedded, Playground};
 /// Flags of `all`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AllArgs {
-    /// Also start a nats-server and a redis-server, as child processes on loopback.
+    /// Also start NATS, Redis and, if it is installed, PostgreSQL, as child processes on loopback.
     #[arg(long)]
     pub(crate) embedded: bool,
 

@@ -24,6 +24,8 @@ pub struct RawMessageLog {
     pub retention: String,
     /// For how many days statistics are kept.
     pub statistics_retention: String,
+    /// For how many days the content of messages is kept, for tenants that keep it. Never longer than `retention`.
+    pub content_retention: String,
 }
 
 impl Default for RawMessageLog {
@@ -33,6 +35,7 @@ impl Default for RawMessageLog {
             ca_file: String::new(),
             retention: "30d".into(),
             statistics_retention: "730d".into(),
+            content_retention: "7d".into(),
         }
     }
 }
@@ -50,6 +53,7 @@ impl RawMessageLog {
         let mut faults = Faults::new("message_log");
         let retention = faults.check("retention", days(&self.retention));
         let statistics = faults.check("statistics_retention", days(&self.statistics_retention));
+        let content = faults.check("content_retention", days(&self.content_retention));
         if statistics.is_some() && statistics < retention {
             let problem = "must be at least message_log.retention";
             faults.add("statistics_retention", problem);
@@ -64,6 +68,7 @@ impl RawMessageLog {
                 database: database?,
                 retention_days: retention?,
                 statistics_days: statistics?,
+                content_days: content?.min(retention?),
             })
         };
         faults.finish(settings().map(Some))

@@ -1,19 +1,18 @@
 //! Checks the database of the message log. Mail is sent without it, so no finding is bad.
 
-use message_log::MessageLog;
-
 use super::{Finding, Grade};
 use crate::config::Config;
+use crate::serve::deps;
 
 const ABOUT: &str = "message log";
 
 /// Like every service, it creates the tables that are missing. This shows that Postrider may do so.
 pub(super) async fn check(config: &Config) -> Vec<Finding> {
-    let Some(settings) = config.message_log.clone() else {
+    let Some(log) = deps::message_log(config) else {
         let found = "off; set message_log.url for search and statistics";
         return vec![Finding::fine(ABOUT, found)];
     };
-    vec![match MessageLog::new(settings).check().await {
+    vec![match log.check().await {
         Ok(version) => Finding::fine(ABOUT, format!("PostgreSQL {version} has its tables")),
         Err(error) => Finding::new(
             ABOUT,

@@ -1,5 +1,6 @@
 //! `all --embedded`: starts the servers of a single node as child processes.
 
+use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -13,7 +14,7 @@ use rustix::fs::{FlockOperation, flock};
 use tokio::time::Instant;
 
 use super::certificate::own_certificate;
-use super::{Child, NatsServer, RedisServer, disk, nats, redis, secrets};
+use super::{Child, NatsServer, PostgresServer, RedisServer, disk, nats, postgres, redis, secrets};
 use crate::config::Config;
 use crate::print::print_stderr;
 
@@ -21,16 +22,20 @@ use crate::print::print_stderr;
 const MAX_EXITS: usize = 5;
 const EXIT_WINDOW: Duration = Duration::from_secs(60);
 
+/// The pause before PostgreSQL is restarted. Mail does not need it, so it is restarted any number of times.
+const POSTGRES_RESTART_DELAY: Duration = Duration::from_secs(2);
+
 /// How long a start waits for the previous process, which may still be draining.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The address for SMTP submission, if it is free.
 const SMTP: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 2525);
 
-/// A running nats-server and redis-server.
+/// A running nats-server and redis-server, and a PostgreSQL if there is one.
 pub struct Embedded {
     nats: NatsServer,
     redis: RedisServer,
+    postgres: Option<PostgresServer>,
     dir: PathBuf,
     api_key: Option<String>,
     /// Lines for the user: the generated keys, the SMTP port and the certificate.
@@ -40,7 +45,7 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// Starts both servers with their data in `dir`, and points `config` at them. Generates the keys and the certificate
+    /// Starts the servers with their data in `dir`, and points `config` at them. Generates the keys and the certificate
     /// that the configuration lacks, and keeps them in `dir`.
     pub async fn start(dir: &Path, config: &mut Config) -> anyhow::Result<Self> {
         let lock = lock(dir).await?;
@@ -50,8 +55,11 @@ impl Embedded {
         let (nats, redis) = (dir.join("nats"), dir.join("redis"));
         Child::end_orphan("nats-server", &nats.join(nats::LOG)).await?;
         Child::end_orphan("redis-server", &redis.join(redis::LOG)).await?;
-        let nats = NatsServer::start_guarded(&nats).await?;
-        let redis = RedisServer::start(&redis).await?;
+        let (nats, redis, postgres) = tokio::try_join!(
+            NatsServer::start_guarded(&nats),
+            RedisServer::start(&redis),
+            start_postgres(dir.join("postgres"), config),
+        )?;
         config.nats.point_at(&nats.url, &nats.monitor);
         // For `postrider unread`, and for the tools of NATS.
         secrets::write(&dir.join("nats-url"), &nats.url)?;
@@ -69,6 +77,7 @@ impl Embedded {
         Ok(Self {
             nats,
             redis,
+            postgres,
             dir: dir.to_owned(),
             api_key,
             access,
@@ -100,42 +109,96 @@ impl Embedded {
 
     /// Restarts a server when it exits. Returns an error if that happens too often.
     pub async fn keep(&mut self) -> anyhow::Error {
-        let mut exits = Vec::new();
-        loop {
-            let (log, status) = tokio::select! {
-                status = self.nats.ended() => (self.dir.join("nats").join(nats::LOG), status),
-                status = self.redis.ended() => (self.dir.join("redis").join(redis::LOG), status),
-            };
-            let log = log.display();
-            let status =
-                status.map_or_else(|error| format!("{error:#}"), |status| status.to_string());
-            exits.retain(|exit: &Instant| exit.elapsed() < EXIT_WINDOW);
-            exits.push(Instant::now());
-            if exits.len() >= MAX_EXITS {
-                return anyhow!("a server keeps exiting ({status}); see {log}");
-            }
-            tracing::warn!(%log, status, "server exited, restarting it");
-            if let Err(error) = self.start_again().await {
-                let error = format!("{error:#}");
-                tracing::warn!(error, "server not started, trying again");
-            }
+        tokio::select! {
+            error = keep_queue(&mut self.nats, &mut self.redis, &self.dir) => error,
+            never = keep_postgres(self.postgres.as_mut()) => match never {},
         }
     }
 
-    async fn start_again(&mut self) -> anyhow::Result<()> {
-        if self.nats.has_ended() {
-            self.nats.start_again().await?;
-        }
-        if self.redis.has_ended() {
-            self.redis.start_again().await?;
-        }
-        Ok(())
-    }
-
-    /// Stops both servers cleanly.
+    /// Stops the servers cleanly.
     pub async fn stop(self) {
+        if let Some(mut postgres) = self.postgres
+            && let Err(error) = postgres.stop().await
+        {
+            tracing::warn!(error = format!("{error:#}"), "postgres not stopped cleanly");
+        }
         self.nats.stop().await;
         self.redis.stop().await;
+    }
+}
+
+/// Restarts NATS or Redis when it exits. Returns an error if that happens too often.
+async fn keep_queue(nats: &mut NatsServer, redis: &mut RedisServer, dir: &Path) -> anyhow::Error {
+    let mut exits = Vec::new();
+    loop {
+        let (log, status) = tokio::select! {
+            status = nats.ended() => (dir.join("nats").join(nats::LOG), status),
+            status = redis.ended() => (dir.join("redis").join(redis::LOG), status),
+        };
+        let log = log.display();
+        let status = status.map_or_else(|error| format!("{error:#}"), |status| status.to_string());
+        exits.retain(|exit: &Instant| exit.elapsed() < EXIT_WINDOW);
+        exits.push(Instant::now());
+        if exits.len() >= MAX_EXITS {
+            return anyhow!("a server keeps exiting ({status}); see {log}");
+        }
+        tracing::warn!(%log, status, "server exited, restarting it");
+        if let Err(error) = start_again(nats, redis).await {
+            let error = format!("{error:#}");
+            tracing::warn!(error, "server not started, trying again");
+        }
+    }
+}
+
+async fn start_again(nats: &mut NatsServer, redis: &mut RedisServer) -> anyhow::Result<()> {
+    if nats.has_ended() {
+        nats.start_again().await?;
+    }
+    if redis.has_ended() {
+        redis.start_again().await?;
+    }
+    Ok(())
+}
+
+/// Starts a database for the message log, unless the configuration names one. Mail does not need it, so a database that
+/// is not installed or does not start is no error.
+async fn start_postgres(
+    dir: PathBuf,
+    config: &mut Config,
+) -> anyhow::Result<Option<PostgresServer>> {
+    let starting = async {
+        Child::end_orphan("postgres", &dir.join(postgres::LOG)).await?;
+        match config.message_log {
+            Some(_) => Ok(None),
+            None => PostgresServer::start_durable(&dir).await.map(Some),
+        }
+    };
+    let server = starting.await.unwrap_or_else(|error| {
+        let error = format!("{error:#}");
+        tracing::warn!(
+            error,
+            "postgres not started, running without the message log"
+        );
+        None
+    });
+    if let Some(server) = &server {
+        config.use_database(&server.url)?;
+    }
+    Ok(server)
+}
+
+async fn keep_postgres(server: Option<&mut PostgresServer>) -> Infallible {
+    let Some(server) = server else {
+        return std::future::pending().await;
+    };
+    loop {
+        let status = server.ended().await.ok().map(|status| status.to_string());
+        tracing::warn!(status, "postgres exited, restarting it");
+        tokio::time::sleep(POSTGRES_RESTART_DELAY).await;
+        if let Err(error) = server.start_again().await {
+            let error = format!("{error:#}");
+            tracing::warn!(error, "server not started, trying again");
+        }
     }
 }
 
