@@ -10,12 +10,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin",
         "audit",
         "erasure",
+        "content",
         "suppressions",
         "operations",
         "sources",
         "warm_up",
         "webhooks",
         "limits",
+        "log",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [
@@ -25,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "worker",
         "report",
         "failure",
+        "content",
         "source_check",
         "sources",
         "webhook",

@@ -70,6 +70,8 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
         v1::EventKind::Suppressed => Some(EventKind::Suppressed),
         v1::EventKind::Complained => Some(EventKind::Complained),
         v1::EventKind::Unsubscribed => Some(EventKind::Unsubscribed),
+        v1::EventKind::Opened => Some(EventKind::Opened),
+        v1::EventKind::Clicked => Some(EventKind::Clicked),
     }
 }
 
@@ -86,6 +88,8 @@ pub fn kind_to_wire(kind: EventKind) -> v1::EventKind {
         EventKind::Suppressed => v1::EventKind::Suppressed,
         EventKind::Complained => v1::EventKind::Complained,
         EventKind::Unsubscribed => v1::EventKind::Unsubscribed,
+        EventKind::Opened => v1::EventKind::Opened,
+        EventKind::Clicked => v1::EventKind::Clicked,
     }
 }
 
@@ -136,6 +140,7 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
             .unwrap_or_default(),
         message: event.message.as_deref().map(summary_to_wire),
         webhook: String::new(),
+        engagement: None,
     }
 }
 
@@ -181,7 +186,7 @@ pub fn event_from_wire(wire: v1::Event) -> Result<Event, DecodeError> {
     })
 }
 
-fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
+pub(crate) fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
     v1::MessageSummary {
         subject: message.subject.clone(),
         from: message.from.clone(),
@@ -191,7 +196,7 @@ fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
     }
 }
 
-fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
+pub(crate) fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
     MessageSummary {
         subject: message.subject,
         from: message.from,

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
+use api::v1::contents_server::ContentsServer;
 use api::v1::erasure_server::ErasureServer;
 use api::v1::identity_server::IdentityServer;
 use api::v1::limits_server::LimitsServer;
+use api::v1::log_server::LogServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
 use api::v1::sources_server::SourcesServer;
@@ -20,6 +22,7 @@ use api::v1::webhooks_server::WebhooksServer;
 use axum::Router;
 use classify::Classifier;
 use history::History;
+use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
 use queue::{Directory, Erasures, Queue};
 use runtime::{ServiceHealth, Shutdown, Tasks};
@@ -32,6 +35,7 @@ use tonic_health::server::HealthReporter;
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::alignment::Alignment;
 use crate::accept::copy_memory::CopyMemory;
+use crate::accept::kept_content::ContentKeeper;
 use crate::accept::lane_chooser::LaneChooser;
 use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
@@ -43,7 +47,9 @@ use crate::audit::{self, Trail};
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
+use crate::control::contents::ContentsService;
 use crate::control::limits::LimitsService;
+use crate::control::log::LogService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::control::privacy::{ErasureService, IdentityService, follow_erasures};
@@ -66,6 +72,8 @@ pub struct Deps {
     pub queue: Queue,
     /// The timelines.
     pub history: History,
+    /// The message log, if there is a database.
+    pub log: Option<MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The dependencies for managing sending domains.
@@ -255,6 +263,12 @@ async fn start_services(
             history: deps.history.clone(),
             search_turn: Default::default(),
         }))
+        .add_service(ContentsServer::new(ContentsService {
+            log: deps.log.clone(),
+            tenants: tenants.clone(),
+            memory: Arc::clone(memory),
+        }))
+        .add_service(log(deps, tenants.clone()))
         .add_service(AdminServer::new(AdminService {
             domains,
             tenants,
@@ -435,6 +449,7 @@ async fn messages(
     let canceller = deps.queue.canceller().await;
     let service = MessagesServer::new(MessagesService {
         history: deps.history.clone(),
+        log: deps.log.clone(),
         directory,
         reader: deps.queue.event_reader(),
         erasures: erasures.clone(),
@@ -446,6 +461,15 @@ async fn messages(
     Ok(service
         .send_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Zstd))
+}
+
+fn log(deps: &Deps, tenants: Tenants) -> LogServer<LogService> {
+    LogServer::new(LogService {
+        log: deps.log.clone(),
+        history: deps.history.clone(),
+        tenants,
+        clock: Arc::clone(&deps.clock),
+    })
 }
 
 fn submission(
@@ -489,6 +513,12 @@ async fn agent(
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
     let until = tasks.shutdown().token();
     tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
+    let contents = match deps.log {
+        Some(_) => Some(deps.queue.open_contents().await?),
+        None => None,
+    };
+    let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
+    let contents = contents.map(keep);
     let acceptor = Acceptor {
         config: Arc::new(config),
         memory: Arc::clone(memory),
@@ -498,6 +528,7 @@ async fn agent(
         copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
         events,
         failures: deps.queue.failures(),
+        contents,
         events_are_stuck: AtomicBool::new(false),
         history: deps.history.clone(),
         clock: Arc::clone(&deps.clock),

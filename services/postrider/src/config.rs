@@ -3,6 +3,7 @@
 mod domains;
 mod health;
 mod log;
+mod message_log;
 mod nats;
 mod own_lanes;
 mod redis;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use self::domains::{Domains, RawDomains};
 pub use self::health::{HealthPort, RawHealthPort};
 pub use self::log::{Log, RawLog};
+pub use self::message_log::RawMessageLog;
 pub use self::nats::{Nats, RawNats};
 pub use self::own_lanes::RawOwnLanes;
 pub use self::redis::{RawRedis, Redis};
@@ -42,6 +44,8 @@ pub struct RawConfig {
     pub nats: RawNats,
     /// Shared limits, completion records and timelines.
     pub redis: RawRedis,
+    /// The database for search and statistics.
+    pub message_log: RawMessageLog,
     /// The domains that mail is sent from.
     pub domains: RawDomains,
     /// When addresses are suppressed.
@@ -54,7 +58,7 @@ pub struct RawConfig {
     pub feedback: feedback::config::RawConfig,
     /// The SOCKS5 proxy for machines that hold sending addresses.
     pub egress: egress::config::RawConfig,
-    /// The service that sends webhooks.
+    /// The service that sends webhooks and writes the message log.
     pub events: events::config::RawConfig,
     /// The simulator.
     pub mailsim: mailsim::config::RawConfig,
@@ -73,6 +77,10 @@ pub struct Config {
     pub nats: Nats,
     /// Shared limits, completion records and timelines.
     pub redis: Redis,
+    /// The database for search and statistics, if `message_log.url` is set.
+    pub message_log: Option<::message_log::Settings>,
+    /// That section as it is written, for [`Self::use_database`].
+    raw_message_log: RawMessageLog,
     /// The domains that mail is sent from.
     pub domains: Domains,
     /// When addresses are suppressed.
@@ -85,7 +93,7 @@ pub struct Config {
     pub feedback: feedback::config::Config,
     /// The proxy, if `egress.listen` is set.
     pub egress: Option<egress::config::Config>,
-    /// The service that sends webhooks.
+    /// The service that sends webhooks and writes the message log.
     pub events: events::config::Config,
     /// The simulator.
     pub mailsim: mailsim::config::Config,
@@ -109,6 +117,14 @@ impl Config {
         shared
     }
 
+    /// Keeps the message log in the embedded database at `url`.
+    pub(crate) fn use_database(&mut self, url: &str) -> Result<(), ConfigError> {
+        url.clone_into(&mut self.raw_message_log.url);
+        self.raw_message_log.ca_file.clear();
+        self.message_log = self.raw_message_log.validate()?;
+        Ok(())
+    }
+
     /// The proxy's section, or an error that says what the proxy needs.
     pub(crate) fn required_egress(&self) -> anyhow::Result<&egress::config::Config> {
         let remedy = "egress.listen: the proxy needs an address; write \"0.0.0.0:1080\", and set \
@@ -128,6 +144,7 @@ impl TryFrom<RawConfig> for Config {
         let telemetry = keep(&mut faults, Telemetry::try_from(raw.telemetry));
         let nats = keep(&mut faults, Nats::try_from(raw.nats));
         let redis = keep(&mut faults, Redis::try_from(raw.redis));
+        let message_log = keep(&mut faults, raw.message_log.validate());
         let domains = keep(&mut faults, Domains::try_from(raw.domains));
         let suppression = keep(&mut faults, raw.suppression.try_into());
         let ingest = keep(&mut faults, raw.ingest.try_into());
@@ -143,6 +160,8 @@ impl TryFrom<RawConfig> for Config {
                 telemetry: telemetry?,
                 nats: nats?,
                 redis: redis?,
+                message_log: message_log?,
+                raw_message_log: raw.message_log,
                 domains: domains?,
                 suppression: suppression?,
                 ingest: ingest?,

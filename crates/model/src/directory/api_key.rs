@@ -156,18 +156,21 @@ pub enum Scope {
     Keys,
     /// Manage the tenant's webhooks, and choose whether its events have subjects.
     Webhooks,
+    /// Read the content of messages, and choose whether it is kept.
+    Content,
     /// Erase recipients from the tenant's data.
     Erase,
 }
 
 impl Scope {
     /// All of them.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Send,
         Self::Read,
         Self::Domains,
         Self::Keys,
         Self::Webhooks,
+        Self::Content,
         Self::Erase,
     ];
 
@@ -179,6 +182,7 @@ impl Scope {
             Self::Domains => "domains",
             Self::Keys => "keys",
             Self::Webhooks => "webhooks",
+            Self::Content => "content",
             Self::Erase => "erase",
         }
     }
@@ -192,7 +196,7 @@ impl fmt::Display for Scope {
 
 /// Not the name of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a scope; the scopes are send, read, domains, keys, webhooks and erase")]
+#[error("{0:?} is not a scope; the scopes are send, read, domains, keys, webhooks, content and erase")]
 pub struct ScopeError(String);
 
 impl FromStr for Scope {

@@ -4,7 +4,7 @@
 //! event, which is too slow for every event of a busy installation.
 
 use api::json::short;
-use api::v1::{AuditEntry, BounceClass, Class, Event, EventKind, Hop, MessageSummary, Reply};
+use api::v1::{AuditEntry, BounceClass, Class, Engagement, Event, EventKind, Hop, MessageSummary, Reply};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -67,7 +67,7 @@ impl<'a> Object<'a> {
 /// Appends `{"type": ..., "timestamp": ..., "data": event}`, the payload that Standard Webhooks recommends.
 pub(super) fn write_envelope(event: &Event, out: &mut Vec<u8>) {
     let kind = short(event.kind().as_str_name(), "EVENT_KIND_");
-    let event_type = match event.job_id.is_empty() {
+    let event_type = match api::kind_from_wire(event.kind).is_none() {
         true => kind.replacen('_', ".", 1),
         false => format!("message.{kind}"),
     };
@@ -86,6 +86,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
         next_attempt_at, reply, bounce_class, detail, hop, domain, is_dead_address, recipient_key, report_id, sender,
         traceparent, at_submission, from_domain, message, webhook,
         audit, is_erased,
+        engagement,
     } = event;
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
@@ -101,6 +102,18 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     object.object("hop", hop.as_ref(), write_hop);
     fields!(object: is_erased);
     object.object("audit", audit.as_ref(), write_audit);
+    object.object("engagement", engagement.as_ref(), write_engagement);
+}
+
+fn write_engagement(engagement: &Engagement, object: &mut Object<'_>) {
+    let Engagement {
+        url,
+        machine,
+        is_first,
+        is_anonymous,
+        user_agent,
+    } = engagement;
+    fields!(object: url, machine, is_first, is_anonymous, user_agent);
 }
 
 fn write_audit(entry: &AuditEntry, object: &mut Object<'_>) {
@@ -170,6 +183,7 @@ mod tests {
             reply: Some(Reply::default()),
             hop: Some(Hop::default()),
             audit: Some(AuditEntry::default()),
+            engagement: Some(Engagement::default()),
             ..Event::default()
         };
         let verified = Event {

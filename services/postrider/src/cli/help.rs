@@ -17,8 +17,9 @@ const COMMAND_INDENT: usize = 20;
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Send messages",
-        &["send", "status", "events", "webhook", "cancel"],
+        &["send", "status", "content", "events", "webhook", "cancel"],
     ),
+    ("Look at past mail", &["log", "stats", "usage"]),
     (
         "Watch and control the queue",
         &["top", "why", "suspend", "resume", "retry", "limit"],

@@ -8,7 +8,9 @@ use api::v1::admin_client::AdminClient;
 use api::v1::audit_client::AuditClient;
 use api::v1::erasure_client::ErasureClient;
 use api::v1::identity_client::IdentityClient;
+use api::v1::contents_client::ContentsClient;
 use api::v1::limits_client::LimitsClient;
+use api::v1::log_client::LogClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
 use api::v1::sources_client::SourcesClient;
@@ -104,6 +106,12 @@ impl ApiClient {
         IdentityClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
+    /// `postrider.v1.Contents`.
+    pub fn contents(&self) -> ContentsClient<InterceptedService<Channel, WithKey>> {
+        ContentsClient::with_interceptor(self.channel.clone(), self.key.clone())
+            .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
     /// `postrider.v1.Suppressions`.
     pub fn suppressions(&self) -> SuppressionsClient<InterceptedService<Channel, WithKey>> {
         SuppressionsClient::with_interceptor(self.channel.clone(), self.key.clone())
@@ -129,6 +137,11 @@ impl ApiClient {
     /// `postrider.v1.Limits`.
     pub fn limits(&self) -> LimitsClient<InterceptedService<Channel, WithKey>> {
         LimitsClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Log`.
+    pub fn log(&self) -> LogClient<InterceptedService<Channel, WithKey>> {
+        LogClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Messages`.

@@ -9,7 +9,11 @@ use prost::Message as _;
 /// The state of `job`, with its events.
 pub(super) fn job_status(job: JobId, timeline: Timeline) -> JobStatus {
     let decode = |event: &Bytes| v1::Event::decode(event.clone()).ok();
-    let mut events: Vec<v1::Event> = timeline.events.iter().filter_map(decode).collect();
+    status_of(job, timeline.events.iter().filter_map(decode).collect())
+}
+
+/// The state of `job`, from its `events`, the oldest first.
+pub(super) fn status_of(job: JobId, mut events: Vec<v1::Event>) -> JobStatus {
     restore_accepted(&mut events);
     let decisive = decisive(&events);
     JobStatus {
@@ -69,10 +73,14 @@ fn state(decisive: Option<&v1::Event>) -> JobState {
     match decisive.and_then(|event| api::kind_from_wire(event.kind)) {
         None | Some(EventKind::Accepted) => JobState::Queued,
         Some(EventKind::Deferred) => JobState::Deferred,
-        // A complaint or an unsubscribe shows that the message arrived.
-        Some(EventKind::Delivered | EventKind::Complained | EventKind::Unsubscribed) => {
-            JobState::Delivered
-        }
+        // What a recipient does shows that the message arrived.
+        Some(
+            EventKind::Delivered
+            | EventKind::Complained
+            | EventKind::Unsubscribed
+            | EventKind::Opened
+            | EventKind::Clicked,
+        ) => JobState::Delivered,
         Some(EventKind::Bounced) => JobState::Bounced,
         Some(EventKind::Expired) => JobState::Expired,
         Some(EventKind::Quarantined) => JobState::Quarantined,
