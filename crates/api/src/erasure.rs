@@ -1,8 +1,8 @@
-//! Removes an erased recipient from events (ADR 58).
+//! Finds the events of erased recipients and of removed tenants (ADR 58).
 //!
 //! `erased_at` is the time of the last erasure of a tenant's recipient, if there was one.
 
-use model::{RecipientKey, Timestamp};
+use model::{RecipientKey, Tenant, Timestamp};
 
 use crate::{timestamp_from_wire, v1};
 
@@ -19,6 +19,17 @@ pub fn is_erased(
     let accepted_at = || event.accepted_at.as_ref().and_then(timestamp_from_wire);
     key.and_then(|key| erased_at(&event.tenant, key))
         .is_some_and(|at| accepted_at().is_none_or(|accepted_at| accepted_at <= at))
+}
+
+/// Whether `event` is about a tenant that has been removed since. Such mail can still cause events.
+pub fn is_of_removed_tenant(
+    event: &v1::Event,
+    was_removed_since: impl Fn(&Tenant, Timestamp) -> bool,
+) -> bool {
+    let began = event.accepted_at.or(event.occurred_at);
+    let began = began.as_ref().and_then(timestamp_from_wire);
+    let tenant = event.tenant.parse();
+    tenant.is_ok_and(|tenant| was_removed_since(&tenant, began.unwrap_or_default()))
 }
 
 /// If `event` [`is_erased`], leaves only what statistics need. A new field is dropped unless it is listed here.
@@ -54,6 +65,11 @@ pub fn hide_erased(
         report_id: whole.report_id,
         at_submission: whole.at_submission,
         from_domain: whole.from_domain,
+        engagement: whole.engagement.map(|engagement| v1::Engagement {
+            machine: engagement.machine,
+            is_first: engagement.is_first,
+            ..v1::Engagement::default()
+        }),
         ..v1::Event::default()
     };
 }

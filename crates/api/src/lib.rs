@@ -29,7 +29,7 @@ pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire,
 };
 pub use directory::read_record;
-pub use erasure::{hide_erased, is_erased};
+pub use erasure::{hide_erased, is_erased, is_of_removed_tenant};
 pub use event::{
     decode_batch, decode_event, encode_batch, encode_event, ends_job, event_from_wire,
     event_to_wire, kind_from_wire, kind_to_wire,

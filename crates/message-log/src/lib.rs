@@ -6,10 +6,12 @@
 //! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Every query for
 //! mail names its tenant. No text stops the writer.
 
+mod audit;
 mod content;
 mod coverage;
 mod database;
 mod entry;
+mod erase;
 mod error;
 mod filter;
 mod mail;
@@ -22,6 +24,7 @@ mod statistics;
 mod text;
 mod write;
 
+pub use audit::{AuditRecord, AuditSearch};
 pub use content::Content;
 pub use coverage::{Coverage, Gap};
 pub use database::{Database, MessageLog, Settings};

@@ -39,7 +39,7 @@ impl Writer {
         for table in DAILY_TABLES {
             partitions::drop_before(&self.client, table, self.first_day).await?;
         }
-        Ok(())
+        self.expire_audit(now).await
     }
 
     /// Accepts no more new mail of the days before `first_day`, and keeps only counts from `first_counted` on.

@@ -7,6 +7,7 @@ use tokio_postgres::{Client, Error, GenericClient};
 const MIGRATIONS: &[(&str, &str)] = &[
     ("log", include_str!("migrations/log.sql")),
     ("content", include_str!("migrations/content.sql")),
+    ("privacy", include_str!("migrations/privacy.sql")),
 ];
 
 /// Compiling a query (JIT) takes longer than these queries run. A frozen process must not keep its locks.

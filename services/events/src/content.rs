@@ -8,19 +8,25 @@ use std::time::Duration;
 
 use api::internal::{ContentBatch, ContentRecord};
 use futures_util::TryStreamExt as _;
-use message_log::{Content, MessageLog};
+use message_log::{Content, LogError, MessageLog};
 use model::{Clock, RecipientKey, Tenant};
 use prost::Message as _;
 use queue::{Contents, PulledContent, QueueError};
 use runtime::Tasks;
 
 use crate::Deps;
+use crate::forgotten::Forgotten;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the tasks that write and delete content.
-pub(crate) async fn start(log: MessageLog, deps: &Deps, tasks: &Tasks) -> Result<(), QueueError> {
+pub(crate) async fn start(
+    log: MessageLog,
+    forgotten: Forgotten,
+    deps: &Deps,
+    tasks: &Tasks,
+) -> Result<(), QueueError> {
     let until = || tasks.shutdown().token();
     let expiring = expire(log.clone(), Arc::clone(&deps.clock));
     tasks.spawn(
@@ -28,7 +34,12 @@ pub(crate) async fn start(log: MessageLog, deps: &Deps, tasks: &Tasks) -> Result
         until().run_until_cancelled_owned(expiring),
     );
     let stream = deps.queue.open_contents().await?;
-    let writing = ContentWriter { stream, log }.run();
+    let writing = ContentWriter {
+        stream,
+        log,
+        forgotten,
+    }
+    .run();
     tasks.spawn("write content", until().run_until_cancelled_owned(writing));
     Ok(())
 }
@@ -46,6 +57,7 @@ async fn expire(log: MessageLog, clock: Arc<dyn Clock>) {
 struct ContentWriter {
     stream: Contents,
     log: MessageLog,
+    forgotten: Forgotten,
 }
 
 impl ContentWriter {
@@ -73,11 +85,25 @@ impl ContentWriter {
     /// Tries until the database has `messages`.
     async fn store(&self, tenant: &Tenant, messages: &[Content]) {
         let mut has_warned = false;
-        while let Err(error) = self.log.keep_content(tenant, messages).await {
+        while let Err(error) = self.try_store(tenant, messages).await {
             if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(%error, "content not stored yet, trying again");
             }
             tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// An erasure that comes during the write may miss these rows, so they are checked again afterwards.
+    async fn try_store(&self, tenant: &Tenant, messages: &[Content]) -> Result<(), LogError> {
+        let is_forgotten = |content: &Content| self.forgotten.covers(tenant, content);
+        let kept = messages.iter().filter(|it| !is_forgotten(it));
+        let kept: Vec<Content> = kept.cloned().collect();
+        self.log.keep_content(tenant, &kept).await?;
+        let forgotten = messages.iter().filter(|it| is_forgotten(it));
+        let forgotten: Vec<_> = forgotten.map(|content| content.message).collect();
+        match forgotten.is_empty() {
+            true => Ok(()),
+            false => self.log.delete_content(tenant, &forgotten).await,
         }
     }
 }

@@ -7,6 +7,7 @@
 mod batch;
 pub mod config;
 mod content;
+mod forgotten;
 mod log;
 pub mod metrics;
 mod service;

@@ -16,12 +16,13 @@ use api::v1::Event;
 use futures_util::{Stream, StreamExt as _};
 use message_log::{Gap, MessageLog, Position, Writer};
 use model::{Clock, DirectoryRecord, Tenant, Timestamp, tenant_key};
-use queue::{Cursor, Directory, EventReader, QueueError, RecordedBatch, Since};
+use queue::{Cursor, EventReader, QueueError, RecordedBatch, Since};
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::Deps;
 use crate::batch::decode;
+use crate::forgotten::{Applied, Forgotten};
 use crate::metrics::LogTally;
 
 /// How long events are gathered for one transaction. A job that is accepted and delivered within it is written once.
@@ -38,21 +39,18 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
 struct Log {
     log: MessageLog,
     reader: EventReader,
-    directory: Directory<DirectoryRecord>,
+    forgotten: Forgotten,
     clock: Arc<dyn Clock>,
     tally: LogTally,
 }
 
 /// Starts the task that writes the log. Shutdown ends it at once: an open transaction is then written again.
-pub(crate) fn start(log: MessageLog, deps: &Deps, tasks: &Tasks) {
+pub(crate) fn start(log: MessageLog, forgotten: Forgotten, deps: &Deps, tasks: &Tasks) {
     let until = || tasks.shutdown().token();
-    let (directory, follow) = deps.queue.directory(api::read_record);
-    let following = until().run_until_cancelled_owned(follow);
-    tasks.spawn("follow directory", following);
     let log = Log {
         log,
         reader: deps.queue.event_reader(),
-        directory,
+        forgotten,
         clock: Arc::clone(&deps.clock),
         tally: LogTally::new(&deps.metrics, Arc::clone(&deps.clock)),
     };
@@ -62,7 +60,6 @@ pub(crate) fn start(log: MessageLog, deps: &Deps, tasks: &Tasks) {
 
 impl Log {
     async fn run(self) {
-        self.directory.loaded().await;
         // An outage is logged once, and again when its cause changes.
         let mut last_error = String::new();
         loop {
@@ -119,6 +116,7 @@ impl Log {
     async fn follow(&self, writer: &mut Writer, mut cursor: Cursor) -> anyhow::Result<()> {
         let mut batches = pin!(self.reader.tail(Since::Cursor(cursor)).await?);
         let mut next_expiry = Instant::now();
+        let mut applied = Applied::default();
         loop {
             let gathered = gather(&mut batches).await?;
             let is_next = gathered.first().map(|it| it.cursor.before()) == Some(cursor);
@@ -138,7 +136,13 @@ impl Log {
                     now
                 }
             };
-            let events = gathered.into_iter().flat_map(|it| decode(it.payload));
+            self.forgotten
+                .apply(&self.log, writer, &mut applied)
+                .await?;
+            let erasures = &self.forgotten.erasures;
+            let events = gathered
+                .into_iter()
+                .flat_map(|it| decode(it.payload, erasures));
             self.store(writer, events.collect(), &position(cursor, time))
                 .await?;
             if Instant::now() >= next_expiry {
@@ -156,7 +160,14 @@ impl Log {
         events: Vec<Event>,
         position: &Position,
     ) -> anyhow::Result<()> {
-        let entries: Vec<_> = events.into_iter().filter_map(entry::entry).collect();
+        let audited: Vec<_> = events.iter().filter_map(entry::audit_record).collect();
+        writer.write_audit(&audited).await?;
+        let was_removed =
+            |tenant: &Tenant, at| self.forgotten.directory.was_removed_since(tenant, at);
+        let kept = events
+            .into_iter()
+            .filter(|event| !api::is_of_removed_tenant(event, was_removed));
+        let entries: Vec<_> = kept.filter_map(entry::entry).collect();
         let count = entries.len();
         let counted_tags = |tenant: &Tenant| self.counted_tags(tenant);
         writer.write(entries, position, counted_tags).await?;
@@ -166,7 +177,7 @@ impl Log {
     }
 
     fn counted_tags(&self, tenant: &Tenant) -> Vec<String> {
-        let record = self.directory.get(&tenant_key(tenant));
+        let record = self.forgotten.directory.get(&tenant_key(tenant));
         match record.and_then(|record| record.value.ok()).as_deref() {
             Some(DirectoryRecord::Tenant(tenant)) => tenant.counted_tags.clone(),
             _ => Vec::new(),

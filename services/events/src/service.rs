@@ -11,6 +11,7 @@ use signing::Sealer;
 use telemetry::Metrics;
 
 use crate::config::Config;
+use crate::forgotten::Forgotten;
 use crate::{content, log, webhooks};
 
 /// How long shutdown waits, beyond the timeout of open requests.

@@ -1,5 +1,7 @@
 //! Starts and stops the listener and the tasks of the service.
 
+mod records;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -7,11 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
-use api::v1::contents_server::ContentsServer;
-use api::v1::erasure_server::ErasureServer;
-use api::v1::identity_server::IdentityServer;
 use api::v1::limits_server::LimitsServer;
-use api::v1::log_server::LogServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
 use api::v1::sources_server::SourcesServer;
@@ -29,7 +27,6 @@ use runtime::{ServiceHealth, Shutdown, Tasks};
 use telemetry::{Metrics, Traces};
 use tokio::net::TcpListener;
 use tonic::codec::CompressionEncoding;
-use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
 use crate::accept::agent::SubmissionAgent;
@@ -47,12 +44,10 @@ use crate::audit::{self, Trail};
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
-use crate::control::contents::ContentsService;
 use crate::control::limits::LimitsService;
-use crate::control::log::LogService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
-use crate::control::privacy::{ErasureService, IdentityService, follow_erasures};
+use crate::control::privacy::follow_erasures;
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::warm_up::WarmUpService;
@@ -246,7 +241,8 @@ async fn start_services(
     let (queue, clock, metrics) = (&deps.queue, &deps.clock, &deps.metrics);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
-    let services = Routes::new(health)
+    let services = records::services(deps, &tenants, erasures, &suppressions.writer, memory)
+        .add_service(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
         .add_service(submission(agent.clone(), largest_call, tasks))
@@ -254,21 +250,6 @@ async fn start_services(
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, erasures, tasks).await?)
-        .add_service(IdentityServer::new(IdentityService))
-        .add_service(ErasureServer::new(ErasureService {
-            tenants: tenants.clone(),
-            erasures: erasures.clone(),
-            publisher: queue.publisher(),
-            suppressions: Arc::clone(&suppressions.writer),
-            history: deps.history.clone(),
-            search_turn: Default::default(),
-        }))
-        .add_service(ContentsServer::new(ContentsService {
-            log: deps.log.clone(),
-            tenants: tenants.clone(),
-            memory: Arc::clone(memory),
-        }))
-        .add_service(log(deps, tenants.clone()))
         .add_service(AdminServer::new(AdminService {
             domains,
             tenants,
@@ -461,15 +442,6 @@ async fn messages(
     Ok(service
         .send_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Zstd))
-}
-
-fn log(deps: &Deps, tenants: Tenants) -> LogServer<LogService> {
-    LogServer::new(LogService {
-        log: deps.log.clone(),
-        history: deps.history.clone(),
-        tenants,
-        clock: Arc::clone(&deps.clock),
-    })
 }
 
 fn submission(

@@ -196,7 +196,9 @@ impl fmt::Display for Scope {
 
 /// Not the name of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a scope; the scopes are send, read, domains, keys, webhooks, content and erase")]
+#[error(
+    "{0:?} is not a scope; the scopes are send, read, domains, keys, webhooks, content and erase"
+)]
 pub struct ScopeError(String);
 
 impl FromStr for Scope {

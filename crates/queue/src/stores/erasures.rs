@@ -84,10 +84,19 @@ impl Erasures {
         Some(self.known.get(&key(tenant, recipient))?.value.ok()?.at)
     }
 
-    /// Whether the recipient of `job` was erased after the job was accepted.
+    /// Whether mail to `recipient` that was accepted at this time is erased.
+    pub fn erased_since(
+        &self,
+        tenant: &Tenant,
+        recipient: RecipientKey,
+        accepted_at: Timestamp,
+    ) -> bool {
+        self.erased_at(tenant.as_str(), recipient) >= Some(accepted_at)
+    }
+
+    /// Whether `job` is erased.
     pub fn covers(&self, job: &Job) -> bool {
-        let erased_at = self.erased_at(job.tenant.as_str(), job.recipient_key);
-        erased_at.is_some_and(|at| job.accepted_at <= at)
+        self.erased_since(&job.tenant, job.recipient_key, job.accepted_at)
     }
 
     /// The tombstones of `tenant`, or of all tenants.

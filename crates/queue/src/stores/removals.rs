@@ -1,6 +1,6 @@
 //! Separates a tenant from a removed tenant that had the same name.
 
-use model::{DirectoryRecord, Removal, Tenant, Timestamp, removal_key};
+use model::{DirectoryRecord, Removal, Tenant, Timestamp, removal_key, removal_prefix};
 
 use crate::Directory;
 
@@ -11,6 +11,16 @@ impl Directory<DirectoryRecord> {
             DirectoryRecord::Removal(removal) => Some(removal.clone()),
             _ => None,
         }
+    }
+
+    /// The last removal of each name.
+    pub fn removals(&self) -> Vec<Removal> {
+        let records = self.list(&removal_prefix()).into_iter();
+        let removals = records.filter_map(|(_, record)| match &*record.value.ok()? {
+            DirectoryRecord::Removal(removal) => Some(removal.clone()),
+            _ => None,
+        });
+        removals.collect()
     }
 
     /// Whether the tenant that had this name at `time` has been removed since.

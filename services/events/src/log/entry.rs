@@ -4,7 +4,7 @@ use std::mem::take;
 
 use api::json::short;
 use api::v1::{BounceClass, Event};
-use message_log::{Entry, Reaction, State};
+use message_log::{AuditRecord, Entry, Reaction, State};
 use model::EventKind;
 use prost::Message as _;
 
@@ -52,6 +52,20 @@ pub(super) fn entry(mut event: Event) -> Option<Entry> {
         source: hop.source,
         reaction,
         payload,
+    })
+}
+
+/// `None` if the event is no entry of the audit trail.
+pub(super) fn audit_record(event: &Event) -> Option<AuditRecord> {
+    let call = event.audit.as_ref()?;
+    Some(AuditRecord {
+        at: api::timestamp_from_wire(&event.occurred_at?)?,
+        id: event.id.clone(),
+        tenant: call.tenant.clone(),
+        is_admin: call.is_admin,
+        key_name: call.key_name.clone(),
+        method: call.method.clone(),
+        event: event.encode_to_vec(),
     })
 }
 

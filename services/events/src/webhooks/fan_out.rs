@@ -87,7 +87,7 @@ async fn wait_for<T>(shared: &Shared, probe: impl Fn() -> Option<T>) -> T {
 async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) -> bool {
     let events: Vec<Event> = batches
         .into_iter()
-        .flat_map(|batch| decode(shared, batch))
+        .flat_map(|batch| decode(batch, &shared.erasures))
         .collect();
     let mut by_tenant = HashMap::<&str, Vec<&Event>>::new();
     for event in &events {

@@ -4,7 +4,9 @@
 //! event, which is too slow for every event of a busy installation.
 
 use api::json::short;
-use api::v1::{AuditEntry, BounceClass, Class, Engagement, Event, EventKind, Hop, MessageSummary, Reply};
+use api::v1::{
+    AuditEntry, BounceClass, Class, Engagement, Event, EventKind, Hop, MessageSummary, Reply,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;

@@ -35,6 +35,7 @@ fn listed(call: &str) -> Option<Recording> {
         | ("Audit", "ListEntries")
         | ("Identity", "WhoAmI")
         | ("Limits", "ListLimits")
+        | ("Log", "Statistics" | "GetUsage")
         | ("Messages", "Get")
         | ("Operations", "Top" | "Explain" | "ListSuspensions")
         | ("Sources", "ListSources" | "ListPools" | "CheckSource")
@@ -42,12 +43,14 @@ fn listed(call: &str) -> Option<Recording> {
         | ("WarmUps", "ListWarmUps")
         | ("Webhooks", "List" | "ListAttempts") => Recording::Read,
 
-        ("Messages", "Cancel" | "Watch")
+        ("Log", "Search")
+        | ("Messages", "Cancel" | "Watch")
         | ("Suppressions", "Add" | "Remove" | "List") => Recording::Frequent,
 
         ("Admin", "AddDomain" | "VerifyDomain" | "RotateDkim" | "SetReturnPath" | "RemoveDomain")
         | ("Admin", "AddTenant" | "SetQuotas" | "SetBounceMail" | "SetSubjects" | "RemoveTenant")
-        | ("Admin", "CreateKey" | "ChangeKey" | "RevokeKey")
+        | ("Admin", "CreateKey" | "ChangeKey" | "RevokeKey" | "SetCountedTags")
+        | ("Contents", "GetContent" | "SetKeepContent")
         | ("Erasure", "Erase")
         | ("Identity", "LogIn")
         | ("Limits", "SetLimits" | "RemoveLimits")

@@ -15,7 +15,7 @@ const HIDDEN: &str = "(hidden)";
 const SHOWN: &[&str] = &[
     "tenant", "tenants", "name", "id", "domain", "domains", "sending_domain", "sender_domain", "from_domain", "label",
     "return_path_label", "selector", "networks", "campaign", "list", "provider", "source", "pool", "fallback", "address",
-    "ehlo_name", "rate", "start_rate", "tags",
+    "ehlo_name", "rate", "start_rate", "api_key",
 ];
 /// The fields with recipients. They are shown by their keys.
 const RECIPIENTS: &[&str] = &["recipient", "addresses"];

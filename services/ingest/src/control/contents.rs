@@ -7,6 +7,7 @@ use api::v1::contents_server::Contents;
 use mail_parser::{MessageParser, MessagePart, MimeHeaders as _, PartType};
 use message_log::{Content, MessageLog};
 use model::{MessageId, TenantRecord};
+use queue::Erasures;
 use tonic::{Code, Request, Response, Status};
 
 use super::admin::Tenants;
@@ -20,6 +21,7 @@ const MAX_ATTACHMENTS: usize = 100;
 pub(crate) struct ContentsService {
     pub(crate) log: Option<MessageLog>,
     pub(crate) tenants: Tenants,
+    pub(crate) erasures: Erasures,
     pub(crate) memory: Arc<Memory>,
 }
 
@@ -38,6 +40,10 @@ impl Contents for ContentsService {
         let found = found.await.map_err(log::status)?;
         let directory = &self.tenants.directory;
         let found = found.filter(|found| !directory.was_removed_since(&tenant, found.accepted_at));
+        let found = found.filter(|found| {
+            let is_erased = |key: &_| self.erasures.erased_since(&tenant, *key, found.accepted_at);
+            !found.recipients.iter().any(is_erased)
+        });
         let Some(content) = found else {
             let problem = format!(
                 "id: no content is kept for it: the message is unknown, too old or erased, or the tenant did not keep \

@@ -11,7 +11,8 @@ use api::v1::{
 };
 use history::History;
 use message_log::{LogError, MessageLog};
-use model::{Clock, DirectoryRecord, Tenant, TenantRecord, Timestamp, tenant_key};
+use model::{Clock, DirectoryRecord, JobDetails, Tenant, TenantRecord, Timestamp, tenant_key};
+use queue::Erasures;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::requests::counted_tags;
@@ -26,6 +27,7 @@ pub(crate) struct LogService {
     pub(crate) log: Option<MessageLog>,
     pub(crate) history: History,
     pub(crate) tenants: Tenants,
+    pub(crate) erasures: Erasures,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -44,7 +46,12 @@ impl Log for LogService {
         let page_size = search.limit;
         search.limit += 1;
         let found = log.search(&tenant, &search).await.map_err(status)?;
-        Ok(Response::new(answers::search(found, page_size)))
+        // The database may have been away during an erasure.
+        let is_erased = |it: &JobDetails| {
+            self.erasures
+                .erased_since(&tenant, it.recipient_key, it.accepted_at)
+        };
+        Ok(Response::new(answers::search(found, page_size, is_erased)))
     }
 
     async fn statistics(
@@ -56,6 +63,19 @@ impl Log for LogService {
             None => None,
         };
         let log = self.log.as_ref().ok_or_else(no_database)?;
+        // Until the counts of a removed tenant are deleted, they look like those of the next one with its name.
+        if let Some(removal) = tenant
+            .as_ref()
+            .and_then(|it| self.tenants.directory.removal(it))
+            && !log.has_removed(&removal).await.map_err(status)?
+        {
+            let problem = "the message log has not caught up with this tenant yet; try again";
+            return Err(violations::status(
+                Code::Unavailable,
+                "LOG_UNAVAILABLE",
+                problem,
+            ));
+        }
         let record = tenant.as_ref().map(|tenant| self.record(tenant));
         let counted = record.map(|record| record.map(|it| it.counted_tags).unwrap_or_default());
         let (request, now) = (request.into_inner(), self.clock.now());

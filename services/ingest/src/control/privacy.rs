@@ -1,8 +1,10 @@
 //! The gRPC services `Identity`, `Audit` and `Erasure` (ADR 58).
 
+mod entries;
 mod erase;
 mod identity;
 mod receipt;
 
+pub(crate) use self::entries::AuditService;
 pub(crate) use self::erase::{ErasureService, follow_erasures};
 pub(crate) use self::identity::IdentityService;

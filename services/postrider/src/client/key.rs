@@ -76,7 +76,9 @@ struct CommonArgs {
     output: Output,
 }
 
-const SCOPES: [&str; Scope::ALL.len()] = ["send", "read", "domains", "keys", "webhooks", "content", "erase"];
+const SCOPES: [&str; Scope::ALL.len()] = [
+    "send", "read", "domains", "keys", "webhooks", "content", "erase",
+];
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
 pub async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {

@@ -12,14 +12,22 @@ use super::requests::page_token;
 use crate::control::messages::MAX_PAGE_BYTES;
 
 /// A page of at most `page_size` of the results. If there are more, it has a token.
-pub(super) fn search(found: Found, page_size: usize) -> v1::SearchResponse {
+pub(super) fn search(
+    found: Found,
+    page_size: usize,
+    is_erased: impl Fn(&model::JobDetails) -> bool,
+) -> v1::SearchResponse {
     let page = found.mail.iter().take(page_size);
     let entries = that_fit(page.map(|(mail, event)| entry(mail, event.as_deref())));
     let has_more = entries.len() < found.mail.len();
     let last = found.mail[..entries.len()].last().filter(|_| has_more);
     let place = last.map(|(mail, _)| (mail.details.accepted_at, mail.job));
+    let shown = entries
+        .into_iter()
+        .zip(&found.mail)
+        .filter(|(_, (mail, _))| !is_erased(&mail.details));
     v1::SearchResponse {
-        entries,
+        entries: shown.map(|(entry, _)| entry).collect(),
         next_page_token: place.map(page_token).unwrap_or_default(),
         coverage: Some(coverage(found.coverage)),
     }

@@ -39,9 +39,9 @@ impl MessagesService {
         };
         let mut mail = log.mail(tenant, id).await.map_err(log::status)?;
         mail.retain(|it| {
-            !self
-                .directory
-                .was_removed_since(tenant, it.details.accepted_at)
+            let (recipient, at) = (it.details.recipient_key, it.details.accepted_at);
+            !self.directory.was_removed_since(tenant, at)
+                && !self.erasures.erased_since(tenant, recipient, at)
         });
         let Some(first) = mail.first() else {
             return Ok(None);

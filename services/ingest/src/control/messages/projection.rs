@@ -108,10 +108,7 @@ pub(crate) fn is_of_removed_tenant(
     event: &api::v1::Event,
     directory: &Directory<DirectoryRecord>,
 ) -> bool {
-    let began = event.accepted_at.or(event.occurred_at);
-    let began = began.as_ref().and_then(api::timestamp_from_wire);
-    let tenant = event.tenant.parse();
-    tenant.is_ok_and(|tenant| directory.was_removed_since(&tenant, began.unwrap_or_default()))
+    api::is_of_removed_tenant(event, |tenant, at| directory.was_removed_since(tenant, at))
 }
 
 /// Converts an event to a timeline entry. Skips events without a job id or a message id.

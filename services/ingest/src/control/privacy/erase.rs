@@ -13,6 +13,7 @@ use api::v1::{EraseRequest, ErasureReceipt};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use history::History;
+use message_log::MessageLog;
 use model::{Address, Erasure, JobId, RecipientKey, Suppression, Tenant};
 use prost::Message as _;
 use queue::{Erasures, Publisher, Queue};
@@ -38,6 +39,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct ErasureService {
     pub(crate) tenants: Tenants,
     pub(crate) erasures: Erasures,
+    pub(crate) log: Option<MessageLog>,
     pub(crate) publisher: Publisher,
     pub(crate) suppressions: Arc<Writer>,
     /// Hides the timelines of erased recipients.
@@ -116,7 +118,12 @@ impl ErasureService {
         keys: &[RecipientKey],
     ) -> Result<(), Status> {
         if *caller == Caller::Admin {
-            return self.tenants.check_exists(tenant);
+            let is_configured = self.tenants.keys.has_network(tenant);
+            return if is_configured {
+                Ok(())
+            } else {
+                self.tenants.check_exists(tenant)
+            };
         }
         let is_new =
             |key: &&RecipientKey| self.erasures.erased_at(tenant.as_str(), **key).is_none();
@@ -135,8 +142,17 @@ impl ErasureService {
     }
 
     /// Also returns the jobs that the log knew.
-    async fn erase_from_log(&self, _tenant: &Tenant, _erasures: &[Erasure]) -> (Log, Vec<JobId>) {
-        (Log::None, Vec::new())
+    async fn erase_from_log(&self, tenant: &Tenant, erasures: &[Erasure]) -> (Log, Vec<JobId>) {
+        let Some(log) = &self.log else {
+            return (Log::None, Vec::new());
+        };
+        match log.erase(tenant, erasures).await {
+            Ok(jobs) => (Log::Erased, jobs),
+            Err(error) => {
+                tracing::warn!(%tenant, %error, "recipients not erased from the message log yet");
+                (Log::Unreachable, Vec::new())
+            }
+        }
     }
 
     /// Deletes the timelines of `jobs` first, because the search for the others may not end in time.
