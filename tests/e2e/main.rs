@@ -7,6 +7,7 @@ mod http;
 mod incidents;
 mod limits;
 mod operate;
+mod privacy;
 mod send;
 mod smtp_in;
 mod sources;

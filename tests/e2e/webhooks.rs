@@ -13,12 +13,12 @@ use tests::{ADMIN_KEY, Cluster, Printed, Setup};
 use crate::PROGRAM;
 
 /// A cluster that may send webhooks to loopback.
-fn setup() -> Setup {
+pub(crate) fn setup() -> Setup {
     let setup = Setup::new(PROGRAM).administered();
     setup.configured(|config| config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()])
 }
 
-async fn start_events(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+pub(crate) async fn start_events(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     cluster.start_service(&Service::new(name, "events-service"))?;
     cluster.logged(name, "events service running").await
 }
