@@ -105,6 +105,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_killed_queue_loses_nothing \
   faults/a_killed_worker_loses_no_job \
   faults/a_lost_reply_is_one_duplicate \
+  message_log/the_log_equals_the_ledger \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
   feedback/a_long_suppression_list_loads_quickly \

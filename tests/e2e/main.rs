@@ -6,6 +6,7 @@ mod feedback;
 mod http;
 mod incidents;
 mod limits;
+mod message_log;
 mod operate;
 mod send;
 mod smtp_in;

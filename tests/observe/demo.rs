@@ -32,6 +32,7 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
     let setup = Setup::new(program)
         .tenant("globex")
         .administered()
+        .with_postgres()
         .configured(|config| {
             config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()];
             config.delivery.providers = vec![

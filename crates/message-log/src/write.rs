@@ -29,6 +29,15 @@ pub(crate) const DAILY_TABLES: [&str; 2] = ["mail", "event"];
 const SESSION: &str = "SET idle_session_timeout = '60s'; SET statement_timeout = '10min';
     SET enable_seqscan = off; SET enable_bitmapscan = off";
 
+/// Rows of the table `event`, as an array for each column.
+type EventColumns<'a> = (
+    Vec<Uuid>,
+    Vec<Date>,
+    Vec<&'a str>,
+    Vec<&'a str>,
+    Vec<&'a [u8]>,
+);
+
 /// How far the log is written.
 #[derive(Debug, Clone)]
 pub struct Position {
@@ -203,7 +212,7 @@ impl Batch {
     ) -> Result<(), LogError> {
         let with_row = |entry| Some((entry, self.index_of(entry)?));
         let entries: Vec<(&Entry, usize)> = entries.iter().filter_map(with_row).collect();
-        let mut columns = (vec![], vec![], vec![], vec![], vec![]);
+        let mut columns = EventColumns::default();
         for (entry, index) in entries.iter().filter(|(entry, _)| !entry.id.is_empty()) {
             let mail = &self.rows[*index];
             let payload = Some(&entry.payload[..]).filter(|_| !mail.is_nameless());

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use anyhow::Context as _;
 use api::v1::admin_client::AdminClient;
 use api::v1::limits_client::LimitsClient;
+use api::v1::log_client::LogClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
 use api::v1::submission_client::SubmissionClient;
@@ -74,6 +75,11 @@ impl Api {
     /// `postrider.v1.Messages`.
     pub fn messages(&self) -> MessagesClient<InterceptedService<Channel, Key>> {
         MessagesClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Log`.
+    pub fn log(&self) -> LogClient<InterceptedService<Channel, Key>> {
+        LogClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Admin`.

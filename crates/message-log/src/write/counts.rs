@@ -16,6 +16,14 @@ const DELIVERY_TIMES: [i64; 11] = [1, 2, 5, 10, 30, 60, 300, 900, 3600, 21_600, 
 
 /// The tenant, the hour, the series, the provider and the source.
 type Key = (Tenant, Timestamp, i64, String, String);
+/// Many keys, as an array for each part.
+type KeyColumns<'a> = (
+    Vec<&'a str>,
+    Vec<Timestamp>,
+    Vec<i64>,
+    Vec<&'a str>,
+    Vec<&'a str>,
+);
 /// A measure and its detail.
 type Measure = (&'static str, Cow<'static, str>);
 
@@ -69,32 +77,30 @@ impl Changes {
     }
 
     pub(super) async fn store(&self, transaction: &Transaction<'_>) -> Result<(), LogError> {
-        let mut columns = (
-            vec![],
-            vec![],
-            vec![],
-            vec![],
-            vec![],
-            vec![],
-            vec![],
-            vec![],
-        );
-        for ((tenant, hour, series, provider, source), measures) in &self.amounts {
-            let tenant = tenant.as_str();
-            for ((measure, detail), amount) in measures.iter().filter(|(_, sum)| **sum != 0) {
-                let (measure, detail) = (*measure, &**detail);
-                columns.extend([(
-                    tenant, hour, series, provider, source, measure, detail, amount,
-                )]);
+        let mut keys = KeyColumns::default();
+        let (mut measures, mut details, mut amounts) = (vec![], vec![], vec![]);
+        for ((tenant, hour, series, provider, source), changes) in &self.amounts {
+            for ((measure, detail), amount) in changes.iter().filter(|(_, sum)| **sum != 0) {
+                keys.extend([(tenant.as_str(), *hour, *series, &**provider, &**source)]);
+                measures.push(*measure);
+                details.push(&**detail);
+                amounts.push(*amount);
             }
         }
+        let (tenants, hours, series, providers, sources) = &keys;
         let add = "INSERT INTO counts (tenant, hour, series, provider, source, measure, detail, recipients)
             SELECT * FROM unnest($1::text[], $2::timestamptz[], $3::bigint[], $4::text[], $5::text[], $6::text[],
                                  $7::text[], $8::bigint[])
             ON CONFLICT (tenant, hour, series, provider, source, measure, detail)
             DO UPDATE SET recipients = counts.recipients + excluded.recipients";
-        let (a, b, c, d, e, f, g, h) = &columns;
-        transaction.execute(add, &[a, b, c, d, e, f, g, h]).await?;
+        transaction
+            .execute(
+                add,
+                &[
+                    tenants, hours, series, providers, sources, &measures, &details, &amounts,
+                ],
+            )
+            .await?;
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! The dashboard Queue and brokers: waiting mail, room in NATS and Redis, and the processes.
 
 use delivery::metrics::{ACTIVE_JOBS, LOCAL_LIMITS};
+use events::metrics::LOG_LAG;
 use ingest::metrics::{
     EVENT_RETENTION, MISSING_COPIES, QUEUE_USAGE, READER_LAG, REDIS_MEMORY, STREAM_SIZE,
     STREAM_USAGE, WAITING, WAITING_OLDEST,
@@ -61,7 +62,8 @@ fn room() -> Vec<Panel> {
         Panel::lines("Streams that refuse entries when full", SHARE, bounded.max(by), name,
             "The used share of each stream's own limit, which follows from `nats.ready_bytes` or `nats.event_bytes`.").thresholds(FULLNESS),
         Panel::lines("Lag of the readers of events", SECONDS, shown(&READER_LAG).max(&["reader"]), "{{reader}}",
-            "The age of the oldest event that a reader has not applied."),
+            "The age of the oldest event that a reader has not applied.")
+        .and(shown(&LOG_LAG).min(&[]), "message log"),
         Panel::lines("How far back events go", SECONDS, shown(&EVENT_RETENTION).max(&[]), "oldest event",
             "A reader that is away for longer loses events. If this stops growing below `nats.event_age`, raise `nats.event_bytes`."),
         Panel::lines("Missing stream replicas", COUNT, format!("sum({})", shown(&MISSING_COPIES).max(by)), "replicas",
