@@ -4,6 +4,7 @@ mod answers;
 mod requests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::v1::log_server::Log;
 use api::v1::{
@@ -19,6 +20,8 @@ use super::admin::Tenants;
 use crate::accept::idempotency::day;
 use crate::access::caller::Caller;
 use crate::refusal::violations;
+
+const BUSY_RETRY: Duration = Duration::from_secs(5);
 
 /// The service `postrider.v1.Log`.
 pub(crate) struct LogService {
@@ -128,11 +131,11 @@ pub(crate) fn status(error: LogError) -> Status {
             "QUERY_TOO_SLOW",
             "the query took more than 10 seconds; shorten the time with since and until, or name a recipient or a campaign",
         ),
-        LogError::Busy => (
-            Code::ResourceExhausted,
-            "LOG_BUSY",
-            "too many queries of the message log are in progress; try again when they have ended",
-        ),
+        LogError::Busy => {
+            let problem = "too many queries of the message log are in progress; try again when they have ended";
+            let code = Code::ResourceExhausted;
+            return violations::status_with_retry(code, "LOG_BUSY", problem, BUSY_RETRY);
+        }
     };
     violations::status(code, reason, problem)
 }
