@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use super::traffic::CAMPAIGN;
 use super::world::expected_report;
 use crate::client::ApiClient;
-use crate::print::{Cell, Column, Page, Table};
+use crate::client::log::stats::{By, page};
+use crate::print::print;
 
 /// How long the log may take to catch up. It usually needs a second.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,36 +95,12 @@ impl Statistics {
     }
 
     pub(super) fn print(&self) -> anyhow::Result<()> {
-        use Column::{Number, Text};
-        let mut table = Table::new([
-            Text("TENANT"),
-            Number("ACCEPTED"),
-            Number("DELIVERED"),
-            Number("BOUNCED"),
-            Number("OF THESE LATE"),
-            Number("COMPLAINED"),
-        ]);
-        let rows = self.answer.rows.iter();
-        let rows = rows.map(|row| (row.tenant.as_str(), &row.counts));
-        for (name, counts) in rows.chain([("all", &self.answer.total)]) {
-            let counts = counts.clone().unwrap_or_default();
-            table.row([
-                Cell::new(name),
-                Cell::new(counts.accepted),
-                Cell::new(counts.delivered),
-                Cell::new(counts.bounced),
-                Cell::new(counts.bounced_late),
-                Cell::new(counts.complained),
-            ]);
-        }
         let Self { log, ledger, .. } = self;
         let verdict = match self.is_exact() {
             true => "These statistics match the providers' ledger.".to_owned(),
             false => format!("The statistics do NOT match: log {log:?}, ledger {ledger:?}."),
         };
-        let title = format!("The campaign \"{CAMPAIGN}\" in the message log:");
-        let mut page = Page::new();
-        page.text("").text(&title).table(&table).text(&verdict);
-        page.print()
+        print(format!("\nThe campaign \"{CAMPAIGN}\" in the message log:"))?;
+        page(&self.answer, &[By::Tenant]).text(&verdict).print()
     }
 }
