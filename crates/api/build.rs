@@ -8,12 +8,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "submission",
         "messages",
         "admin",
+        "audit",
+        "erasure",
+        "content",
         "suppressions",
         "operations",
         "sources",
         "warm_up",
         "webhooks",
         "limits",
+        "log",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [
@@ -23,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "worker",
         "report",
         "failure",
+        "content",
         "source_check",
         "sources",
         "webhook",

@@ -1,5 +1,6 @@
 //! Events: records of what happened to a job.
 
+pub(crate) mod details;
 pub(crate) mod failure;
 pub(crate) mod reply;
 pub(crate) mod verdict;
@@ -36,13 +37,22 @@ pub enum EventKind {
     Complained,
     /// Its recipient asked for no more mail of this kind.
     Unsubscribed,
+    /// Its tracking pixel was loaded.
+    Opened,
+    /// One of its tracked links was followed.
+    Clicked,
 }
 
 impl EventKind {
     /// Whether this kind ends a queued job. For an event, use [`Event::is_terminal`].
     pub fn is_terminal(self) -> bool {
         match self {
-            Self::Accepted | Self::Deferred | Self::Complained | Self::Unsubscribed => false,
+            Self::Accepted
+            | Self::Deferred
+            | Self::Complained
+            | Self::Unsubscribed
+            | Self::Opened
+            | Self::Clicked => false,
             Self::Delivered
             | Self::Bounced
             | Self::Expired
@@ -61,7 +71,9 @@ impl EventKind {
             | Self::Delivered
             | Self::Cancelled
             | Self::Complained
-            | Self::Unsubscribed => false,
+            | Self::Unsubscribed
+            | Self::Opened
+            | Self::Clicked => false,
         }
     }
 
@@ -78,6 +90,8 @@ impl EventKind {
             Self::Suppressed => "suppressed",
             Self::Complained => "complained",
             Self::Unsubscribed => "unsubscribed",
+            Self::Opened => "opened",
+            Self::Clicked => "clicked",
         }
     }
 }

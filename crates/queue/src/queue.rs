@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
+use crate::stores::erasures::Erasures;
 use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
 use crate::{
@@ -278,6 +279,11 @@ impl Queue {
         Directory::follow(self.jetstream.clone(), WARM_UPS, decode)
     }
 
+    /// The tombstones of erased recipients, and the task that keeps them up to date.
+    pub fn erasures(&self) -> (Erasures, impl Future<Output = ()> + Send + use<>) {
+        Erasures::follow(self.jetstream.clone(), &self.settings)
+    }
+
     /// The operators' orders, and the task that keeps them up to date.
     pub fn orders<T: Send + Sync + 'static>(
         &self,
@@ -300,6 +306,12 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), ENDPOINTS, decode)
+    }
+
+    /// The content on its way into the message log, on a dedicated connection, so that it does not delay jobs.
+    pub async fn open_contents(&self) -> Result<crate::Contents, QueueError> {
+        let jetstream = retry_open(|| dedicated_connection(&self.settings, "postrider content"));
+        Ok(crate::Contents::new(jetstream.await?))
     }
 
     /// The waiting requests of webhooks, for a process that only counts or clears them.

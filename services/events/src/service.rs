@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use message_log::MessageLog;
 use model::Clock;
-use queue::Queue;
+use queue::{Erasures, Queue};
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
 use signing::Sealer;
 use telemetry::Metrics;
 
 use crate::config::Config;
-use crate::webhooks;
+use crate::forgotten::Forgotten;
+use crate::{content, log, webhooks};
 
 /// How long shutdown waits, beyond the timeout of open requests.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
@@ -21,6 +23,8 @@ pub struct Deps {
     pub queue: Queue,
     /// Decrypts the secrets of webhooks. Without it, no request can be signed.
     pub sealer: Option<Arc<Sealer>>,
+    /// The message log, if there is a database.
+    pub log: Option<MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// Reports whether the service can read events.
@@ -33,7 +37,13 @@ pub struct Deps {
 pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result<()> {
     let tasks = Tasks::new(shutdown.child());
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
-    webhooks::start(config.webhooks, &deps, &tasks).await?;
+    let erasures = follow_erasures(&deps.queue, &tasks).await;
+    webhooks::start(config.webhooks, &deps, erasures.clone(), &tasks).await?;
+    if let Some(message_log) = deps.log.clone() {
+        let forgotten = Forgotten::follow(&deps.queue, erasures, &tasks).await;
+        content::start(message_log.clone(), forgotten.clone(), &deps, &tasks).await?;
+        log::start(message_log, forgotten, &deps, &tasks);
+    }
     let until = tasks.shutdown().token();
     tasks.spawn(
         "keep time",
@@ -56,4 +66,16 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
         tracing::warn!(%busy, "events service stopped at its deadline, some webhooks will be sent again");
     }
     tasks.failure().map_or(Ok(()), Err)
+}
+
+/// The tombstones, once they are loaded. No event may be passed on before that.
+async fn follow_erasures(queue: &Queue, tasks: &Tasks) -> Erasures {
+    let (erasures, follow) = queue.erasures();
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "follow erasures",
+        until.clone().run_until_cancelled_owned(follow),
+    );
+    until.run_until_cancelled(erasures.loaded()).await;
+    erasures
 }

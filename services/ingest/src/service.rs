@@ -1,5 +1,7 @@
 //! Starts and stops the listener and the tasks of the service.
 
+mod records;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -18,18 +20,19 @@ use api::v1::webhooks_server::WebhooksServer;
 use axum::Router;
 use classify::Classifier;
 use history::History;
+use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
-use queue::{Directory, Queue};
+use queue::{Directory, Erasures, Queue};
 use runtime::{ServiceHealth, Shutdown, Tasks};
 use telemetry::{Metrics, Traces};
 use tokio::net::TcpListener;
 use tonic::codec::CompressionEncoding;
-use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::alignment::Alignment;
 use crate::accept::copy_memory::CopyMemory;
+use crate::accept::kept_content::ContentKeeper;
 use crate::accept::lane_chooser::LaneChooser;
 use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
@@ -37,17 +40,19 @@ use crate::accept::{Acceptor, large_bodies, readiness};
 use crate::access::certificate::Certificate;
 use crate::access::keys::Keys;
 use crate::access::memory::Memory;
+use crate::audit::{self, Trail};
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
+use crate::control::privacy::follow_erasures;
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::warm_up::WarmUpService;
 use crate::control::{admin, suppressions, webhooks};
-use crate::grpc::admission::{self, Admission};
+use crate::grpc::admission::Admission;
 use crate::grpc::connections;
 use crate::grpc::submission::SubmissionService;
 use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
@@ -62,6 +67,8 @@ pub struct Deps {
     pub queue: Queue,
     /// The timelines.
     pub history: History,
+    /// The message log, if there is a database.
+    pub log: Option<MessageLog>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The dependencies for managing sending domains.
@@ -120,7 +127,7 @@ impl Ingest {
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let Self {
             config,
-            deps,
+            mut deps,
             listener,
             certificate,
             smtp,
@@ -128,14 +135,17 @@ impl Ingest {
         let drain_deadline = config.drain_deadline;
         let tasks = Tasks::new(shutdown.child());
         let memory = Arc::new(Memory::new(config.memory));
+        let erasures;
+        (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), &tasks).await;
         let Services {
             routes,
             agent,
             keys,
-        } = start_services(config.clone(), &memory, &deps, &tasks).await?;
+        } = start_services(config.clone(), &memory, &deps, &erasures, &tasks).await?;
         let project = projection::run(
             deps.queue.event_reader(),
             deps.history.clone(),
+            erasures,
             tasks.shutdown().clone(),
         );
         tasks.spawn("project timelines", project);
@@ -185,6 +195,7 @@ async fn start_services(
     config: Config,
     memory: &Arc<Memory>,
     deps: &Deps,
+    erasures: &Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<Services> {
     let clock = Arc::clone(&deps.clock);
@@ -207,7 +218,7 @@ async fn start_services(
     let suppressions = suppressions::start(
         list,
         &deps.queue,
-        directory.clone(),
+        (directory.clone(), erasures.clone()),
         &deps.history,
         clock,
         memory,
@@ -230,14 +241,15 @@ async fn start_services(
     let (queue, clock, metrics) = (&deps.queue, &deps.clock, &deps.metrics);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
-    let services = Routes::new(health)
+    let services = records::services(deps, &tenants, erasures, &suppressions.writer, memory)
+        .add_service(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
         .add_service(submission(agent.clone(), largest_call, tasks))
         .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
-        .add_service(messages(memory, deps, directory, tasks).await?)
+        .add_service(messages(memory, deps, directory, erasures, tasks).await?)
         .add_service(AdminServer::new(AdminService {
             domains,
             tenants,
@@ -246,9 +258,10 @@ async fn start_services(
         .add_service(OperationsServer::new(operations))
         .add_service(WebhooksServer::new(webhooks))
         .add_service(SuppressionsServer::new(suppressions));
-    let admit = axum::middleware::from_fn_with_state(state, admission::admit);
+    let trail = Trail::start(queue, Arc::clone(&keys), Arc::clone(clock), tasks);
+    let services = audit::guard(services.prepare().into_axum_router(), state, &trail);
     Ok(Services {
-        routes: crate::http::beside(services.prepare().into_axum_router().layer(admit)),
+        routes: crate::http::beside(services),
         agent,
         keys,
     })
@@ -411,13 +424,16 @@ async fn messages(
     memory: &Arc<Memory>,
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
+    erasures: &Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<MessagesServer<MessagesService>> {
     let canceller = deps.queue.canceller().await;
     let service = MessagesServer::new(MessagesService {
         history: deps.history.clone(),
+        log: deps.log.clone(),
         directory,
         reader: deps.queue.event_reader(),
+        erasures: erasures.clone(),
         canceller: canceller.context("open the cancellations")?,
         memory: Arc::clone(memory),
         clock: Arc::clone(&deps.clock),
@@ -469,6 +485,12 @@ async fn agent(
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
     let until = tasks.shutdown().token();
     tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
+    let contents = match deps.log {
+        Some(_) => Some(deps.queue.open_contents().await?),
+        None => None,
+    };
+    let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
+    let contents = contents.map(keep);
     let acceptor = Acceptor {
         config: Arc::new(config),
         memory: Arc::clone(memory),
@@ -478,6 +500,7 @@ async fn agent(
         copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
         events,
         failures: deps.queue.failures(),
+        contents,
         events_are_stuck: AtomicBool::new(false),
         history: deps.history.clone(),
         clock: Arc::clone(&deps.clock),

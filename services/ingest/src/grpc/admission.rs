@@ -38,7 +38,12 @@ const PRIVATE: &str = "/postrider.";
 /// The services and methods that also accept the admin key.
 const ADMIN: &[&str] = &[
     "/postrider.v1.Admin/",
+    "/postrider.v1.Audit/",
+    "/postrider.v1.Erasure/",
+    "/postrider.v1.Identity/",
+    "/postrider.v1.Contents/",
     "/postrider.v1.Limits/",
+    "/postrider.v1.Log/",
     "/postrider.v1.Messages/Get",
     "/postrider.v1.Messages/Watch",
     "/postrider.v1.Operations/",

@@ -17,8 +17,9 @@ const COMMAND_INDENT: usize = 20;
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Send messages",
-        &["send", "status", "events", "webhook", "cancel"],
+        &["send", "status", "content", "events", "webhook", "cancel"],
     ),
+    ("Look at past mail", &["log", "stats", "usage"]),
     (
         "Watch and control the queue",
         &["top", "why", "suspend", "resume", "retry", "limit"],
@@ -27,6 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Manage senders and recipients",
         &["domain", "suppression", "tenant", "key", "apply"],
     ),
+    ("Protect data", &["erase", "audit", "whoami"]),
     (
         "Choose where mail leaves from",
         &["relay", "source", "pool"],

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use api::json::to_json;
 use api::v1::{
-    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetQuotasRequest,
-    SetSubjectsRequest, Tenant,
+    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetCountedTagsRequest,
+    SetKeepContentRequest, SetQuotasRequest, SetSubjectsRequest, Tenant,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use model::ByteSize;
@@ -33,8 +33,12 @@ enum TenantCommand {
     Quota(QuotaArgs),
     /// Switch bounce mail on or off. It tells the sender when a message that was submitted by SMTP has failed.
     BounceMail(SwitchArgs),
+    /// Choose whether the message log keeps the content of new messages.
+    Content(SwitchArgs),
     /// Choose whether events have the subjects of messages.
     Subjects(SwitchArgs),
+    /// Choose up to three tags that statistics are counted by. It applies to new mail.
+    CountedTags(TagsArgs),
     /// Remove a tenant. Cancels its waiting mail, and erases its suppression list.
     Remove(RemoveArgs),
 }
@@ -81,6 +85,18 @@ struct SwitchArgs {
 enum Switch {
     On,
     Off,
+}
+
+#[derive(Debug, Args)]
+struct TagsArgs {
+    /// The name of the tenant.
+    name: String,
+
+    /// The names of the tags. Without any, no tag is counted.
+    tags: Vec<String>,
+
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -146,17 +162,21 @@ impl QuotaArgs {
 pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
     let common = match &args.command {
         TenantCommand::Add(args) | TenantCommand::Quota(args) => &args.common,
+        TenantCommand::Content(args) => &args.common,
         TenantCommand::List(common) => common,
         TenantCommand::BounceMail(args) | TenantCommand::Subjects(args) => &args.common,
+        TenantCommand::CountedTags(args) => &args.common,
         TenantCommand::Remove(args) => &args.common,
     };
     let client = ApiClient::new(&common.server)?;
     let changed = match &args.command {
         TenantCommand::Add(args) => add(&client, args).await,
         TenantCommand::List(_) => client.tenants().await,
+        TenantCommand::Content(args) => set_keep_content(&client, args).await,
         TenantCommand::Quota(args) => set_quotas(&client, args).await,
         TenantCommand::BounceMail(args) => set_bounce_mail(&client, args).await,
         TenantCommand::Subjects(args) => set_subjects(&client, args).await,
+        TenantCommand::CountedTags(args) => set_counted_tags(&client, args).await,
         TenantCommand::Remove(args) => remove(&client, args).await,
     };
     let tenants = match changed {
@@ -197,6 +217,15 @@ async fn set_quotas(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>,
     Ok(vec![changed.into_inner()])
 }
 
+async fn set_keep_content(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
+    let request = SetKeepContentRequest {
+        tenant: args.name.clone(),
+        keep_content: args.switch == Switch::On,
+    };
+    let changed = client.contents().set_keep_content(request).await?;
+    Ok(vec![changed.into_inner()])
+}
+
 async fn set_bounce_mail(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
     let request = SetBounceMailRequest {
         tenant: args.name.clone(),
@@ -213,6 +242,15 @@ async fn set_subjects(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenan
         without_subjects: args.switch == Switch::Off,
     };
     let changed = client.admin().set_subjects(request).await?;
+    Ok(vec![changed.into_inner()])
+}
+
+async fn set_counted_tags(client: &ApiClient, args: &TagsArgs) -> Result<Vec<Tenant>, Status> {
+    let request = SetCountedTagsRequest {
+        tenant: args.name.clone(),
+        tags: args.tags.clone(),
+    };
+    let changed = client.admin().set_counted_tags(request).await?;
     Ok(vec![changed.into_inner()])
 }
 
@@ -263,6 +301,10 @@ fn table(tenants: &[Tenant]) -> Table {
                 "on"
             }),
         ]);
+        table.note(Text("COUNTED TAGS"), &tenant.counted_tags.join(", "));
+        if tenant.keep_content {
+            table.note(Text("CONTENT"), "kept");
+        }
         if tenant.without_subjects {
             table.note(Text("SUBJECTS"), "left out of events");
         }
