@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "warm_up",
         "webhooks",
         "limits",
+        "tracking",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [

@@ -25,6 +25,16 @@ impl Keys {
         format!("{}:reported:{job}:{finding}", self.prefix)
     }
 
+    /// A hash: the counts of the job's opens and clicks.
+    pub(crate) fn engagement(&self, job: JobId) -> String {
+        format!("{}:engaged:{job}", self.prefix)
+    }
+
+    /// A sorted set: the job's links by the time of their last click.
+    pub(crate) fn clicks(&self, job: JobId) -> String {
+        format!("{}:clicks:{job}", self.prefix)
+    }
+
     /// A string: the process that has the job's send lock.
     pub(crate) fn send_lock(&self, job: JobId) -> String {
         format!("{}:reserved:{job}", self.prefix)

@@ -3,7 +3,7 @@
 //!
 //! Owns the keys `{cell}:done:*`, `{cell}:reserved:*`, `{cell}:intent:*`, `{cell}:log:*`, `{cell}:job:*`,
 //! `{cell}:msg:*`, `{cell}:idem:*`, `{cell}:unknown:*`, `{cell}:last-use:*`, `{cell}:quota:*`,
-//! `{cell}:paid:*`, `{cell}:reported:*` and `{cell}:told:*` in Redis. Stores events as bytes and never decodes them.
+//! `{cell}:paid:*`, `{cell}:reported:*`, `{cell}:engaged:*`, `{cell}:clicks:*` and `{cell}:told:*` in Redis. Stores events as bytes and never decodes them.
 //! Never has the only copy of important data: a lost completion record causes at most a duplicate,
 //! and a lost timeline an unanswered query (ADR 1).
 //!
@@ -17,6 +17,7 @@
 
 mod bounce_mail;
 mod completion;
+mod engagement;
 mod error;
 mod eviction;
 mod idempotency;

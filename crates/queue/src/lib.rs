@@ -63,6 +63,7 @@ pub use stores::events::compression::decompress_events;
 pub use stores::events::{Encode, EventReader, EventRecorder, RecordedBatch, Since};
 pub use stores::failures::{Failures, PulledFailure, StoredFailure};
 pub use stores::large_bodies::{LargeBodies, LargeBody, PutError};
+pub use stores::opt_outs::OptOuts;
 pub use stores::reports::{PulledReport, Reports};
 pub use stores::suppressions::{StoredShard, SuppressionStore, SuppressionUpdate};
 pub use stores::usage::{ReaderLag, StreamUsage, Usage};

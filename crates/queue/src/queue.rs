@@ -18,7 +18,7 @@ use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
-    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Outboxes, Peers,
+    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes, Peers,
     Publisher, Puller, QueueError, Reports, Running, Settings, SetupError, Stage, SuppressionStore,
     SuppressionUpdate, Usage,
 };
@@ -229,6 +229,11 @@ impl Queue {
     /// Reads events.
     pub fn event_reader(&self) -> EventReader {
         EventReader::new(self.jetstream.clone())
+    }
+
+    /// The recipients who do not want to be tracked.
+    pub fn opt_outs(&self) -> OptOuts {
+        OptOuts::new(self.jetstream.clone())
     }
 
     /// Reports that came by mail.

@@ -8,6 +8,7 @@ pub(crate) mod directory;
 pub(crate) mod events;
 pub(crate) mod failures;
 pub(crate) mod large_bodies;
+pub(crate) mod opt_outs;
 mod removals;
 pub(crate) mod reports;
 mod sources;

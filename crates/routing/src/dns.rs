@@ -157,6 +157,15 @@ impl Dns {
         .await
     }
 
+    /// The name that `name` is an alias of.
+    pub(crate) async fn cname(&self, name: &str) -> Lookup<String> {
+        self.lookup(name, RecordType::CNAME, |data| match data {
+            RData::CNAME(name) => Some(host_name(name)),
+            _ => None,
+        })
+        .await
+    }
+
     /// The names that `address` has in reverse DNS.
     pub(crate) async fn names(&self, address: IpAddr) -> Lookup<String> {
         let name = Name::from(address).to_ascii();

@@ -44,6 +44,11 @@ impl Records {
         self.0.txt(name).await.into()
     }
 
+    /// The target of the CNAME record of `name`; in lower case, without a dot at the end.
+    pub async fn cname(&self, name: &str) -> Answer<String> {
+        self.0.cname(name).await.into()
+    }
+
     /// The IPv4 addresses of `name`.
     pub async fn ipv4(&self, name: &str) -> Answer<IpAddr> {
         self.0.ipv4(name).await.into()

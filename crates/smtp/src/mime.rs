@@ -1,6 +1,7 @@
 //! Changes how a message is encoded, and not what it says.
 //!
-//! [`with_crlf`] normalises line ends. [`fit_lines`] repairs long lines and NUL bytes.
+//! [`with_crlf`] normalises line ends. [`fit_lines`] repairs long lines and NUL bytes. [`rewrite_html`] lets its caller
+//! replace the HTML parts.
 //!
 //! [`to_seven_bit`] converts 8-bit bodies to 7 bits, for servers without 8BITMIME (RFC 6152 section 3).
 //! Text becomes quoted-printable. Everything else, and text that is mostly not ASCII, becomes base64. Parts in ASCII
@@ -14,6 +15,7 @@
 
 mod encoding;
 mod header;
+mod html;
 mod line_ends;
 mod long_lines;
 mod multipart;
@@ -24,6 +26,7 @@ use std::borrow::Cow;
 
 use encoding::Encoding;
 use header::{Fields, MediaType};
+pub use html::rewrite_html;
 pub use line_ends::with_crlf;
 pub use long_lines::{LINE_LIMIT, fit_lines};
 

@@ -15,6 +15,8 @@ pub enum Purpose {
     HeaderField,
     /// The link and the `mailto:` subject in `List-Unsubscribe`. These tokens do not expire.
     Unsubscribe,
+    /// Tracked links and the tracking pixel.
+    Tracking,
 }
 
 /// The keys of an installation.
@@ -30,6 +32,7 @@ struct Secret {
     return_path: hmac::Key,
     header_field: hmac::Key,
     unsubscribe: hmac::Key,
+    tracking: hmac::Key,
     /// Earlier versions made one token for all purposes with this key. It only checks now.
     legacy: hmac::Key,
 }
@@ -43,6 +46,7 @@ impl Secret {
             return_path: derive(b"return path"),
             header_field: derive(b"header field"),
             unsubscribe: derive(b"unsubscribe"),
+            tracking: derive(b"tracking"),
             legacy,
         }
     }
@@ -52,6 +56,7 @@ impl Secret {
             Purpose::ReturnPath => &self.return_path,
             Purpose::HeaderField => &self.header_field,
             Purpose::Unsubscribe => &self.unsubscribe,
+            Purpose::Tracking => &self.tracking,
         }
     }
 }

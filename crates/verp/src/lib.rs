@@ -16,7 +16,7 @@
 //! | 8 | the recipient's key |
 //! | 10 | the beginning of an HMAC-SHA-256 over all this and, except in unsubscribe links, the whole number of the week |
 //!
-//! A message has three tokens that differ in their MAC, one for each [`Purpose`]. So a link cannot be used as a return path.
+//! A message has four tokens that differ in their MAC, one for each [`Purpose`]. So a link cannot be used as a return path.
 //!
 //! In an unsubscribe link, the message's mailing list follows the token ([`Token::mint_link`]).
 //!

@@ -101,7 +101,7 @@ impl Token {
         let max_age = match purpose {
             Purpose::Unsubscribe => return Ok(token),
             Purpose::ReturnPath if is_legacy => max_age.min(LEGACY_RETURN_PATH_AGE),
-            Purpose::ReturnPath | Purpose::HeaderField => max_age,
+            Purpose::ReturnPath | Purpose::HeaderField | Purpose::Tracking => max_age,
         };
         let age = u64::from(this_week.saturating_sub(token.week));
         if age > max_age.as_secs().div_ceil(WEEK_SECONDS.unsigned_abs()) {
@@ -137,7 +137,7 @@ impl Token {
     /// The bytes that the MAC covers.
     pub(crate) fn signed(&self, purpose: Purpose) -> Vec<u8> {
         match purpose {
-            Purpose::ReturnPath | Purpose::HeaderField => self.dated(),
+            Purpose::ReturnPath | Purpose::HeaderField | Purpose::Tracking => self.dated(),
             Purpose::Unsubscribe => self.payload().to_vec(),
         }
     }
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn a_token_is_valid_only_for_its_purpose() {
         let token = token("acme", "ann@b.example", 3);
-        let purposes = [ReturnPath, HeaderField, Unsubscribe];
+        let purposes = [ReturnPath, HeaderField, Unsubscribe, Purpose::Tracking];
         for made in purposes {
             let text = token.mint(made, &keys(1));
             for used in purposes {

@@ -10,7 +10,7 @@ use async_nats::jetstream::{self, ErrorCode, kv, object_store};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{failures, large_bodies, reports, webhooks};
+use super::{failures, large_bodies, opt_outs, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
 use crate::{Lane, LaneMap, Settings, SetupError, Stage};
 
@@ -79,6 +79,7 @@ pub(crate) async fn set_up(
     let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
     ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
+    ensure_stream(jetstream, opt_outs::stream(settings)).await?;
     for bucket in [DIRECTORY, ORDERS, ENDPOINTS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
@@ -287,6 +288,7 @@ pub(crate) async fn missing(
         format!("KV_{DIRECTORY}"),
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),
+        opt_outs::OPT_OUTS.to_owned(),
         format!("KV_{ORDERS}"),
         format!("KV_{ENDPOINTS}"),
         webhooks::WEBHOOKS.to_owned(),

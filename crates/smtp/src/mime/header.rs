@@ -40,6 +40,25 @@ impl<'a> Fields<'a> {
         self.value(TYPE).as_deref().map(MediaType::read)
     }
 
+    /// The charset parameter of the Content-Type, in lower case.
+    pub(super) fn charset(&self) -> Option<String> {
+        let value = self.value(TYPE)?;
+        let charset = parameter(value.split_once(';')?.1, "charset")?;
+        Some(charset.to_ascii_lowercase())
+    }
+
+    /// Whether the entity is a file, and not a part of the text.
+    pub(super) fn is_attachment(&self) -> bool {
+        let disposition = self.value("Content-Disposition").unwrap_or_default();
+        disposition.to_ascii_lowercase().starts_with("attachment")
+    }
+
+    /// Whether a field has a signature or a checksum of the body.
+    pub(super) fn is_sealed(&self) -> bool {
+        let seals = ["DKIM-Signature", "ARC-Message-Signature", "Content-MD5"];
+        self.all().any(|field| seals.iter().any(|seal| is(field, seal)))
+    }
+
     /// The Content-Transfer-Encoding in lower case; "7bit" if there is none.
     pub(super) fn encoding(&self) -> String {
         let encoding = self.value(ENCODING).unwrap_or("7bit".into());

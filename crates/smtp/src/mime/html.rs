@@ -1,0 +1,153 @@
+//! Replaces the HTML of a message. All other bytes stay.
+
+use super::encoding::{Encoding, decode, quoted_printable_around};
+use super::header::{self, Fields};
+use super::{DEPTH_LIMIT, Role, multipart};
+
+/// The most HTML parts that are replaced in one message.
+const MAX_PARTS: usize = 16;
+
+/// Passes each HTML part of a canonical `message` to `rewrite`, decoded and with its charset in lower case (empty if it
+/// names none). Writes what `rewrite` returns as quoted-printable, with `word` never split by a line break. `word` is up
+/// to 75 letters and digits. Returns `None` if no part has changed.
+///
+/// Leaves out attachments, attached messages, parts that cannot be decoded, and all that a signature covers.
+pub fn rewrite_html(
+    message: &[u8],
+    word: &[u8],
+    mut rewrite: impl FnMut(&[u8], &str) -> Option<Vec<u8>>,
+) -> Option<Vec<u8>> {
+    let mut parts = Vec::new();
+    find_html(message, Role::Message, DEPTH_LIMIT, &mut parts);
+    let (mut out, mut copied) = (Vec::new(), 0);
+    for part in parts {
+        let (head, body) = header::split(part);
+        let fields = Fields::of(head);
+        let charset = fields.charset().unwrap_or_default();
+        let html = decode(&fields.encoding(), body);
+        let Some(html) = html.and_then(|html| rewrite(&html, &charset)) else {
+            continue;
+        };
+        let start = part.as_ptr().addr() - message.as_ptr().addr();
+        out.reserve(message.len() - copied - body.len() + html.len() + html.len() / 4);
+        out.extend_from_slice(&message[copied..start]);
+        copied = start + part.len();
+        match start {
+            0 => fields.write_as_mime(Encoding::QuotedPrintable, &html, &mut out),
+            _ => fields.write(Encoding::QuotedPrintable, &mut out),
+        }
+        quoted_printable_around(word, &html, &mut out);
+    }
+    if copied == 0 {
+        return None;
+    }
+    out.extend_from_slice(&message[copied..]);
+    if !out.ends_with(b"\r\n") {
+        out.extend_from_slice(b"=\r\n");
+    }
+    Some(out)
+}
+
+/// Collects the HTML parts of `entity` that may change, in order.
+fn find_html<'a>(entity: &'a [u8], role: Role, depth: usize, found: &mut Vec<&'a [u8]>) {
+    let (head, body) = header::split(entity);
+    let fields = Fields::of(head);
+    if depth == 0 || body.is_empty() || !fields.is_header() || fields.is_sealed() || fields.is_attachment() {
+        return;
+    }
+    let kind = role.media_type(&fields);
+    match (kind.main(), kind.sub(), kind.boundary()) {
+        ("text", "html", _) if found.len() < MAX_PARTS => found.push(entity),
+        ("multipart", "signed" | "encrypted", _) => {}
+        ("multipart", _, Some(boundary)) => {
+            for part in multipart::parts(body, boundary) {
+                find_html(part, Role::within(&kind), depth - 1, found);
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    use mail_parser::MessageParser;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const WORD: &str = "word0000000000000000000000000000000000000000000000000000000word";
+    const HTML: &str = "Content-Type: text/html\r\n\r\n<p>Hello</p>\r\n";
+
+    fn multipart(kind: &str, parts: &[&str]) -> String {
+        let parts: String = parts.iter().map(|part| format!("--{kind}\r\n{part}\r\n")).collect();
+        format!("Content-Type: multipart/{kind}; boundary={kind}\r\n\r\n{parts}--{kind}--\r\n")
+    }
+
+    fn shouted(message: &str) -> Option<String> {
+        let shout = |html: &[u8], _: &str| Some(html.to_ascii_uppercase());
+        let out = rewrite_html(message.as_bytes(), WORD.as_bytes(), shout)?;
+        String::from_utf8(out).ok()
+    }
+
+    #[test]
+    fn only_the_html_and_its_encoding_change() {
+        let message = |html| {
+            let text = "Content-Transfer-Encoding: quoted-printable\r\n\r\nends softly=";
+            let attached = format!("Content-Type: message/rfc822\r\n\r\n{HTML}");
+            let file = format!("Content-Disposition: Attachment; filename=a.html\r\n{HTML}");
+            let forms = multipart("alternative", &[text, html]);
+            multipart("mixed", &[&forms, &attached, &file]) + "épilogue\r\n"
+        };
+        let before = "Content-Type: text/html\r\nContent-Transfer-Encoding: BASE64\r\n\r\nPGEg\r\nYj1jPg==";
+        let after = "Content-Type: text/html\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n<A B=3DC>";
+        assert_eq!(shouted(&message(before)), Some(message(after)));
+    }
+
+    #[test]
+    fn signed_and_undecodable_html_stays() {
+        assert!(shouted(&multipart("mixed", &[HTML])).is_some());
+        let encoded = |encoding, body| {
+            format!("Content-Type: text/html\r\nContent-Transfer-Encoding: {encoding}\r\n\r\n{body}\r\n")
+        };
+        for message in [
+            multipart("signed", &[HTML, "\r\nsignature"]),
+            multipart("mixed", &[&multipart("encrypted", &[HTML])]),
+            multipart("digest", &[&format!("\r\n{HTML}")]),
+            format!("DKIM-Signature: v=1\r\n{}", multipart("mixed", &[HTML])),
+            format!("Content-MD5: x\r\n{HTML}"),
+            encoded("quoted-printable", "<a href=\"x\">"),
+            encoded("base64", "<p>"),
+            encoded("x-uuencode", "begin"),
+        ] {
+            assert_eq!(shouted(&message), None, "{message}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn another_parser_reads_the_same_html(
+            pieces in prop::collection::vec(prop::sample::select(vec![
+                "a", "<a href=\"x\">", " ", "\t", "\r\n", "=", "é", "--mixed", "-", WORD,
+                "0123456789012345678901234567890123456789",
+            ]), 1..40),
+            is_alone in any::<bool>(),
+        ) {
+            let html = pieces.concat();
+            let part = format!(
+                "Content-Type: text/html; charset=utf-8\r\nContent-Transfer-Encoding: base64\r\n\r\n{}\r\n",
+                BASE64_STANDARD.encode(&html),
+            );
+            let message = if is_alone { part } else { multipart("mixed", &[&part]) };
+            let once = rewrite_html(message.as_bytes(), WORD.as_bytes(), |html, _| Some(html.to_vec())).unwrap();
+            let read = MessageParser::default().parse(&once).unwrap();
+            prop_assert_eq!(read.html_part(0).unwrap().text_contents(), Some(html.as_str()));
+            let text = String::from_utf8(once.clone()).unwrap();
+            prop_assert_eq!(text.matches(WORD).count(), html.matches(WORD).count());
+            prop_assert!(text.is_ascii() && text.ends_with("\r\n"));
+            prop_assert!(text.lines().all(|line| line.len() <= 76 && !line.ends_with([' ', '\t'])));
+            let twice = rewrite_html(&once, WORD.as_bytes(), |html, _| Some(html.to_vec()));
+            prop_assert_eq!(twice, Some(once));
+        }
+    }
+}
