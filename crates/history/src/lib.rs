@@ -17,7 +17,6 @@
 
 mod bounce_mail;
 mod completion;
-mod engagement;
 mod error;
 mod eviction;
 mod idempotency;

@@ -1,5 +1,7 @@
 //! Remembers what was reported about a job, so that a repeated report adds no event.
 
+mod engagement;
+
 use std::time::Duration;
 
 use model::JobId;

@@ -361,6 +361,7 @@ pub(crate) mod tests {
             body: Body::Inline(Bytes::new()),
             packing: Packing::Plain,
             body_size: 0,
+            is_tracked: false,
         }
     }
 

@@ -3,4 +3,5 @@
 pub(crate) mod bodies;
 pub(crate) mod return_path;
 pub(crate) mod signatures;
+pub(crate) mod tracked_links;
 mod unsubscribe;

@@ -8,6 +8,7 @@ use model::{Address, parse_duration};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tracking::BaseUrl;
 
 /// The default address.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:2526";
@@ -29,8 +30,14 @@ pub struct RawConfig {
     /// The public address of the unsubscribe page: `https://mail.example.com/unsubscribe`. If it is set, bulk mail
     /// from sending domains gets a one-click List-Unsubscribe field (RFC 8058), unless the message already has one.
     pub unsubscribe_url: String,
-    /// Address and port where the unsubscribe page is served over HTTP. Put a TLS proxy in front of it.
+    /// Address and port where the unsubscribe page and tracked links are served over HTTP. Put a TLS proxy in front of it.
     pub unsubscribe_listen: String,
+    /// The public address of tracked links, without a path: `https://t.mail.example.com`. If it is set, tenants can
+    /// track opens and clicks. Ingest needs it too. Keep it working for as long as people read your mail.
+    pub tracking_url: String,
+    /// How long after a message was due its opens and clicks count. Redis keeps a counter for each opened message for
+    /// this long. Links redirect for ever.
+    pub tracking_max_age: String,
     /// The maximum number of open connections. One client may have a tenth of them. At the limit, a
     /// new connection replaces one of the client that has the most.
     pub max_connections: usize,
@@ -47,6 +54,8 @@ impl Default for RawConfig {
             former_secret_files: Vec::new(),
             unsubscribe_url: String::new(),
             unsubscribe_listen: "127.0.0.1:2580".into(),
+            tracking_url: String::new(),
+            tracking_max_age: "30d".into(),
             max_connections: 200,
             drain_deadline: "30s".into(),
         }
@@ -66,8 +75,12 @@ pub struct Config {
     pub former_secret_files: Vec<PathBuf>,
     /// The public URL of the unsubscribe page, if any.
     pub unsubscribe_url: Option<String>,
-    /// The address for that page.
+    /// The address for that page, and for tracked links.
     pub unsubscribe_listen: SocketAddr,
+    /// The public address of tracked links, if any.
+    pub tracking_url: Option<BaseUrl>,
+    /// The maximum age of a message whose opens and clicks still count.
+    pub tracking_max_age: Duration,
     /// The maximum number of open connections.
     pub max_connections: usize,
     /// How long work in progress may take at shutdown.
@@ -97,6 +110,10 @@ impl TryFrom<RawConfig> for Config {
             day * 7..=day * 1000,
             "must be from 7d to 1000d; servers try for five days before they send a bounce",
         );
+        let tracking_url = (!raw.tracking_url.is_empty()).then(|| raw.tracking_url.parse());
+        let tracking_url = faults.check("tracking_url", tracking_url.transpose());
+        let tracking_max_age = faults.check("tracking_max_age", parse_duration(&raw.tracking_max_age));
+        let tracking_max_age = faults.within("tracking_max_age", tracking_max_age, day..=day * 1000, "must be from 1d to 1000d");
         let drain_deadline = faults.check("drain_deadline", parse_duration(&raw.drain_deadline));
         let drain_deadline = faults.within(
             "drain_deadline",
@@ -115,6 +132,8 @@ impl TryFrom<RawConfig> for Config {
                 former_secret_files: raw.former_secret_files,
                 unsubscribe_url: Some(raw.unsubscribe_url).filter(|url| !url.is_empty()),
                 unsubscribe_listen: unsubscribe_listen?,
+                tracking_url: tracking_url?,
+                tracking_max_age: tracking_max_age?,
                 max_connections: raw.max_connections,
                 drain_deadline: drain_deadline?,
             })
@@ -143,6 +162,8 @@ mod tests {
             max_age: "1d".into(),
             unsubscribe_url: "http://mail.example.com/u".into(),
             unsubscribe_listen: "80".into(),
+            tracking_url: "http://t.example.com".into(),
+            tracking_max_age: "1h".into(),
             max_connections: 0,
             drain_deadline: "0s".into(),
             ..RawConfig::default()
@@ -154,6 +175,8 @@ mod tests {
             "max_age",
             "unsubscribe_url",
             "unsubscribe_listen",
+            "tracking_url",
+            "tracking_max_age",
             "max_connections",
             "drain_deadline",
         ] {

@@ -4,7 +4,8 @@
 //! checks the recipient with [`addressees`], stores the report through the [`inbox`], and answers
 //! 250. A [`reader`] in any process [`judge`]s the report and records the event.
 //!
-//! Recipients of bulk mail [`unsubscribe`] on a web page. This is stored as a report, too.
+//! Recipients of bulk mail [`unsubscribe`] on a web page. This is stored as a report, too. The same port answers tracked
+//! [`links`].
 //!
 //! If the sender wants bounce mail, `failures` records the bounce, and ingest writes the mail.
 //!
@@ -17,6 +18,7 @@ mod connections;
 mod failures;
 mod inbox;
 mod judge;
+mod links;
 mod listener;
 pub mod metrics;
 mod reader;
@@ -30,4 +32,5 @@ mod tokens;
 mod trace;
 mod unsubscribe;
 
+pub use links::redirect_without_queue;
 pub use service::{Deps, Feedback};

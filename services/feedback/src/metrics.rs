@@ -4,7 +4,7 @@ use model::{EventKind, Tenant};
 use telemetry::{Counter, Kind, Metric, Metrics, Names, Unit};
 
 /// Every metric of feedback.
-pub const METRICS: &[&Metric] = &[&REPORTS, &TENANT_EVENTS, &DROPPED_CONNECTIONS];
+pub const METRICS: &[&Metric] = &[&REPORTS, &TENANT_EVENTS, &DROPPED_CONNECTIONS, &TRACKING_REQUESTS, &TRACKING_EVENTS];
 
 /// Received reports, by result.
 pub const REPORTS: Metric = Metric {
@@ -34,6 +34,26 @@ pub const DROPPED_CONNECTIONS: Metric = Metric {
     about: "SMTP connections that were closed at a limit: port_full (replaced by a new one at feedback.max_connections), \
          or client_limit (refused, because its client has a tenth of them).",
     question: "Is the port for bounces and complaints full?",
+};
+/// Requests for tracked links and pixels.
+pub const TRACKING_REQUESTS: Metric = Metric {
+    name: "postrider.tracking.requests",
+    kind: Kind::Counter,
+    unit: Unit::Things("request"),
+    labels: &["outcome"],
+    about: "Requests for tracked links and pixels, by answer: redirected, pixel, invalid (a wrong MAC), or disabled (the \
+         tenant was removed or blocked).",
+    question: "Do tracked links work?",
+};
+/// Opens and clicks.
+pub const TRACKING_EVENTS: Metric = Metric {
+    name: "postrider.tracking.events",
+    kind: Kind::Counter,
+    unit: Unit::Things("event"),
+    labels: &["kind", "outcome"],
+    about: "Opens and clicks. Recorded: person, machine. Not recorded: over_limit (of their job), ignored (too old, or \
+         without a valid token), lost (Redis or NATS did not answer, or too many came at once).",
+    question: "Are opens and clicks recorded, and how many are machines?",
 };
 
 /// The counter of [`DROPPED_CONNECTIONS`], with every reason at zero.

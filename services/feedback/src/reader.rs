@@ -167,7 +167,7 @@ impl Reader {
         received_at: Timestamp,
     ) -> Option<v1::Event> {
         loop {
-            let known = self.earlier_event(tenant, job).await;
+            let known = earlier_event(&self.history, tenant, job).await;
             let known = known.unwrap_or_else(|error| {
                 tracing::debug!(%error, %job, "timeline not read");
                 None
@@ -178,21 +178,6 @@ impl Reader {
             }
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// The event of the job's delivery, or else its first event.
-    async fn earlier_event(
-        &self,
-        tenant: &Tenant,
-        job: JobId,
-    ) -> Result<Option<v1::Event>, HistoryError> {
-        // The worker writes the completion record at once. Its event moves to the timeline later, so that is read last.
-        let completion = self.history.done(job).await?;
-        let timeline = self.history.job(tenant, job).await?;
-        let timeline = timeline.into_iter().flat_map(|timeline| timeline.events);
-        let events = timeline.chain(completion.filter(|event| !event.is_empty()));
-        let events = events.filter_map(|event| v1::Event::decode(event).ok());
-        Ok(events.min_by_key(|event| !is_delivery(event)))
     }
 
     async fn keep(&self, report: internal::Report, why: &'static str) -> Result<(), QueueError> {
@@ -215,7 +200,22 @@ impl Reader {
     }
 }
 
-fn is_delivery(event: &v1::Event) -> bool {
+    /// The event of the job's delivery, or else its first event.
+    pub(crate) async fn earlier_event(
+ history: &History,
+        tenant: &Tenant,
+        job: JobId,
+    ) -> Result<Option<v1::Event>, HistoryError> {
+        // The worker writes the completion record at once. Its event moves to the timeline later, so that is read last.
+        let completion = history.done(job).await?;
+        let timeline = history.job(tenant, job).await?;
+        let timeline = timeline.into_iter().flat_map(|timeline| timeline.events);
+        let events = timeline.chain(completion.filter(|event| !event.is_empty()));
+        let events = events.filter_map(|event| v1::Event::decode(event).ok());
+        Ok(events.min_by_key(|event| !is_delivery(event)))
+    }
+
+pub(crate) fn is_delivery(event: &v1::Event) -> bool {
     event.kind() == v1::EventKind::Delivered
 }
 

@@ -4,15 +4,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use axum::Router;
 use classify::Classifier;
 use history::History;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
 use routing::Providers;
-use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
+use runtime::{Readiness, ServiceHealth, Shutdown, Tasks, serve_http};
 use smtp::server::{Extension, Extensions, Limits, Settings};
 use telemetry::{Metrics, Traces};
 use tokio::net::TcpListener;
+use tracking::LinkKeys;
 use verp::Keys;
 
 use crate::addressees::Addressees;
@@ -21,6 +23,7 @@ use crate::connections::Connections;
 use crate::failures::FailureNotes;
 use crate::inbox::Inbox;
 use crate::judge::Judge;
+use crate::links::{self, Recorder};
 use crate::listener::Listener;
 use crate::metrics::{Tally, dropped_connections};
 use crate::reader::Reader;
@@ -36,6 +39,8 @@ const MAX_MESSAGE: ByteSize = ByteSize(1536 << 20);
 const MIN_DATA_RATE: ByteSize = ByteSize(1 << 10);
 /// The maximum recipients per message. A bounce has one.
 const MAX_RECIPIENTS: usize = 10;
+/// The maximum connections to the unsubscribe page and to tracked links.
+pub(crate) const MAX_WEB_CONNECTIONS: usize = 200;
 
 /// The dependencies of the feedback service.
 pub struct Deps {
@@ -47,6 +52,8 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The keys that check return paths.
     pub keys: Keys,
+    /// The keys that check tracked links, if `feedback.tracking_url` is set.
+    pub link_keys: Option<LinkKeys>,
     /// The host that the MX records of return paths name.
     pub host: Domain,
     /// Reports whether the service accepts mail.
@@ -62,7 +69,7 @@ pub struct Feedback {
     config: Config,
     deps: Deps,
     listener: TcpListener,
-    /// The listener of the unsubscribe page.
+    /// The listener of the unsubscribe page and of tracked links.
     web: Option<TcpListener>,
 }
 
@@ -72,9 +79,9 @@ impl Feedback {
         let listener = TcpListener::bind(config.listen).await;
         let listener =
             listener.with_context(|| format!("listen on feedback.listen {}", config.listen))?;
-        let web = match config.unsubscribe_url {
-            Some(_) => Some(bind_web(config.unsubscribe_listen).await?),
-            None => None,
+        let web = match config.unsubscribe_url.is_some() || config.tracking_url.is_some() {
+            true => Some(bind_web(config.unsubscribe_listen).await?),
+            false => None,
         };
         Ok(Self {
             config,
@@ -130,15 +137,17 @@ impl Feedback {
                 "no nats-server is connected, so mail is refused for now",
             )
         };
+        if let Some(listener) = web {
+            let links = tracked_links(&config, &deps, &tenants, &tasks)?;
+            let router = unsubscribe::router(inbox, tenants).merge(links);
+            let serving = serve_http(listener, MAX_WEB_CONNECTIONS, tasks.clone(), router);
+            tasks.spawn("serve the unsubscribe page and links", serving);
+        }
         tasks.spawn(
             "report readiness",
             deps.health.follow(readiness, tasks.shutdown().clone()),
         );
         tracing::info!(%address, "feedback listening");
-        if let Some(listener) = web {
-            let serving = unsubscribe::serve(listener, inbox, tenants, tasks.clone());
-            tasks.spawn("serve the unsubscribe page", serving);
-        }
         tasks.spawn_vital("read reports", Arc::new(reader).run(tasks.clone()));
         tasks.shutdown().requested().await;
         if let Err(busy) = tasks.finish(config.drain_deadline).await {
@@ -151,7 +160,17 @@ impl Feedback {
     }
 }
 
-async fn bind_web(address: SocketAddr) -> anyhow::Result<TcpListener> {
+/// The routes of tracked links, if the installation has any. Opens and clicks are recorded in `tasks`.
+fn tracked_links(config: &Config, deps: &Deps, tenants: &Tenants, tasks: &Tasks) -> anyhow::Result<Router> {
+    let Some(keys) = deps.link_keys.clone() else {
+        return Ok(Router::new());
+    };
+    let directory = tenants.directory.clone();
+    let recorder = Arc::new(Recorder::new(config, deps, directory.clone(), tasks)?);
+    Ok(links::router(keys, &deps.metrics, Some((directory, recorder))))
+}
+
+pub(crate) async fn bind_web(address: SocketAddr) -> anyhow::Result<TcpListener> {
     let listener = TcpListener::bind(address).await;
     listener.with_context(|| format!("listen on feedback.unsubscribe_listen {address}"))
 }

@@ -16,16 +16,12 @@ use axum::http::request::Parts;
 use axum::routing::get;
 use bytes::Bytes;
 use model::{Domain, MessageId, Timestamp};
-use runtime::{Tasks, serve_http};
-use tokio::net::TcpListener;
 
 use self::page::{Page, Subscription};
 use crate::addressees::UNSUBSCRIBE;
 use crate::inbox::Inbox;
 use crate::repeats::UNSUBSCRIBE_INTERVAL_SECONDS;
 use crate::tenants::Tenants;
-
-const MAX_CONNECTIONS: usize = 200;
 
 /// The state that the handlers share.
 #[derive(Clone)]
@@ -34,18 +30,12 @@ struct Site {
     tenants: Arc<Tenants>,
 }
 
-/// Serves the page until shutdown.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    inbox: Arc<Inbox>,
-    tenants: Arc<Tenants>,
-    tasks: Tasks,
-) {
-    let router = Router::new()
+/// The routes of the page. It takes every path.
+pub(crate) fn router(inbox: Arc<Inbox>, tenants: Arc<Tenants>) -> Router {
+    Router::new()
         .route("/{*path}", get(confirm).post(unsubscribe))
         .fallback(async || Page::InvalidLink)
-        .with_state(Site { inbox, tenants });
-    serve_http(listener, MAX_CONNECTIONS, tasks, router).await;
+        .with_state(Site { inbox, tenants })
 }
 
 async fn confirm(link: Link) -> Page {

@@ -9,6 +9,7 @@ mod failures;
 pub(crate) mod idempotency;
 pub(crate) mod lane_chooser;
 pub(crate) mod large_bodies;
+pub(crate) mod links;
 pub(crate) mod origin;
 mod pool;
 mod published;
@@ -40,6 +41,7 @@ use self::copy_memory::{Copies, CopyMemory, size};
 use self::draft::{Draft, StoredContent};
 use self::idempotency::{Idempotency, day, separate_key};
 use self::lane_chooser::LaneChooser;
+use self::links::Links;
 use self::origin::Origin;
 use self::published::{Published, answers};
 use self::quotas::QuotaMeter;
@@ -82,6 +84,8 @@ pub(crate) struct Acceptor {
     pub(crate) quotas: QuotaMeter,
     pub(crate) suppressions: Suppressions,
     pub(crate) traces: Traces,
+    /// `None`: the installation has no address for tracked links.
+    pub(crate) links: Option<Links>,
     pub(crate) directory: queue::Directory<model::DirectoryRecord>,
 }
 
@@ -116,6 +120,7 @@ impl Acceptor {
         };
         draft.sends_bounce_mail = self.sends_bounce_mail(&draft, &origin);
         self.complete_summary(&mut draft, key);
+        let untracked = self.track(&mut draft, &origin).await;
         let draft = Arc::new(draft);
         let screened = self.screen(&draft, earlier).await;
         let stored = match screened.needs_jobs() {
@@ -135,7 +140,7 @@ impl Acceptor {
             message_id,
             recipients: draft.requested.answers(recipients),
             replayed: false,
-            warnings: warning.into_iter().collect(),
+            warnings: warning.into_iter().chain(untracked).collect(),
         })
     }
 

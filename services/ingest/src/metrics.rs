@@ -23,6 +23,7 @@ pub const METRICS: &[&Metric] = &[
     &REFUSALS,
     &TENANT_RECIPIENTS,
     &ACCEPT_DURATION,
+    &TRACKED_MESSAGES,
     &WARM_UP_CAP,
     &WARM_UP_DELIVERED,
     &WAITING,
@@ -41,6 +42,15 @@ pub const METRICS: &[&Metric] = &[
     &DEGRADED_DOMAINS,
 ];
 
+/// Messages for which tracking was on.
+pub const TRACKED_MESSAGES: Metric = Metric {
+    name: "postrider.tracking.messages",
+    kind: Kind::Counter,
+    unit: Unit::Things("message"),
+    labels: &["outcome"],
+    about: "Messages for which open or click tracking was on: rewritten, or unchanged (no HTML, no link, signed, or not safe to rewrite).",
+    question: "How much mail is tracked?",
+};
 /// The daily caps of warm-ups.
 pub const WARM_UP_CAP: Metric = Metric {
     name: "postrider.warm_up.cap",

@@ -13,6 +13,7 @@ use api::v1::operations_server::OperationsServer;
 use api::v1::sources_server::SourcesServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
+use api::v1::tracking_server::TrackingServer;
 use api::v1::warm_ups_server::WarmUpsServer;
 use api::v1::webhooks_server::WebhooksServer;
 use axum::Router;
@@ -31,6 +32,7 @@ use crate::accept::agent::SubmissionAgent;
 use crate::accept::alignment::Alignment;
 use crate::accept::copy_memory::CopyMemory;
 use crate::accept::lane_chooser::LaneChooser;
+use crate::accept::links::Links;
 use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
 use crate::accept::{Acceptor, large_bodies, readiness};
@@ -45,6 +47,7 @@ use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
+use crate::control::tracking::TrackingService;
 use crate::control::warm_up::WarmUpService;
 use crate::control::{admin, suppressions, webhooks};
 use crate::grpc::admission::{self, Admission};
@@ -66,6 +69,8 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The dependencies for managing sending domains.
     pub domains: DomainDeps,
+    /// The keys that sign tracked links, if the installation has an address for them.
+    pub link_keys: Option<tracking::LinkKeys>,
     /// The suppression list.
     pub suppressions: SuppressionDeps,
     /// The addresses that the URL of a webhook may name.
@@ -222,6 +227,7 @@ async fn start_services(
         tenants: tenants.clone(),
         orders: operations.orders.clone(),
         suppressions: Arc::clone(&suppressions.writer),
+        opt_outs: deps.queue.opt_outs(),
     };
     let largest_call = Memory::largest_call(config.memory);
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
@@ -238,6 +244,7 @@ async fn start_services(
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, tasks).await?)
+        .add_service(TrackingServer::new(TrackingService { tenants: tenants.clone(), domains: Arc::clone(&domains), opt_outs: deps.queue.opt_outs() }))
         .add_service(AdminServer::new(AdminService {
             domains,
             tenants,
@@ -469,6 +476,7 @@ async fn agent(
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
     let until = tasks.shutdown().token();
     tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
+    let links = deps.domains.tracking_url.clone().zip(deps.link_keys.clone());
     let acceptor = Acceptor {
         config: Arc::new(config),
         memory: Arc::clone(memory),
@@ -486,6 +494,7 @@ async fn agent(
         quotas,
         suppressions: deps.suppressions.known.clone(),
         traces: deps.traces.clone(),
+        links: links.map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
         directory,
     };
     Ok(SubmissionAgent {

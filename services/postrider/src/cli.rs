@@ -16,7 +16,7 @@ use telemetry::Telemetry;
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
-    top, webhook, why,
+    top, tracking, webhook, why,
 };
 use crate::config::{Config, keys, reference};
 use crate::local::Playground;
@@ -141,6 +141,8 @@ enum Client {
     Key(key::KeyArgs),
     /// Manage the URLs that events are posted to.
     Webhook(Box<webhook::WebhookArgs>),
+    /// Track opens and clicks.
+    Tracking(Box<tracking::TrackingArgs>),
     /// Apply tenants, domains, API keys, webhooks, limits and pools from a file. Print the differences first.
     Apply(apply::ApplyArgs),
     /// Send mail through another mail server (a smart host).
@@ -294,6 +296,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Tenant(args) => tenant::run(args).await,
         Client::Key(args) => key::run(args).await,
         Client::Webhook(args) => webhook::run(args).await,
+        Client::Tracking(args) => tracking::run(args).await,
         Client::Apply(args) => apply::run(args).await,
         Client::Relay(args) => relay::run(args).await,
         Client::Source(args) => source::run(args).await,

@@ -16,6 +16,7 @@ pub mod suppression;
 pub mod suspend;
 pub mod tenant;
 pub mod top;
+pub mod tracking;
 pub mod webhook;
 pub mod why;
 

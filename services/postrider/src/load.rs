@@ -5,6 +5,7 @@ mod mail;
 mod report;
 mod streamed;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -47,6 +48,10 @@ pub struct LoadArgs {
     /// The size of a message.
     #[arg(long, default_value = "10KiB")]
     size: ByteSize,
+
+    /// Submit this complete message (RFC 5322) instead of generated text. It has its own sender and size.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["size", "from"])]
+    raw: Option<PathBuf>,
 
     /// The sender. Once the tenant has a sending domain, it must be in one of these.
     #[arg(long, value_name = "ADDRESS", default_value = SENDER)]
@@ -115,7 +120,11 @@ fn mail(args: &LoadArgs) -> anyhow::Result<Mail> {
     if args.streams == 0 || args.in_flight == 0 {
         bail!("--streams and --in-flight must be at least 1");
     }
-    let mail = Mail::new(&args.from, args.size, &args.to, args.class.into())?;
+    let mut mail = Mail::new(&args.from, args.size, &args.to, args.class.into())?;
+    if let Some(file) = &args.raw {
+        let content = std::fs::read(file).with_context(|| format!("read --raw {}", file.display()))?;
+        mail = mail.with_content(content.into());
+    }
     let mail = mail.planned(plan(args)?);
     Ok(match args.without_keys {
         true => mail,

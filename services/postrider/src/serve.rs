@@ -111,7 +111,7 @@ pub(crate) async fn feedback(
 ) -> anyhow::Result<()> {
     config.domains.check_returns()?;
     let background = Tasks::new(Shutdown::default());
-    let queue = deps::queue(&config, &background, &shutdown).await?;
+    let queue = deps::queue_of_feedback(&config, &observed, &background, &shutdown).await?;
     let deps = deps::feedback(&config, &queue, &observed).await?;
     let deps = deps.context("use domains.return_path_host")?;
     let ended = Feedback::bind(config.feedback, deps)
@@ -171,7 +171,7 @@ pub(crate) async fn all(
     }
     let mut embedded = Embedded::start(&args.data_dir, &mut config).await?;
     let playground = match args.mailsim {
-        true => Some(Playground::prepare(&embedded, &mut config)),
+        true => Some(Playground::prepare(&embedded, &mut config)?),
         false => {
             embedded.print_access();
             None

@@ -9,8 +9,8 @@ mod webhooks;
 use delivery::metrics::{
     ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
 };
-use feedback::metrics::{DROPPED_CONNECTIONS, REPORTS, TENANT_EVENTS};
-use ingest::metrics::{TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED};
+use feedback::metrics::{DROPPED_CONNECTIONS, REPORTS, TENANT_EVENTS, TRACKING_EVENTS, TRACKING_REQUESTS};
+use ingest::metrics::{TENANT_RECIPIENTS, TRACKED_MESSAGES, WAITING, WAITING_ESTIMATED};
 
 use super::grafana::Dashboard;
 use super::panel::Panel;

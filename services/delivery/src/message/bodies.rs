@@ -54,7 +54,7 @@ pub(crate) enum BodyError {
     #[error(transparent)]
     Read(#[from] QueueError),
     /// The stored bytes are damaged.
-    #[error("the body cannot be unpacked")]
+    #[error("the stored body is damaged")]
     Corrupt,
 }
 

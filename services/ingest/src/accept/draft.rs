@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::{SubmitRequest, submit_request::Content};
+use api::v1::{MessageTracking, SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
     Address, Body, Class, Domain, EgressGroup, Event, EventKind, Job, JobId, Labels, MessageId,
@@ -67,6 +67,10 @@ pub(crate) struct Draft {
     pub(crate) content: Bytes,
     /// Whether each copy gets a To field with only its own recipient.
     pub(crate) individual_to: bool,
+    /// How the message changes its tenant's tracking settings.
+    pub(crate) tracking: MessageTracking,
+    /// Whether the content has tracked links.
+    is_tracked: bool,
 }
 
 /// The content in a job: inline, or a name in the object store.
@@ -145,9 +149,17 @@ impl Draft {
                 expires_at: send_at.unwrap_or(now).checked_add(lifetime).ok()?,
                 content: content.bytes.into(),
                 individual_to: content.needs_to,
+                tracking: request.tracking.unwrap_or_default(),
+                is_tracked: false,
             })
         };
         violations.finish(draft())
+    }
+
+    /// Replaces the content by one with tracked links.
+    pub(crate) fn set_tracked(&mut self, content: Bytes) {
+        Arc::make_mut(&mut self.summary).size = content.len() as u64;
+        (self.content, self.is_tracked) = (content, true);
     }
 
     /// The id of a recipient's job. The first derives from the message id (ADR 12). The others
@@ -238,6 +250,7 @@ impl Draft {
             body: content.body.clone(),
             packing: content.packing,
             body_size: self.content.len() as u64,
+            is_tracked: self.is_tracked,
         }
     }
 }

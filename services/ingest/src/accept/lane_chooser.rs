@@ -200,6 +200,7 @@ mod tests {
             checksum: [0; 16],
             recipient_header: Bytes::new(),
             body_size: 0,
+            is_tracked: false,
             packing: Packing::Plain,
             body: Body::Inline(Bytes::new()),
         }

@@ -44,6 +44,7 @@ const ADMIN: &[&str] = &[
     "/postrider.v1.Operations/",
     "/postrider.v1.Sources/",
     "/postrider.v1.Suppressions/",
+    "/postrider.v1.Tracking/",
     "/postrider.v1.WarmUps/",
     "/postrider.v1.Webhooks/",
 ];

@@ -45,8 +45,12 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Webhooks/Replay"
         | "Webhooks/ListAttempts"
         | "Admin/SetSubjects" => &[Scope::Webhooks],
+        "Tracking/SetTracking" | "Tracking/SetTrackingHost" => &[Scope::Domains],
+        "Tracking/SetOptOut" => &[Scope::Send],
+        "Tracking/GetOptOut" => &[Scope::Read],
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
+        "Tracking/BlockLinks" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
         "Sources/ListSources"
         | "Sources/SetSource"

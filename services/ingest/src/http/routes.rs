@@ -66,6 +66,12 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("PUT /v1/tenants/{tenant}/bounce-mail", "Admin/SetBounceMail",        "set_bounce_mail"),
     ("PUT /v1/tenants/{tenant}/subjects",    "Admin/SetSubjects",          "set_subjects"),
 
+    ("PUT /v1/tracking",                     "Tracking/SetTracking",       "set_tracking"),
+    ("PUT /v1/domains/{name}/tracking-host", "Tracking/SetTrackingHost",   "set_tracking_host"),
+    ("GET /v1/tracking/opt-outs/{address}",  "Tracking/GetOptOut",         "get_opt_out"),
+    ("PUT /v1/tracking/opt-outs/{address}",  "Tracking/SetOptOut",         "set_opt_out"),
+    ("PUT /v1/tenants/{tenant}/links",       "Tracking/BlockLinks",        "block_links"),
+
     ("GET /v1/webhooks",                     "Webhooks/List",              "list_webhooks"),
     ("POST /v1/webhooks",                    "Webhooks/Add",               "add_webhook"),
     ("PUT /v1/webhooks/{name}",              "Webhooks/Change",            "change_webhook"),

@@ -107,6 +107,7 @@ fn read(name: &str, field: &[u8], request: &mut SubmitRequest, violations: &mut 
         }
         "campaign" => request.campaign = text,
         "pool" => request.pool = text,
+        "track" => request.tracking = violations.check(name, text.parse()),
         "list" => request.list = text,
         "idempotency-key" => request.idempotency_key = text,
         "send-at" => match time(&text) {
@@ -118,7 +119,7 @@ fn read(name: &str, field: &[u8], request: &mut SubmitRequest, violations: &mut 
         },
         _ => violations.add(
             name,
-            "is not known; use X-Postrider-Class, -Tags, -Campaign, -List, -Pool, -Idempotency-Key and -Send-At",
+            "is not known; use X-Postrider-Class, -Tags, -Campaign, -List, -Pool, -Track, -Idempotency-Key and -Send-At",
         ),
     }
 }
@@ -183,6 +184,7 @@ mod tests {
     fn an_invalid_option_is_refused_with_a_remedy() {
         for (field, expected) in [
             ("Class: urgent", "write transactional or bulk"),
+            ("Track: yes", "write none, or any of opens"),
             ("Tags: a=1, b", "\"b\" has no value; write name=value"),
             ("Send-At: tomorrow", "write 2026-12-24T18:00:00Z"),
             ("Tag: a=1", "X-Postrider-Tag: is not known"),

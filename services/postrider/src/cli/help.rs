@@ -17,7 +17,7 @@ const COMMAND_INDENT: usize = 20;
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Send messages",
-        &["send", "status", "events", "webhook", "cancel"],
+        &["send", "status", "events", "webhook", "tracking", "cancel"],
     ),
     (
         "Watch and control the queue",

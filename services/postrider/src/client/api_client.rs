@@ -11,6 +11,7 @@ use api::v1::operations_client::OperationsClient;
 use api::v1::sources_client::SourcesClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::suppressions_client::SuppressionsClient;
+use api::v1::tracking_client::TrackingClient;
 use api::v1::warm_ups_client::WarmUpsClient;
 use api::v1::webhooks_client::WebhooksClient;
 use api::v1::{
@@ -96,6 +97,11 @@ impl ApiClient {
     pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, WithKey>> {
         OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.Tracking`.
+    pub fn tracking(&self) -> TrackingClient<InterceptedService<Channel, WithKey>> {
+        TrackingClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.WarmUps`.

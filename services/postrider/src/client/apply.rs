@@ -5,6 +5,7 @@ mod file;
 mod limits;
 mod sources;
 mod step;
+mod tracking;
 mod warm_ups;
 mod webhook;
 
@@ -32,7 +33,7 @@ pub struct ApplyArgs {
     #[command(flatten)]
     server: ServerArgs,
 
-    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas` and `webhooks`. It can also have
+    /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas`, `tracking` and `webhooks`. It can also have
     /// [[limits]], [[sources]], [[warm_ups]], [[pools]] and [[pool_rules]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use model::DkimAlgorithm;
 use tonic::{Response, Status};
 
-pub(crate) use self::print::zone;
+pub(crate) use self::print::{findings, zone};
 use super::api_client::{ApiClient, refuse_flags, report};
 use super::args::ServerArgs;
 use crate::print::Page;

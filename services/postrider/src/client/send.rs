@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, bail};
 use api::json::to_json;
 use api::v1::submit_request::Content;
-use api::v1::{Attachment, Class, HeaderField, MessageParts, SubmitRequest, SubmitResponse};
+use api::v1::{Attachment, Class, HeaderField, MessageParts, MessageTracking, SubmitRequest, SubmitResponse};
 use clap::Args;
 use tonic::Code;
 
@@ -82,6 +82,10 @@ pub struct SendArgs {
     #[arg(long, value_name = "NAME")]
     pool: Option<String>,
 
+    /// What to track in this message: none, or any of opens,clicks,anonymous. Default: the tenant's settings.
+    #[arg(long, value_name = "WHAT")]
+    track: Option<MessageTracking>,
+
     /// Makes the call safe to repeat for 24 hours: the same message with the same key is sent once.
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
@@ -142,6 +146,7 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         idempotency_key: args.idempotency_key.clone().unwrap_or_default(),
         send_at: send_at(args)?.map(api::timestamp_to_wire),
         require_tls: args.require_tls,
+        tracking: args.track,
     })
 }
 

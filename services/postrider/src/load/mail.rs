@@ -87,6 +87,12 @@ impl Mail {
         })
     }
 
+    /// Gives every message this content.
+    pub(crate) fn with_content(self, content: Bytes) -> Self {
+        let contents = vec![content];
+        Self { contents, ..self }
+    }
+
     /// Schedules the messages according to `plan`.
     pub(crate) fn planned(self, plan: Option<Plan>) -> Self {
         Self { plan, ..self }

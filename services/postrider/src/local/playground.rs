@@ -4,9 +4,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use api::v1::{SetTrackingRequest, TrackingMode, TrackingSettings};
 use ingest::Publishing;
 
-use super::Embedded;
+use super::{Embedded, free_port};
 use super::senders::{RETURN_PATH_HOST, SPF_INCLUDE, add_domain};
 use crate::client::{ApiClient, ServerArgs};
 use crate::config::{Config, Log, RawLog};
@@ -36,7 +37,7 @@ impl Playground {
     }
 
     /// Fills in the settings that the configuration leaves out.
-    pub(crate) fn prepare(embedded: &Embedded, config: &mut Config) -> Self {
+    pub(crate) fn prepare(embedded: &Embedded, config: &mut Config) -> anyhow::Result<Self> {
         let publishing = &mut config.domains.publishing;
         publishing.get_or_insert_with(|| Publishing {
             spf_include: SPF_INCLUDE.into(),
@@ -45,6 +46,13 @@ impl Playground {
         // Only the simulator has to know this port. A free one lets several trials run.
         if config.feedback.listen.to_string() == feedback::config::DEFAULT_LISTEN {
             config.feedback.listen.set_port(0);
+        }
+        if config.feedback.tracking_url.is_none() {
+            if config.feedback.unsubscribe_url.is_none() {
+                config.feedback.unsubscribe_listen = free_port()?;
+            }
+            let port = config.feedback.unsubscribe_listen.port();
+            config.feedback.tracking_url = format!("http://localhost:{port}").parse().ok();
         }
         // Mail from other domains is accepted until the user adds a domain.
         config.ingest.sample_domain = SAMPLE_DOMAIN.parse().ok();
@@ -57,15 +65,15 @@ impl Playground {
             .extend(model::parse_network("127.0.0.0/8"));
         let zone_file = embedded.dir().join("senders.zone");
         let zone_file = config.mailsim.zone_file.get_or_insert(zone_file);
-        Self {
+        Ok(Self {
             api_key: embedded.api_key().map(str::to_owned),
             access: embedded.access().to_owned(),
             dir: embedded.dir().to_owned(),
             zone_file: zone_file.clone(),
-        }
+        })
     }
 
-    /// Adds the sample domain for the generated tenant, and prints the welcome. `health` is the address of the health
+    /// Adds the sample domain for the generated tenant, turns its tracking on, and prints the welcome. `health` is the address of the health
     /// port, if it is open.
     pub(crate) async fn open(self, api: SocketAddr, health: Option<SocketAddr>) {
         if let Err(error) = self.add_sample_domain(api).await {
@@ -83,7 +91,8 @@ impl Playground {
         };
         let server = format!("http://{api}");
         let client = ApiClient::new(&ServerArgs::new(server, api_key))?;
-        add_domain(&client, SAMPLE_DOMAIN, &self.zone_file).await
+        add_domain(&client, SAMPLE_DOMAIN, &self.zone_file).await?;
+        Ok(track_everything(&client).await?)
     }
 
     /// The addresses and keys of the trial, and the first commands.
@@ -117,4 +126,15 @@ impl Playground {
             server = server.unwrap_or_default(),
         )
     }
+}
+
+/// Tracks opens and clicks by recipient, unless the tenant's settings were changed before.
+async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
+    let tenants = client.tenants().await?;
+    if tenants.iter().any(|tenant| tenant.tracking.is_some()) {
+        return Ok(());
+    }
+    let settings = Some(TrackingSettings { opens: true, clicks: true, mode: TrackingMode::Individual.into(), exempt_hosts: Vec::new() });
+    let request = SetTrackingRequest { tenant: String::new(), settings };
+    client.tracking().set_tracking(request).await.map(drop)
 }

@@ -14,6 +14,7 @@ use runtime::{Shutdown, Tasks};
 use signing::Sealer;
 use suppression::Suppressions;
 use throttle::Throttle;
+use tracking::LinkKeys;
 use verp::Keys;
 
 use super::health_port::Observed;
@@ -57,6 +58,36 @@ pub(crate) async fn queue(
         until.run_until_cancelled_owned(comparing),
     );
     Ok(queue)
+}
+
+/// Like [`queue()`], for feedback. If it serves tracked links, it waits for NATS without a time limit, and the links
+/// redirect meanwhile.
+pub(crate) async fn queue_of_feedback(
+    config: &Config,
+    observed: &Observed,
+    tasks: &Tasks,
+    shutdown: &Shutdown,
+) -> anyhow::Result<Queue> {
+    let Some(keys) = link_keys(config, &config.feedback.former_secret_files)? else {
+        return queue(config, tasks, shutdown).await;
+    };
+    let is_outage = |error: &anyhow::Error| {
+        let is_transient = error.downcast_ref().is_some_and(SetupError::is_transient);
+        is_transient && !shutdown.is_requested()
+    };
+    let connecting = async {
+        loop {
+            match queue(config, tasks, shutdown).await {
+                Err(error) if is_outage(&error) => {}
+                connected => return connected,
+            }
+        }
+    };
+    let redirecting = feedback::redirect_without_queue(&config.feedback, keys, &observed.metrics, tasks.clone());
+    tokio::select! {
+        connected = connecting => connected,
+        Err(error) = redirecting => Err(error),
+    }
 }
 
 /// Retries transient errors until the startup timeout.
@@ -157,6 +188,7 @@ pub(crate) async fn ingest(
         history,
         clock: Arc::new(SystemClock),
         domains: domains(config)?,
+        link_keys: link_keys(config, &[])?,
         suppressions: SuppressionDeps {
             known: suppressions.clone(),
             rules: config.suppression,
@@ -174,6 +206,7 @@ fn domains(config: &Config) -> anyhow::Result<DomainDeps> {
     Ok(DomainDeps {
         sealer: config.domains.sealer()?,
         publishing: config.domains.publishing.clone(),
+        tracking_url: config.feedback.tracking_url.clone(),
         dns: Arc::new(dns.context("prepare DNS")?),
         check_interval: config.domains.check_interval,
     })
@@ -216,20 +249,34 @@ pub(crate) fn return_path(
     };
     let host = publishing.return_path_host.parse();
     let host = host.context("use domains.return_path_host")?;
+    let (current, former) = derived_keys(&sealer, former, "return paths")?;
+    Ok(Some((host, Keys::new(&current, &former))))
+}
+
+/// The keys of tracked links, including those of `former` secrets. `None` if `feedback.tracking_url` is not set.
+pub(crate) fn link_keys(config: &Config, former: &[PathBuf]) -> anyhow::Result<Option<LinkKeys>> {
+    if config.feedback.tracking_url.is_none() {
+        return Ok(None);
+    }
+    let context = "use feedback.tracking_url";
+    config.domains.check_returns().context(context)?;
+    let sealer = config.domains.sealer()?.context(context)?;
+    let (current, former) = derived_keys(&sealer, former, "tracked links")?;
+    Ok(Some(LinkKeys::new(&current, &former)))
+}
+
+/// The key for `purpose` that derives from the current secret, and those from the secrets in the files `former`.
+fn derived_keys(current: &Sealer, former: &[PathBuf], purpose: &'static str) -> anyhow::Result<([u8; 32], Vec<[u8; 32]>)> {
+    let derive = |sealer: &Sealer| {
+        let key = sealer.derive(purpose);
+        key.with_context(|| format!("make the key of {purpose}"))
+    };
     let former = former.iter().map(|file| {
         let context = || format!("read feedback.former_secret_files: {}", file.display());
         let secret = std::fs::read_to_string(file).with_context(context)?;
-        let sealer = Sealer::new(&secret).with_context(context)?;
-        return_path_key(&sealer)
+        derive(&Sealer::new(&secret).with_context(context)?)
     });
-    let former: Vec<_> = former.collect::<anyhow::Result<_>>()?;
-    Ok(Some((host, Keys::new(&return_path_key(&sealer)?, &former))))
-}
-
-fn return_path_key(sealer: &Sealer) -> anyhow::Result<[u8; 32]> {
-    sealer
-        .derive("return paths")
-        .context("make the key of return paths")
+    Ok((derive(current)?, former.collect::<anyhow::Result<_>>()?))
 }
 
 /// The dependencies of feedback. `None` if return paths are not configured.
@@ -247,6 +294,7 @@ pub(crate) async fn feedback(
         history: history(config).await?,
         clock: Arc::new(SystemClock),
         keys,
+        link_keys: link_keys(config, &config.feedback.former_secret_files)?,
         host,
         health: observed.health.of("feedback"),
         metrics: observed.metrics.clone(),

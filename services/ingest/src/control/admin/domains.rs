@@ -6,6 +6,7 @@ mod progress;
 mod recheck;
 pub(crate) mod records;
 pub(crate) mod start;
+mod tracking_host;
 mod verify;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use routing::Records;
 use runtime::Tasks;
 use signing::Sealer;
 use tonic::{Code, Status};
+use tracking::BaseUrl;
 
 use self::dkim_keys::KeyChoice;
 use self::records::records;
@@ -38,6 +40,7 @@ pub(crate) struct Domains {
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) sealer: Option<Arc<Sealer>>,
     pub(crate) publishing: Option<Publishing>,
+    pub(crate) tracking_url: Option<BaseUrl>,
     pub(crate) dns: Arc<Records>,
     pub(crate) events: EventRecorder,
     pub(crate) clock: Arc<dyn Clock>,
@@ -240,6 +243,8 @@ impl Domains {
     /// The domain as clients see it.
     pub(crate) fn show(&self, found: &Found) -> v1::SendingDomain {
         let Found { domain, revision } = found;
+        let mut records = records(domain, self.publishing.as_ref());
+        records.extend(self.tracking_record(domain));
         v1::SendingDomain {
             tenant: domain.tenant.to_string(),
             name: domain.name.to_string(),
@@ -247,10 +252,11 @@ impl Domains {
             state: api::state_to_wire(domain.state).into(),
             since: Some(api::timestamp_to_wire(domain.since)),
             added_at: Some(api::timestamp_to_wire(domain.added_at)),
-            records: records(domain, self.publishing.as_ref()),
+            records,
             faults: domain.faults.clone(),
             return_path_label: domain.return_path_label.to_string(),
             warnings: Vec::new(),
+            tracking_label: domain.tracking_label.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Removes a tenant, so that a later tenant with the same name inherits nothing.
 //!
-//! Permanent data is erased: keys, domains, webhooks, orders, suppressions and pool rules. Events, timelines and counters
+//! Permanent data is erased: keys, domains, webhooks, orders, suppressions, opt-outs and pool rules. Events, timelines and counters
 //! expire by themselves. Until then, a [`Removal`] in the directory hides them.
 //!
 //! Invariant: the tenant's own record is removed last, so an interrupted removal can be repeated.
@@ -11,7 +11,7 @@ use std::time::Duration;
 use model::{
     DirectoryRecord, Removal, Tenant, api_key_prefix, domain_prefix, removal_key, tenant_key,
 };
-use queue::Record;
+use queue::{OptOuts, Record};
 use tonic::Status;
 
 use super::Tenants;
@@ -19,6 +19,7 @@ use super::change::not_changed;
 use crate::control::operations::Orders;
 use crate::control::sources::forget_tenant;
 use crate::control::suppressions::Writer;
+use crate::control::tracking::unavailable;
 use crate::control::webhooks::Endpoints;
 
 /// How long it takes until every ingest refuses a revoked key, and has finished the calls that had begun.
@@ -30,6 +31,7 @@ pub(crate) struct Remover {
     pub(crate) orders: Orders,
     pub(crate) suppressions: Arc<Writer>,
     pub(crate) webhooks: Endpoints,
+    pub(crate) opt_outs: OptOuts,
 }
 
 impl Remover {
@@ -49,6 +51,7 @@ impl Remover {
         self.webhooks.remove_all(name).await?;
         self.orders.close(&removal).await?;
         self.suppressions.erase(name).await?;
+        self.opt_outs.remove_all(name).await.map_err(unavailable)?;
         forget_tenant(&self.tenants.directory, name).await?;
         self.remove_records(name).await?;
         tracing::info!(tenant = %name, "tenant removed");

@@ -53,7 +53,7 @@ impl Tenants {
         check_revision(name, read, revision.unwrap_or_default())?;
         let set = self.store(name, change, revision).await?;
         let (quotas, without_bounce_mail) = (set.quotas, set.without_bounce_mail);
-        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, "settings of a tenant changed");
+        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, ?set.tracking, set.links_are_blocked, "settings of a tenant changed");
         self.show(name)
     }
 
@@ -160,6 +160,8 @@ impl Tenants {
                 quotas: Quotas::default(),
                 without_bounce_mail: false,
                 without_subjects: false,
+                tracking: model::TrackingSettings::default(),
+                links_are_blocked: false,
             },
         };
         change(&mut record);
@@ -232,6 +234,8 @@ fn describe(tenant: &mut v1::Tenant, record: &Record<DirectoryRecord>) {
         tenant.quotas = Some(api::quotas_to_wire(&known.quotas));
         tenant.without_bounce_mail = known.without_bounce_mail;
         tenant.without_subjects = known.without_subjects;
+        tenant.tracking = Some(api::tracking_to_wire(&known.tracking));
+        tenant.links_are_blocked = known.links_are_blocked;
     }
 }
 

@@ -104,10 +104,11 @@ fn entry(event: api::v1::Event) -> Option<TimelineEntry> {
     if event.job_id.is_empty() || event.message_id.is_empty() {
         return None;
     }
-    let encoded = event.encode_to_vec().into();
+    // The wire's id tells the opens and clicks of a job apart.
+    let (event_id, encoded) = (event.id.clone(), event.encode_to_vec().into());
     match api::event_from_wire(event) {
         Ok(event) => Some(TimelineEntry {
-            event_id: event.id(),
+            event_id,
             attempt: event.attempt,
             tenant: event.tenant,
             message: event.message_id,

@@ -20,6 +20,7 @@ use crate::client::domain::dkim_options;
 struct RawDomain {
     name: String,
     return_path_label: Option<String>,
+    tracking_label: Option<String>,
     #[serde(default)]
     dkim_algorithms: Vec<String>,
     dkim_selector: Option<String>,
@@ -30,6 +31,8 @@ struct RawDomain {
 #[derive(Debug)]
 pub(super) struct WantedDomain {
     label: Option<ReturnPathLabel>,
+    /// The first label of its tracking host. Empty: it has none.
+    pub(super) tracking_label: Option<String>,
     keys: WantedKeys,
     dkim: DkimOptions,
 }
@@ -73,7 +76,11 @@ impl WantedDomain {
             _ => bail!("give either dkim_algorithms, or both dkim_selector and dkim_key_file"),
         };
         let label = label.context("return_path_label")?;
-        Ok((name, Self { label, keys, dkim }))
+        let tracking_label = raw.tracking_label.map(|label| label.to_ascii_lowercase());
+        if let Some(label) = tracking_label.as_ref().filter(|label| !label.is_empty()) {
+            label.parse::<ReturnPathLabel>().context("tracking_label")?;
+        }
+        Ok((name, Self { label, tracking_label, keys, dkim }))
     }
 
     /// The step that adds the domain.

@@ -5,11 +5,12 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
 use api::v1::{CreateKeyRequest, Quotas};
-use model::{ByteSize, Domain, KeyName, Scope, Tenant, parse_network};
+use model::{ByteSize, Domain, KeyName, Scope, Tenant, TrackingSettings, parse_network};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::domain::WantedDomain;
+use super::tracking::RawTracking;
 use super::webhook::{self, WantedWebhooks};
 use crate::client::args::time::parse_time;
 
@@ -49,6 +50,8 @@ struct RawTenant {
     webhooks: Vec<toml::Table>,
     /// Whether events have subjects. If missing, the setting stays unchanged.
     subjects: Option<bool>,
+    /// What is tracked. If missing, the settings stay unchanged.
+    tracking: Option<RawTracking>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -92,6 +95,7 @@ pub(super) struct Wanted {
     pub(super) bounce_mail: Option<bool>,
     pub(super) webhooks: WantedWebhooks,
     pub(super) subjects: Option<bool>,
+    pub(super) tracking: Option<TrackingSettings>,
 }
 
 pub(super) fn read(file: &Path) -> anyhow::Result<Installation> {
@@ -114,6 +118,7 @@ pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<Installation
             bounce_mail: tenant.bounce_mail,
             webhooks: webhook::read(tenant.webhooks, directory, &at)?,
             subjects: tenant.subjects,
+            tracking: tenant.tracking.map(|raw| raw.read(&at)).transpose()?,
         };
         let is_new = installation.insert(name, wanted).is_none();
         ensure!(

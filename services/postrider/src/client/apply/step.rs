@@ -13,6 +13,7 @@ use super::Secret;
 use super::file::Installation;
 use super::limits::LimitStep;
 use super::sources::SourceStep;
+use super::tracking::{self, TrackingStep};
 use super::webhook::{self, WebhookStep};
 use crate::client::api_client::ApiClient;
 
@@ -41,6 +42,7 @@ pub(super) enum Step {
     RemoveTenant(RemoveTenantRequest),
     Limits(LimitStep),
     Sources(SourceStep),
+    Tracking(TrackingStep),
     Webhook(WebhookStep),
 }
 
@@ -79,6 +81,7 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
             .into_iter()
             .map(Step::Webhook),
     );
+    changes.extend(tracking::difference(wanted, known).into_iter().map(Step::Tracking));
     changes.extend(surplus(wanted, known));
     changes
 }
@@ -191,6 +194,7 @@ impl Step {
             | Self::AddDomain(_)
             | Self::SetReturnPath(_)
             | Self::RotateDkim(_)
+            | Self::Tracking(_)
             | Self::CreateKey(_)
             | Self::ChangeKey(_) => false,
         }
@@ -235,6 +239,7 @@ impl Step {
                 };
                 format!("~ bounce mail of tenant {}: {switch}", tenant.tenant)
             }
+            Self::Tracking(step) => step.text(),
             Self::Webhook(step) => step.text(),
             Self::AddDomain(domain) => {
                 format!("+ domain {} of tenant {}", domain.name, domain.tenant)
@@ -271,6 +276,7 @@ impl Step {
         match self {
             Self::Limits(step) => step.json(),
             Self::Sources(step) => step.json(),
+            Self::Tracking(step) => step.json(),
             Self::Webhook(step) => step.json(),
             Self::AddTenant(tenant) => json!({ "change": "add", "tenant": tenant.name }),
             Self::SetQuotas(SetQuotasRequest { tenant, quotas, .. }) => {
@@ -329,6 +335,7 @@ impl Step {
                     secret,
                 }));
             }
+            Self::Tracking(step) => step.make(client).await?,
             Self::Webhook(step) => return step.make(client).await,
             Self::ChangeKey(request) => admin.change_key(request).await.map(drop)?,
             Self::RevokeKey(request) => admin.revoke_key(request).await.map(drop)?,

@@ -101,7 +101,7 @@ fn section(page: &mut Page, title: &str, records: &[&DnsRecord]) {
 }
 
 /// The result of the check for each record, with advice.
-pub(super) fn findings(domain: &SendingDomain) -> Page {
+pub(crate) fn findings(domain: &SendingDomain) -> Page {
     let checked = domain
         .records
         .iter()

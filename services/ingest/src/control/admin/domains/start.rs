@@ -8,6 +8,7 @@ use queue::Queue;
 use routing::Records;
 use runtime::Tasks;
 use signing::Sealer;
+use tracking::BaseUrl;
 
 use super::recheck;
 use crate::control::admin::{Domains, Publishing};
@@ -19,6 +20,8 @@ pub struct DomainDeps {
     pub sealer: Option<Arc<Sealer>>,
     /// The names that their DNS records refer to.
     pub publishing: Option<Publishing>,
+    /// The installation's address for tracked links. Tracking hosts are aliases of it.
+    pub tracking_url: Option<BaseUrl>,
     /// The resolver for these records.
     pub dns: Arc<Records>,
     /// How often each domain's records are checked.
@@ -47,6 +50,7 @@ pub(crate) async fn start(
         directory,
         sealer: deps.sealer,
         publishing: deps.publishing,
+        tracking_url: deps.tracking_url,
         dns: deps.dns,
         events,
         clock,

@@ -111,9 +111,11 @@ impl Domains {
     ) -> Result<(SendingDomain, Vec<DnsRecord>), Status> {
         self.prepared()?;
         let expected = records(domain, self.publishing.as_ref()).into_iter();
-        let checked =
+        let mut checked =
             join_all(expected.map(|record| check(&*self.dns, domain.name.as_str(), record))).await;
-        Ok((after_check(domain, &checked, self.clock.now()), checked))
+        let mut domain = after_check(domain, &checked, self.clock.now());
+        checked.extend(self.check_tracking_host(&mut domain).await);
+        Ok((domain, checked))
     }
 
     /// Logs the changes of a domain, and records an event if its state has changed.

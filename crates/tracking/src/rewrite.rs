@@ -1,0 +1,165 @@
+//! Replaces the links of an HTML document, and adds the pixel.
+//!
+//! Invariant: only the values of `href` change, and a browser ends where it would have without the change. In doubt, a
+//! link or the whole document stays as it is.
+
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
+#[cfg(test)]
+mod tests;
+
+use html5gum::{Token, Tokenizer};
+use memchr::{memchr2, memmem};
+use model::TrackingSettings;
+use url::Url;
+
+use crate::scan::{Anchor, scan};
+use crate::{BaseUrl, LinkKeys, Mail, PLACEHOLDER};
+
+/// The most links that are tracked in one message. Each makes it longer.
+const MAX_LINKS: usize = 500;
+/// Longer targets stay, because the tracked URL would be too long for some mail programs.
+const MAX_TARGET_BYTES: usize = 1400;
+/// How much of a link's content is searched for the word "unsubscribe".
+const MAX_CONTENT_BYTES: usize = 300;
+/// A URL with one of these is taken for an unsubscribe link.
+const UNSUBSCRIBE_WORDS: [&str; 3] = ["unsub", "optout", "opt-out"];
+/// The charsets with these beginnings use the bytes of HTML's syntax for nothing else. UTF-16 and ISO-2022-JP do.
+const SAFE_CHARSETS: [&str; 16] = [
+    "us-ascii", "ascii", "utf-8", "utf8", "iso-8859-", "iso8859", "latin", "windows-", "cp12", "koi8", "euc-", "gb", "big5", "shift_jis", "ks_c_", "tis-620",
+];
+
+/// Rewrites the HTML parts of one message.
+pub struct Rewriter {
+    base: BaseUrl,
+    keys: LinkKeys,
+    mail: Mail,
+    settings: TrackingSettings,
+    /// The value of List-Unsubscribe, without white space.
+    list_unsubscribe: String,
+    links_left: usize,
+}
+
+impl Rewriter {
+    /// A rewriter for `mail`, with links below `base`. `list_unsubscribe` is the value of that header field, if it has one.
+    pub fn new(base: BaseUrl, keys: LinkKeys, mail: Mail, settings: TrackingSettings, list_unsubscribe: &str) -> Self {
+        Self {
+            base,
+            keys,
+            mail,
+            settings,
+            list_unsubscribe: list_unsubscribe.split_ascii_whitespace().collect(),
+            links_left: MAX_LINKS,
+        }
+    }
+
+    /// Returns `html` with tracked links and the pixel, as far as the settings ask for them. `charset` is in lower case,
+    /// and may be empty. `None` if there is nothing to change, or if that is not safe.
+    pub fn rewrite(&mut self, html: &[u8], charset: &str) -> Option<Vec<u8>> {
+        if !is_safe(html, charset) {
+            return None;
+        }
+        let document = scan(html)?;
+        let mut edits = Vec::new();
+        for anchor in document.anchors.iter().filter(|_| self.settings.clicks) {
+            if self.links_left == 0 {
+                break;
+            }
+            if let Some(target) = self.target(html, anchor, charset) {
+                edits.push((anchor.href.clone(), self.url(&target)));
+                self.links_left -= 1;
+            }
+        }
+        if self.settings.opens {
+            let (at, url) = (document.end_of_body.unwrap_or(html.len()), self.url(""));
+            let pixel = format!(r#"<img src="{url}" width="1" height="1" alt="" style="border:0">"#);
+            edits.insert(edits.partition_point(|(place, _)| place.start < at), (at..at, pixel));
+        }
+        let added: usize = edits.iter().map(|(_, text)| text.len()).sum();
+        if added == 0 {
+            return None;
+        }
+        let (mut out, mut copied) = (Vec::with_capacity(html.len() + added), 0);
+        for (place, text) in edits {
+            out.extend_from_slice(&html[copied..place.start]);
+            out.extend_from_slice(text.as_bytes());
+            copied = place.end;
+        }
+        out.extend_from_slice(&html[copied..]);
+        Some(out)
+    }
+
+    /// The tracked URL for `target`. It needs no escaping, even as a value without quotes.
+    fn url(&self, target: &str) -> String {
+        let link = self.mail.link(target, &self.keys);
+        format!("{}/t/{PLACEHOLDER}/{link}", self.base)
+    }
+
+    /// Where a browser would go, in visible ASCII. `None` if the link is to stay.
+    fn target(&self, html: &[u8], anchor: &Anchor, charset: &str) -> Option<String> {
+        let href = href(html, anchor)?;
+        let href = href.trim_matches(|c| c <= ' ');
+        let lower = href.to_ascii_lowercase();
+        // Without the slashes, a URL can be relative. A query is sent in the charset of its document.
+        let is_absolute = lower.starts_with("https://") || lower.starts_with("http://");
+        if !is_absolute || !href.is_ascii() && charset != "utf-8" {
+            return None;
+        }
+        let url = Url::parse(href).ok()?;
+        let is_unsubscribe = UNSUBSCRIBE_WORDS.iter().any(|word| lower.contains(word))
+            || self.list_unsubscribe.contains(&format!("<{href}>"))
+            || says_unsubscribe(&html[anchor.content..]);
+        if is_unsubscribe || self.is_exempt(url.host_str()?) {
+            return None;
+        }
+        // Browsers differ in what they escape, so keep the sender's spelling where a header field can carry it.
+        let is_visible = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
+        let target = if is_visible(href) { href } else { url.as_str() };
+        (target.len() <= MAX_TARGET_BYTES).then(|| target.to_owned())
+    }
+
+    fn is_exempt(&self, host: &str) -> bool {
+        let is_below = |exempt: &str| {
+            let rest = host.strip_suffix(exempt);
+            rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+        };
+        self.settings.exempt_hosts.iter().any(|exempt| is_below(exempt.as_str()))
+    }
+}
+
+/// Whether ASCII can be put into `html`, and no signature covers it.
+fn is_safe(html: &[u8], charset: &str) -> bool {
+    const ESCAPE: u8 = 0x1b;
+    let is_known = charset.is_empty() || SAFE_CHARSETS.iter().any(|safe| charset.starts_with(safe));
+    // These bytes betray UTF-16 and ISO-2022 under another label.
+    is_known && memchr2(0, ESCAPE, html).is_none() && memmem::find(html, b"-----BEGIN PGP").is_none()
+}
+
+/// The value of `href`, with its character references decoded as in an attribute: `&copy=2` stays.
+fn href(html: &[u8], anchor: &Anchor) -> Option<String> {
+    let value = &html[anchor.href.clone()];
+    // A reference such as `&amp;` has five bytes for one.
+    if value.len() > 5 * MAX_TARGET_BYTES {
+        return None;
+    }
+    if !value.contains(&b'&') {
+        return String::from_utf8(value.to_vec()).ok();
+    }
+    // The quote, or else `=` or a space.
+    let before = &html[anchor.href.start - 1..anchor.href.start];
+    let quote = if matches!(before, b"\"" | b"'") { before } else { &[] };
+    let tag = [b"<a h=", quote, value, quote, b">"].concat();
+    Tokenizer::new(tag.as_slice()).flatten().find_map(|token| match token {
+        Token::StartTag(mut tag) => String::from_utf8(tag.attributes.pop_first()?.1.value.0).ok(),
+        _ => None,
+    })
+}
+
+/// Whether the link whose content begins `html` has the word "unsubscribe".
+fn says_unsubscribe(html: &[u8]) -> bool {
+    let content = html[..html.len().min(MAX_CONTENT_BYTES)].to_ascii_lowercase();
+    let Some(word) = memmem::find(&content, b"unsubscribe") else {
+        return false;
+    };
+    ["</a", "<a"].iter().all(|tag| memmem::find(&content[..word], tag.as_bytes()).is_none())
+}

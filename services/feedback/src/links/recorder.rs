@@ -1,0 +1,274 @@
+//! Turns the request for a link or a pixel into an event, after it was answered.
+//!
+//! Recording is best effort. Invariants: a job has at most 20 such events. An event names its recipient only if the
+//! message and the tenant both track by recipient, and she is known not to have opted out.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::v1;
+use history::History;
+use model::{Clock, DirectoryRecord, EventKind, JobId, MessageId, Timestamp, tenant_key};
+use parking_lot::Mutex;
+use prost::Message as _;
+use queue::{Directory, EventRecorder, OptOuts};
+use runtime::Tasks;
+use telemetry::Counter;
+use tokio::time::{sleep, timeout};
+use tracking::{Link, MachineRules, Mail, Visit};
+use verp::{Keys, Purpose, TenantTag, Token};
+
+use crate::config::Config;
+use crate::metrics::TRACKING_EVENTS;
+use crate::reader::{earlier_event, is_delivery};
+use crate::service::Deps;
+
+/// The most jobs whose requests are recorded at once, and the most requests of each.
+const MAX_JOBS: usize = 4096;
+const MAX_REQUESTS_PER_JOB: usize = 8;
+/// The time limits for recording one request, and for looking up an opt-out.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+const OPT_OUT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A request that was answered.
+pub(super) struct Request {
+    pub(super) link: Link,
+    pub(super) is_head: bool,
+    pub(super) user_agent: String,
+}
+
+impl Request {
+    fn kind(&self) -> EventKind {
+        match self.link.target {
+            Some(_) => EventKind::Clicked,
+            None => EventKind::Opened,
+        }
+    }
+}
+
+/// Records opens and clicks.
+pub(crate) struct Recorder {
+    keys: Keys,
+    /// How long after a message was due its opens and clicks count.
+    max_age: Duration,
+    rules: MachineRules,
+    directory: Directory<DirectoryRecord>,
+    opt_outs: OptOuts,
+    history: History,
+    events: EventRecorder,
+    clock: Arc<dyn Clock>,
+    outcomes: Counter,
+    /// The number of requests of each job that are being recorded.
+    in_progress: Mutex<HashMap<JobId, usize>>,
+    tasks: Tasks,
+}
+
+impl Recorder {
+    /// A recorder that works in `tasks`.
+    pub(crate) fn new(config: &Config, deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> anyhow::Result<Self> {
+        let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
+        // Ends by itself, once the recorder is dropped.
+        tasks.spawn("record opens and clicks", record_events);
+        let outcomes = deps.metrics.counter(&TRACKING_EVENTS);
+        for outcome in ["person", "machine", "over_limit", "ignored", "lost"] {
+            outcomes.add(0, &["opened", outcome]);
+            outcomes.add(0, &["clicked", outcome]);
+        }
+        Ok(Self {
+            keys: deps.keys.clone(),
+            max_age: config.tracking_max_age,
+            rules: MachineRules::builtin().context("read the built-in rules for machines")?,
+            directory,
+            opt_outs: deps.queue.opt_outs(),
+            history: deps.history.clone(),
+            events,
+            clock: Arc::clone(&deps.clock),
+            outcomes,
+            in_progress: Mutex::default(),
+            tasks: tasks.clone(),
+        })
+    }
+
+    /// Starts to record `request` in the background, if `token` is valid.
+    pub(super) fn start(self: &Arc<Self>, token: &str, request: Request) {
+        let (kind, now) = (request.kind().as_str(), self.clock.now());
+        let Some(token) = self.check(token, &request.link.mail, now) else {
+            return self.outcomes.add(1, &[kind, "ignored"]);
+        };
+        if let Err(outcome) = self.admit(token.job()) {
+            return self.outcomes.add(1, &[kind, outcome]);
+        }
+        let recorder = Arc::clone(self);
+        self.tasks.spawn("record an open or a click", async move {
+            let recorded = timeout(RECORD_TIMEOUT, recorder.record(token, request, now)).await;
+            let outcome = recorded.context("record in time").flatten().unwrap_or_else(|error| {
+                tracing::debug!(error = format!("{error:#}"), "open or click not recorded");
+                "lost"
+            });
+            recorder.outcomes.add(1, &[kind, outcome]);
+            recorder.release(token.job());
+        });
+    }
+
+    /// The token, if it belongs to the tenant of `mail` and is not too old.
+    fn check(&self, text: &str, mail: &Mail, now: Timestamp) -> Option<Token> {
+        let token = Token::check(text, Purpose::Tracking, &self.keys, now, self.max_age).ok()?;
+        let is_own = token.tenant() == TenantTag::of(&self.directory.alias(&mail.tenant));
+        (is_own && elapsed(mail.due_at, now) < self.max_age).then_some(token)
+    }
+
+    /// Takes a place for a request of `job`, so that one recipient cannot take them all. The error is the outcome.
+    fn admit(&self, job: JobId) -> Result<(), &'static str> {
+        let mut in_progress = self.in_progress.lock();
+        match in_progress.get(&job).copied() {
+            None if in_progress.len() >= MAX_JOBS => Err("lost"),
+            Some(MAX_REQUESTS_PER_JOB..) => Err("over_limit"),
+            count => {
+                in_progress.insert(job, count.unwrap_or_default() + 1);
+                Ok(())
+            }
+        }
+    }
+
+    fn release(&self, job: JobId) {
+        let mut in_progress = self.in_progress.lock();
+        if let Some(count @ 2..) = in_progress.remove(&job) {
+            in_progress.insert(job, count - 1);
+        }
+    }
+
+    /// Records the event for a request that came `at` this time. Returns the outcome for the metric.
+    async fn record(&self, token: Token, request: Request, at: Timestamp) -> anyhow::Result<&'static str> {
+        let (job, kind, mail) = (token.job(), request.kind(), &request.link.mail);
+        let links_clicked = self.links_clicked(job, &request.link, at).await?;
+        let known = earlier_event(&self.history, &mail.tenant, job).await?;
+        let delivered_at = known.as_ref().filter(|known| is_delivery(known));
+        let delivered_at = delivered_at.and_then(|known| api::timestamp_from_wire(&known.occurred_at?));
+        let since_delivery = elapsed(delivered_at.unwrap_or(mail.due_at), at);
+        let machine = self.rules.reason(&Visit {
+            is_head: request.is_head,
+            user_agent: &request.user_agent,
+            since_delivery: (kind == EventKind::Clicked).then_some(since_delivery),
+            links_clicked,
+        });
+        let share = Share::of(kind, machine);
+        let ttl = self.max_age.saturating_sub(elapsed(mail.due_at, at));
+        let count = self.history.count_engagement(job, share.counter, ttl).await?;
+        if count > share.limit {
+            return Ok("over_limit");
+        }
+        let engagement = v1::Engagement {
+            url: request.link.target.clone().unwrap_or_default(),
+            machine: machine.unwrap_or_default().to_owned(),
+            is_first: machine.is_none() && count == 1,
+            is_anonymous: false,
+            user_agent: request.user_agent.clone(),
+        };
+        let mut event = v1::Event {
+            id: format!("{job}:0:{}:{}", kind.as_str(), share.numbered_after + count),
+            kind: api::kind_to_wire(kind).into(),
+            occurred_at: Some(api::timestamp_to_wire(at)),
+            engagement: Some(engagement),
+            ..about_job(&token, mail, known.unwrap_or_default())
+        };
+        if !self.may_name(&token, mail).await {
+            event = anonymous(event);
+        }
+        self.events.record(event.encode_to_vec()).await?.await?;
+        Ok(machine.map_or("person", |_| "machine"))
+    }
+
+    /// How many links of the job were clicked around this click. Waits for the later ones. 0 for an open.
+    async fn links_clicked(&self, job: JobId, link: &Link, at: Timestamp) -> anyhow::Result<usize> {
+        let Some(target) = &link.target else {
+            return Ok(0);
+        };
+        let (link, window) = (MessageId::derived(&[target.as_bytes()]), self.rules.window());
+        self.history.note_click(job, link.as_bytes(), at).await?;
+        sleep(window).await;
+        Ok(self.history.links_clicked(job, at, window).await?)
+    }
+
+    /// Whether an event may name the recipient of `token` now.
+    async fn may_name(&self, token: &Token, mail: &Mail) -> bool {
+        let record = self.directory.get(&tenant_key(&mail.tenant));
+        let record = record.and_then(|record| record.value.ok());
+        let tenant = record.as_deref().and_then(DirectoryRecord::tenant);
+        if !mail.is_individual || !tenant.is_some_and(|tenant| tenant.tracking.is_individual) {
+            return false;
+        }
+        let has_opted_out = self.opt_outs.contains(&mail.tenant, token.recipient());
+        matches!(timeout(OPT_OUT_TIMEOUT, has_opted_out).await, Ok(Ok(false)))
+    }
+}
+
+/// A part of a job's 20 events. Machines have parts of their own, so that they cannot crowd out the recipient.
+struct Share {
+    /// The name of its counter in Redis.
+    counter: &'static str,
+    limit: u64,
+    /// The numbers in its events' ids follow this one.
+    numbered_after: u64,
+}
+
+impl Share {
+    fn of(kind: EventKind, machine: Option<&str>) -> Self {
+        let (counter, limit, numbered_after) = match (kind, machine) {
+            (EventKind::Clicked, None) => ("c", 8, 0),
+            (EventKind::Clicked, Some(_)) => ("mc", 4, 8),
+            (_, None) => ("o", 6, 0),
+            (_, Some(_)) => ("mo", 2, 6),
+        };
+        Self { counter, limit, numbered_after }
+    }
+}
+
+/// The time from `earlier` to `later`, or zero.
+fn elapsed(earlier: Timestamp, later: Timestamp) -> Duration {
+    later.duration_since(earlier).try_into().unwrap_or_default()
+}
+
+/// The fields that describe the job. `known` is an earlier event of it, or empty if its history has expired.
+fn about_job(token: &Token, mail: &Mail, known: v1::Event) -> v1::Event {
+    v1::Event {
+        tenant: mail.tenant.to_string(),
+        class: api::class_to_wire(mail.class).into(),
+        campaign: mail.campaign.clone(),
+        job_id: token.job().to_string(),
+        recipient_key: token.recipient().to_bytes().to_vec().into(),
+        message_id: known.message_id,
+        recipient: known.recipient,
+        tags: known.tags,
+        list: known.list,
+        accepted_at: known.accepted_at,
+        from_domain: known.from_domain,
+        hop: known.hop.map(|hop| v1::Hop { provider: hop.provider, source: hop.source, ..v1::Hop::default() }),
+        ..v1::Event::default()
+    }
+}
+
+/// Keeps only the fields that totals need.
+fn anonymous(event: v1::Event) -> v1::Event {
+    let engagement = event.engagement.map(|engagement| v1::Engagement {
+        // A query often has the id of its recipient.
+        url: engagement.url.split(['?', '#']).next().unwrap_or_default().to_owned(),
+        is_anonymous: true,
+        user_agent: String::new(),
+        ..engagement
+    });
+    v1::Event {
+        id: MessageId::fresh().to_string(),
+        kind: event.kind,
+        occurred_at: event.occurred_at,
+        tenant: event.tenant,
+        class: event.class,
+        campaign: event.campaign,
+        list: event.list,
+        from_domain: event.from_domain,
+        hop: event.hop,
+        engagement,
+        ..v1::Event::default()
+    }
+}

@@ -1,0 +1,236 @@
+//! `postrider tracking`: open and click tracking.
+
+use std::process::ExitCode;
+
+use api::json::{short, to_json};
+use api::v1::{
+    BlockLinksRequest, GetOptOutRequest, OptOut, SendingDomain, SetOptOutRequest, SetTrackingHostRequest, SetTrackingRequest, Tenant,
+    TrackingMode, TrackingSettings,
+};
+use clap::{Args, Subcommand, ValueEnum};
+use tonic::Status;
+
+use super::api_client::{ApiClient, report};
+use super::args::{Output, ServerArgs};
+use super::domain::findings;
+use super::tenant::Switch;
+use crate::print::{Cell, Column, Page, Table, print};
+
+/// Flags of `tracking`.
+#[derive(Debug, Args)]
+pub struct TrackingArgs {
+    #[command(subcommand)]
+    command: TrackingCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TrackingCommand {
+    /// Show what is tracked, or whether a recipient has opted out.
+    Show {
+        /// A recipient.
+        address: Option<String>,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+    /// Change what is tracked. Settings that you do not give stay the same.
+    Set(SetArgs),
+    /// Give a sending domain its own host for tracked links.
+    Host(HostArgs),
+    /// Make a recipient's opens and clicks anonymous. This also covers mail that was already sent.
+    OptOut(RecipientArgs),
+    /// Remove a recipient's opt-out.
+    OptIn(RecipientArgs),
+    /// Stop all tracked links of a tenant from redirecting. Needs the admin key.
+    Block(CommonArgs),
+    /// Let the links of a blocked tenant redirect again. Needs the admin key.
+    Unblock(CommonArgs),
+}
+
+#[derive(Debug, Args)]
+struct SetArgs {
+    /// Add a tracking pixel to HTML mail.
+    #[arg(long, value_enum)]
+    opens: Option<Switch>,
+
+    /// Lead the links of HTML mail through Postrider.
+    #[arg(long, value_enum)]
+    clicks: Option<Switch>,
+
+    /// Whether events name the recipient.
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
+
+    /// Leave the links to these hosts and their subdomains unchanged. Separate them by commas. "" clears the list.
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
+    exempt_hosts: Option<Vec<String>>,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Mode {
+    /// Only totals.
+    Anonymous,
+    /// By recipient.
+    Individual,
+}
+
+#[derive(Debug, Args)]
+struct HostArgs {
+    /// The sending domain.
+    domain: String,
+
+    /// The first label of the host: "links" for links.shop.example.
+    #[arg(required_unless_present = "remove")]
+    label: Option<String>,
+
+    /// Use the installation's host again.
+    #[arg(long, conflicts_with = "label")]
+    remove: bool,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct RecipientArgs {
+    /// The recipient.
+    address: String,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct CommonArgs {
+    /// The tenant. Needed with the admin key.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    tenant: String,
+
+    #[command(flatten)]
+    server: ServerArgs,
+
+    /// The output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    output: Output,
+}
+
+/// What a command prints.
+enum Answer {
+    Tenants(Vec<Tenant>),
+    Domain(Box<SendingDomain>),
+    OptOut(OptOut),
+}
+
+/// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
+pub async fn run(args: &TrackingArgs) -> anyhow::Result<ExitCode> {
+    use TrackingCommand::{Block, Host, OptIn, OptOut, Set, Show, Unblock};
+    let common = match &args.command {
+        Show { common, .. } | Block(common) | Unblock(common) => common,
+        Set(args) => &args.common,
+        Host(args) => &args.common,
+        OptOut(args) | OptIn(args) => &args.common,
+    };
+    let client = ApiClient::new(&common.server)?;
+    match call(&client, &args.command, common.tenant.clone()).await {
+        Ok(answer) => show(&answer, common.output)?,
+        Err(status) => return Ok(report(&common.server.server, &status)),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn call(client: &ApiClient, command: &TrackingCommand, tenant: String) -> Result<Answer, Status> {
+    use TrackingCommand::{Block, Host, OptIn, OptOut, Set, Show, Unblock};
+    let mut tracking = client.tracking();
+    Ok(match command {
+        Show { address: None, .. } => Answer::Tenants(tenants(client, &tenant).await?),
+        Show { address: Some(address), .. } => {
+            let request = GetOptOutRequest { tenant, address: address.clone() };
+            Answer::OptOut(tracking.get_opt_out(request).await?.into_inner())
+        }
+        Set(args) => {
+            let mut known = tenants(client, &tenant).await?.pop().unwrap_or_default();
+            let settings = Some(args.change(known.tracking.unwrap_or_default()));
+            let changed = tracking.set_tracking(SetTrackingRequest { tenant, settings }).await?;
+            known.tracking = Some(changed.into_inner());
+            Answer::Tenants(vec![known])
+        }
+        Host(args) => {
+            let (name, label) = (args.domain.clone(), args.label.clone().unwrap_or_default());
+            let request = SetTrackingHostRequest { tenant, name, label };
+            Answer::Domain(Box::new(tracking.set_tracking_host(request).await?.into_inner()))
+        }
+        OptOut(args) | OptIn(args) => {
+            let (address, opted_out) = (args.address.clone(), matches!(command, OptOut(_)));
+            let request = SetOptOutRequest { tenant, address, opted_out };
+            Answer::OptOut(tracking.set_opt_out(request).await?.into_inner())
+        }
+        Block(_) | Unblock(_) => {
+            let request = BlockLinksRequest { tenant, blocked: matches!(command, Block(_)) };
+            Answer::Tenants(vec![tracking.block_links(request).await?.into_inner()])
+        }
+    })
+}
+
+/// The tenant `name`, or all that the key has access to if that is empty.
+async fn tenants(client: &ApiClient, name: &str) -> Result<Vec<Tenant>, Status> {
+    let mut tenants = client.tenants().await?;
+    tenants.retain(|tenant| name.is_empty() || tenant.name == name);
+    match tenants.is_empty() && !name.is_empty() {
+        true => Err(Status::not_found(format!("--tenant: this key has access to no tenant {name}; see: postrider tenant list"))),
+        false => Ok(tenants),
+    }
+}
+
+impl SetArgs {
+    /// Applies the given flags to `known`.
+    fn change(&self, known: TrackingSettings) -> TrackingSettings {
+        let is_on = |switch| switch == Switch::On;
+        let mode = self.mode.map(|mode| match mode {
+            Mode::Anonymous => TrackingMode::Anonymous,
+            Mode::Individual => TrackingMode::Individual,
+        });
+        let mut exempt_hosts = self.exempt_hosts.clone().unwrap_or(known.exempt_hosts);
+        exempt_hosts.retain(|host| !host.is_empty());
+        TrackingSettings {
+            opens: self.opens.map_or(known.opens, is_on),
+            clicks: self.clicks.map_or(known.clicks, is_on),
+            mode: mode.map_or(known.mode, Into::into),
+            exempt_hosts,
+        }
+    }
+}
+
+fn show(answer: &Answer, output: Output) -> anyhow::Result<()> {
+    match (answer, output) {
+        (Answer::Tenants(tenants), Output::Text) => Page::new().table(&table(tenants)).print(),
+        (Answer::Tenants(tenants), Output::Json) => tenants.iter().try_for_each(|tenant| print(to_json(tenant)?)),
+        (Answer::Domain(domain), Output::Text) => findings(domain).print(),
+        (Answer::Domain(domain), Output::Json) => print(to_json(&**domain)?),
+        (Answer::OptOut(OptOut { address, opted_out }), Output::Text) => {
+            let has = if *opted_out { "has" } else { "has not" };
+            print(format!("{address} {has} opted out of tracking"))
+        }
+        (Answer::OptOut(opt_out), Output::Json) => print(to_json(opt_out)?),
+    }
+}
+
+/// A row for each tenant.
+fn table(tenants: &[Tenant]) -> Table {
+    let mut table = Table::new(["TENANT", "OPENS", "CLICKS", "MODE", "LINKS", "EXEMPT HOSTS"].map(Column::Text));
+    for tenant in tenants {
+        let settings = tenant.tracking.clone().unwrap_or_default();
+        let switch = |is_on| if is_on { "on" } else { "off" };
+        let mode = settings.mode().max(TrackingMode::Anonymous);
+        table.row([
+            Cell::new(&tenant.name),
+            Cell::new(switch(settings.opens)),
+            Cell::new(switch(settings.clicks)),
+            Cell::new(short(mode.as_str_name(), "TRACKING_MODE_")),
+            Cell::new(if tenant.links_are_blocked { "blocked" } else { "redirect" }),
+            Cell::new(settings.exempt_hosts.join(", ")),
+        ]);
+    }
+    table
+}
