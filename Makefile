@@ -94,7 +94,7 @@ proto-baseline: ## Make today's protos the baseline of `make proto`
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
 ##@ Longer tests
-.PHONY: proof sabotage powercut peers clients webhook-libraries sdk openapi-test observe-test collector-test corpus fuzz
+.PHONY: proof sabotage powercut peers clients webhook-libraries tracking-test sdk openapi-test observe-test collector-test corpus fuzz
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -150,6 +150,11 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 webhook-libraries: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
 	@deploy/tools.sh webhooks
 	tests/scripts/webhook-libraries.sh
+
+tracking-test: tools build ## Follow the tracked links of 210 odd mails in Chromium, and verify them with dkimpy
+	@deploy/tools.sh browser
+	@deploy/tools.sh dkimpy
+	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/scripts/tracking.py
 
 sdk: tools build ## Install the SDKs, and send through a proxy that drops answers (needs Node, Go)
 	sdk/generate.py --check

@@ -11,6 +11,7 @@
 #   clients        the mail programs of `make clients`
 #   cluster        Kubernetes, for `make chart-cluster`
 #   collector      the OpenTelemetry Collector, built with Go
+#   dkimpy         dkimpy, for `make tracking-test`
 #   fuzz           cargo-fuzz
 #   image          buildah
 #   observe        Prometheus
@@ -175,6 +176,7 @@ bench)
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
 browser | clients | cluster | collector | fuzz | webhooks) "$1" ;;
+dkimpy) python_environment dkimpy dkimpy==1.1.8 ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;

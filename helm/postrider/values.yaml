@@ -123,6 +123,16 @@ unsubscribe:
     annotations: {}
     tlsSecret: ""        # the Secret with the host's certificate
 
+# Publishes tracked links at the host of config.feedback.tracking_url. Needs feedback.enabled. Choose one of the two ways.
+tracking:
+  hosts: []              # the tracking hosts of sending domains: - links.shop.example
+  parentRefs: []         # an HTTPRoute for these Gateways: - { name: public, namespace: gateways }
+  ingress:
+    enabled: false
+    className: ""
+    annotations: {}
+    tlsSecret: ""        # the Secret with a certificate for all these hosts
+
 # The queue: everything that must not be lost. With nats.enabled=false set config.nats.servers and config.nats.monitors.
 nats:
   enabled: true

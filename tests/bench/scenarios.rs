@@ -13,6 +13,7 @@ mod sources;
 mod submission;
 mod telemetry;
 mod throughput;
+mod tracking;
 mod webhooks;
 
 use std::fs::File;
@@ -57,6 +58,8 @@ pub(crate) enum Scenario {
     Sources,
     /// The same mail without telemetry, and with a collector that takes it, hangs, refuses or is slow.
     Telemetry,
+    /// A signed newsletter of 50 KB with 20 links, with open and click tracking and without.
+    Tracking,
     /// The same mail with batched webhooks and without, and the time from an event to its webhook.
     Webhooks,
 }
@@ -86,6 +89,7 @@ impl Scenario {
             Self::Signatures => signatures::run(bench, table).await,
             Self::Sources => sources::run(bench, table).await,
             Self::Telemetry => telemetry::run(bench, table).await,
+            Self::Tracking => tracking::run(bench, table).await,
             Self::Webhooks => webhooks::run(bench, table).await,
         }
     }

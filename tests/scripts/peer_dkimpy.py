@@ -1,6 +1,6 @@
-"""Verifies with dkimpy what the simulator has recorded: peer_dkimpy.py DIR ZONE-FILE DOMAIN.
+"""Verifies with dkimpy what the simulator has recorded: peer_dkimpy.py DIR ZONE-FILE DOMAIN [COUNT].
 
-Each message has to have two signatures of DOMAIN, and both have to be good. Prints every message for which that is not so.
+Each message has to have COUNT signatures of DOMAIN (two by default), and all have to be good. Prints every message for which that is not so.
 """
 
 import glob
@@ -9,7 +9,8 @@ import sys
 
 import dkim
 
-directory, zone_file, domain = sys.argv[1:]
+directory, zone_file, domain = sys.argv[1:4]
+count = int(sys.argv[4]) if sys.argv[4:] else 2
 
 records = {}
 for line in open(zone_file, encoding="ascii"):
@@ -30,7 +31,7 @@ for file in messages:
     signatures = [value for name, value in verifier.headers if name.lower() == b"dkim-signature"]
     own = [index for index, value in enumerate(signatures) if f"d={domain};".encode() in value]
     good = [index for index in own if verifier.verify(idx=index, dnsfunc=look_up)]
-    if len(good) != 2:
+    if len(good) != count:
         faults += 1
         print(f"{file}: {len(own)} signatures, {len(good)} of them good")
 

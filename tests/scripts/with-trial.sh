@@ -3,17 +3,19 @@
 #
 # Usage: tests/scripts/with-trial.sh COMMAND...
 #
-# The command gets POSTRIDER_SERVER, POSTRIDER_API_KEY, ADMIN_KEY, the simulator's LEDGER, and the scratch directory TRIAL.
+# The command gets POSTRIDER_SERVER, POSTRIDER_API_KEY, ADMIN_KEY, the simulator's LEDGER and INBOX, and the scratch directory TRIAL.
 # POSTRIDER names the binary.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-export TRIAL LEDGER POSTRIDER_SERVER POSTRIDER_API_KEY ADMIN_KEY
+export TRIAL LEDGER INBOX POSTRIDER_SERVER POSTRIDER_API_KEY ADMIN_KEY
 TRIAL=$(mktemp -d)
 LEDGER=$TRIAL/ledger.jsonl
+INBOX=$TRIAL/inbox
+mkdir "$INBOX"
 touch "$TRIAL/log"
 PATH=$PWD/.tools/bin:$PATH POSTRIDER__INGEST__LISTEN=127.0.0.1:0 POSTRIDER__MAILSIM__DNS_LISTEN=127.0.0.1:0 \
-    POSTRIDER__MAILSIM__MX_PORT=0 POSTRIDER__MAILSIM__LEDGER=$LEDGER \
+    POSTRIDER__MAILSIM__MX_PORT=0 POSTRIDER__MAILSIM__LEDGER=$LEDGER POSTRIDER__MAILSIM__RECORD=$INBOX \
     "${POSTRIDER:-target/debug/postrider}" all --embedded --mailsim --data-dir "$TRIAL/data" >"$TRIAL/log" 2>&1 &
 trial=$!
 trap 'kill "$trial" && wait "$trial"; rm -rf "$TRIAL"' EXIT

@@ -294,7 +294,10 @@ mod tests {
             pool: "warm".parse().ok(),
             ..job()
         };
-        let tracked = Job { is_tracked: true, ..job() };
+        let tracked = Job {
+            is_tracked: true,
+            ..job()
+        };
         for (job, version) in [(job(), 1), (pooled, 2), (tracked, 3)] {
             let bytes = Bytes::from(encode_job(&job));
             assert_eq!(

@@ -26,7 +26,11 @@ pub fn encode_domain(domain: &SendingDomain) -> Vec<u8> {
         return_path_label: domain.return_path_label.to_string(),
         key_is_published: Some(domain.key_is_published),
         return_path_is_published: Some(domain.return_path_is_published),
-        tracking_label: domain.tracking_label.as_ref().map(ToString::to_string).unwrap_or_default(),
+        tracking_label: domain
+            .tracking_label
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
         tracking_host_works: domain.tracking_host_works,
     };
     wire.encode_to_vec()

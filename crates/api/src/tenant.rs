@@ -195,7 +195,12 @@ mod tests {
             },
             without_bounce_mail: true,
             without_subjects: true,
-            tracking: model::TrackingSettings { opens: false, clicks: true, is_individual: true, exempt_hosts: vec!["app.shop.example".parse().unwrap()] },
+            tracking: model::TrackingSettings {
+                opens: false,
+                clicks: true,
+                is_individual: true,
+                exempt_hosts: vec!["app.shop.example".parse().unwrap()],
+            },
             links_are_blocked: true,
         };
         assert_eq!(decode_tenant(&encode_tenant(&tenant)).unwrap(), tenant);

@@ -22,7 +22,9 @@ pub fn tracking_to_wire(settings: &TrackingSettings) -> v1::TrackingSettings {
 }
 
 /// Converts stored tracking settings from the wire. An unknown mode is anonymous.
-pub(crate) fn tracking_from_wire(wire: &v1::TrackingSettings) -> Result<TrackingSettings, DecodeError> {
+pub(crate) fn tracking_from_wire(
+    wire: &v1::TrackingSettings,
+) -> Result<TrackingSettings, DecodeError> {
     let exempt_hosts: Result<_, _> = wire.exempt_hosts.iter().map(|host| host.parse()).collect();
     Ok(TrackingSettings {
         opens: wire.opens,
@@ -65,7 +67,10 @@ mod tests {
         };
         assert_eq!(read("None"), Some((Some(false), Some(false), false)));
         assert_eq!(read("clicks"), Some((Some(false), Some(true), false)));
-        assert_eq!(read("opens, anonymous"), Some((Some(true), Some(false), true)));
+        assert_eq!(
+            read("opens, anonymous"),
+            Some((Some(true), Some(false), true))
+        );
         assert_eq!(read("anonymous"), Some((None, None, true)));
         for wrong in ["", "yes", "none, opens", "opens clicks"] {
             assert_eq!(read(wrong), None, "{wrong}");

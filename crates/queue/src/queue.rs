@@ -18,9 +18,9 @@ use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
-    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes, Peers,
-    Publisher, Puller, QueueError, Reports, Running, Settings, SetupError, Stage, SuppressionStore,
-    SuppressionUpdate, Usage,
+    EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes,
+    Peers, Publisher, Puller, QueueError, Reports, Running, Settings, SetupError, Stage,
+    SuppressionStore, SuppressionUpdate, Usage,
 };
 
 /// How long a stream may be unavailable, for example during a leader election.

@@ -50,7 +50,8 @@ impl FromStr for BaseUrl {
                 port: url.port(),
             };
             let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
-            let is_safe = base.host.bytes().all(is_plain) && (base.is_https || base.host == "localhost");
+            let is_safe =
+                base.host.bytes().all(is_plain) && (base.is_https || base.host == "localhost");
             (is_safe && url.as_str() == format!("{base}/")).then_some(base)
         };
         read().ok_or("must be an https address with a host name and without a path, such as https://t.mail.example.com")
@@ -73,8 +74,20 @@ mod tests {
     fn links_need_https_and_a_whole_host() {
         let read = |text: &str| Some(text.parse::<BaseUrl>().ok()?.to_string());
         assert_eq!(read("https://T.example:443/").unwrap(), "https://t.example");
-        assert_eq!(read("http://localhost:2580").unwrap(), "http://localhost:2580");
-        for wrong in ["t.example", "http://t.example", "https://t.example/t", "https://t.example?a", "https://u@t.example", "https://192.0.2.1", "ftp://localhost", "https://t\".example"] {
+        assert_eq!(
+            read("http://localhost:2580").unwrap(),
+            "http://localhost:2580"
+        );
+        for wrong in [
+            "t.example",
+            "http://t.example",
+            "https://t.example/t",
+            "https://t.example?a",
+            "https://u@t.example",
+            "https://192.0.2.1",
+            "ftp://localhost",
+            "https://t\".example",
+        ] {
             assert_eq!(read(wrong), None, "{wrong}");
         }
     }

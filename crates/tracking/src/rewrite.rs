@@ -26,7 +26,22 @@ const MAX_CONTENT_BYTES: usize = 300;
 const UNSUBSCRIBE_WORDS: [&str; 3] = ["unsub", "optout", "opt-out"];
 /// The charsets with these beginnings use the bytes of HTML's syntax for nothing else. UTF-16 and ISO-2022-JP do.
 const SAFE_CHARSETS: [&str; 16] = [
-    "us-ascii", "ascii", "utf-8", "utf8", "iso-8859-", "iso8859", "latin", "windows-", "cp12", "koi8", "euc-", "gb", "big5", "shift_jis", "ks_c_", "tis-620",
+    "us-ascii",
+    "ascii",
+    "utf-8",
+    "utf8",
+    "iso-8859-",
+    "iso8859",
+    "latin",
+    "windows-",
+    "cp12",
+    "koi8",
+    "euc-",
+    "gb",
+    "big5",
+    "shift_jis",
+    "ks_c_",
+    "tis-620",
 ];
 
 /// Rewrites the HTML parts of one message.
@@ -42,7 +57,13 @@ pub struct Rewriter {
 
 impl Rewriter {
     /// A rewriter for `mail`, with links below `base`. `list_unsubscribe` is the value of that header field, if it has one.
-    pub fn new(base: BaseUrl, keys: LinkKeys, mail: Mail, settings: TrackingSettings, list_unsubscribe: &str) -> Self {
+    pub fn new(
+        base: BaseUrl,
+        keys: LinkKeys,
+        mail: Mail,
+        settings: TrackingSettings,
+        list_unsubscribe: &str,
+    ) -> Self {
         Self {
             base,
             keys,
@@ -72,8 +93,12 @@ impl Rewriter {
         }
         if self.settings.opens {
             let (at, url) = (document.end_of_body.unwrap_or(html.len()), self.url(""));
-            let pixel = format!(r#"<img src="{url}" width="1" height="1" alt="" style="border:0">"#);
-            edits.insert(edits.partition_point(|(place, _)| place.start < at), (at..at, pixel));
+            let pixel =
+                format!(r#"<img src="{url}" width="1" height="1" alt="" style="border:0">"#);
+            edits.insert(
+                edits.partition_point(|(place, _)| place.start < at),
+                (at..at, pixel),
+            );
         }
         let added: usize = edits.iter().map(|(_, text)| text.len()).sum();
         if added == 0 {
@@ -123,7 +148,10 @@ impl Rewriter {
             let rest = host.strip_suffix(exempt);
             rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
         };
-        self.settings.exempt_hosts.iter().any(|exempt| is_below(exempt.as_str()))
+        self.settings
+            .exempt_hosts
+            .iter()
+            .any(|exempt| is_below(exempt.as_str()))
     }
 }
 
@@ -132,7 +160,9 @@ fn is_safe(html: &[u8], charset: &str) -> bool {
     const ESCAPE: u8 = 0x1b;
     let is_known = charset.is_empty() || SAFE_CHARSETS.iter().any(|safe| charset.starts_with(safe));
     // These bytes betray UTF-16 and ISO-2022 under another label.
-    is_known && memchr2(0, ESCAPE, html).is_none() && memmem::find(html, b"-----BEGIN PGP").is_none()
+    is_known
+        && memchr2(0, ESCAPE, html).is_none()
+        && memmem::find(html, b"-----BEGIN PGP").is_none()
 }
 
 /// The value of `href`, with its character references decoded as in an attribute: `&copy=2` stays.
@@ -147,12 +177,20 @@ fn href(html: &[u8], anchor: &Anchor) -> Option<String> {
     }
     // The quote, or else `=` or a space.
     let before = &html[anchor.href.start - 1..anchor.href.start];
-    let quote = if matches!(before, b"\"" | b"'") { before } else { &[] };
+    let quote = if matches!(before, b"\"" | b"'") {
+        before
+    } else {
+        &[]
+    };
     let tag = [b"<a h=", quote, value, quote, b">"].concat();
-    Tokenizer::new(tag.as_slice()).flatten().find_map(|token| match token {
-        Token::StartTag(mut tag) => String::from_utf8(tag.attributes.pop_first()?.1.value.0).ok(),
-        _ => None,
-    })
+    Tokenizer::new(tag.as_slice())
+        .flatten()
+        .find_map(|token| match token {
+            Token::StartTag(mut tag) => {
+                String::from_utf8(tag.attributes.pop_first()?.1.value.0).ok()
+            }
+            _ => None,
+        })
 }
 
 /// Whether the link whose content begins `html` has the word "unsubscribe".
@@ -161,5 +199,7 @@ fn says_unsubscribe(html: &[u8]) -> bool {
     let Some(word) = memmem::find(&content, b"unsubscribe") else {
         return false;
     };
-    ["</a", "<a"].iter().all(|tag| memmem::find(&content[..word], tag.as_bytes()).is_none())
+    ["</a", "<a"]
+        .iter()
+        .all(|tag| memmem::find(&content[..word], tag.as_bytes()).is_none())
 }

@@ -8,7 +8,9 @@ use std::ops::Range;
 use memchr::{memchr, memchr_iter, memmem};
 
 /// The elements whose content is text, whatever it looks like.
-const RAW_TEXT: [&str; 9] = ["style", "title", "script", "textarea", "xmp", "iframe", "noembed", "noframes", "noscript"];
+const RAW_TEXT: [&str; 9] = [
+    "style", "title", "script", "textarea", "xmp", "iframe", "noembed", "noframes", "noscript",
+];
 /// The attributes that exempt a link, each with the value that it needs. The first is ours, and the others are those of
 /// Amazon SES, Postmark, SendGrid, SparkPost and Mailgun.
 const EXEMPTIONS: [(&str, Option<&str>); 6] = [
@@ -44,7 +46,9 @@ pub(crate) fn scan(html: &[u8]) -> Option<Document> {
         let start = cursor.at - 1;
         match html[cursor.at..] {
             [b'!', b'-', b'-', ..] => cursor.comment()?,
-            [letter, ..] if letter.is_ascii_alphabetic() => document.anchors.extend(cursor.element()?),
+            [letter, ..] if letter.is_ascii_alphabetic() => {
+                document.anchors.extend(cursor.element()?)
+            }
             [b'/', letter, ..] if letter.is_ascii_alphabetic() => {
                 cursor.at += 1;
                 if is(cursor.tag_name(), "body") {
@@ -76,7 +80,10 @@ impl<'a> Cursor<'a> {
                 false => is_exempt |= exempts(name, &html[value]),
             })?;
             let content = self.at;
-            return Some(href.filter(|_| !is_exempt).map(|href| Anchor { href, content }));
+            return Some(
+                href.filter(|_| !is_exempt)
+                    .map(|href| Anchor { href, content }),
+            );
         }
         self.attributes(|_, _| {})?;
         if RAW_TEXT.iter().any(|raw| is(name, raw)) {
@@ -127,7 +134,12 @@ impl<'a> Cursor<'a> {
     fn comment(&mut self) -> Option<()> {
         let start = self.at + "!--".len();
         let text = &self.html[start..];
-        let is_end = |end: &usize| matches!(text[..*end], [] | [b'-'] | [.., b'-', b'-'] | [.., b'-', b'-', b'!']);
+        let is_end = |end: &usize| {
+            matches!(
+                text[..*end],
+                [] | [b'-'] | [.., b'-', b'-'] | [.., b'-', b'-', b'!']
+            )
+        };
         self.at = start + memchr_iter(b'>', text).find(is_end)? + 1;
         Some(())
     }
@@ -137,7 +149,9 @@ impl<'a> Cursor<'a> {
         let text = &self.html[self.at..];
         let is_end = |at: &usize| {
             let tag = text[at + 2..].split_at_checked(name.len());
-            tag.is_some_and(|(tag, rest)| tag.eq_ignore_ascii_case(name) && rest.first().copied().is_some_and(ends_name))
+            tag.is_some_and(|(tag, rest)| {
+                tag.eq_ignore_ascii_case(name) && rest.first().copied().is_some_and(ends_name)
+            })
         };
         let end = memmem::find_iter(text, b"</").find(is_end)?;
         self.at += end;
@@ -157,7 +171,10 @@ impl<'a> Cursor<'a> {
     /// Moves to the first byte that `is_end`, or to the end. Returns what it has passed.
     fn skip_until(&mut self, is_end: impl Fn(u8) -> bool) -> Range<usize> {
         let (start, rest) = (self.at, &self.html[self.at..]);
-        self.at += rest.iter().position(|byte| is_end(*byte)).unwrap_or(rest.len());
+        self.at += rest
+            .iter()
+            .position(|byte| is_end(*byte))
+            .unwrap_or(rest.len());
         start..self.at
     }
 }
@@ -172,5 +189,7 @@ fn is(text: &[u8], word: &str) -> bool {
 
 fn exempts(name: &[u8], value: &[u8]) -> bool {
     let mut exemptions = EXEMPTIONS.iter();
-    exemptions.any(|(attribute, needed)| is(name, attribute) && needed.is_none_or(|needed| is(value, needed)))
+    exemptions.any(|(attribute, needed)| {
+        is(name, attribute) && needed.is_none_or(|needed| is(value, needed))
+    })
 }

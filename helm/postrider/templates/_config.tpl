@@ -73,6 +73,12 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- if and (include "postrider.unsubscribe.routed" .) (not (and .Values.feedback.enabled (.Values.config.feedback).unsubscribe_url)) -}}
 {{- fail "unsubscribe has a route, but there is no page: set feedback.enabled=true and config.feedback.unsubscribe_url" -}}
 {{- end -}}
+{{- if and (include "postrider.tracking.routed" .) (not (.Values.config.feedback).tracking_url) -}}
+{{- fail "tracking has a route, but no address: set config.feedback.tracking_url" -}}
+{{- end -}}
+{{- if and (.Values.config.feedback).tracking_url (not .Values.feedback.enabled) -}}
+{{- fail "config.feedback.tracking_url is set, but nothing would answer tracked links: set feedback.enabled=true" -}}
+{{- end -}}
 {{- if and .Values.gateway.enabled (not .Values.gateway.parentRefs) -}}
 {{- fail "gateway.enabled is true: name your Gateway in gateway.parentRefs" -}}
 {{- end -}}

@@ -118,6 +118,11 @@ spec:
       {{- include "postrider.selector" . | nindent 6 }}
 {{- end -}}
 
+{{/* Not empty if the chart publishes tracked links. */}}
+{{- define "postrider.tracking.routed" -}}
+{{- if or (.Values.tracking).parentRefs ((.Values.tracking).ingress).enabled }}true{{ end -}}
+{{- end -}}
+
 {{/* Not empty if the chart publishes the unsubscribe page. */}}
 {{- define "postrider.unsubscribe.routed" -}}
 {{- if or (.Values.unsubscribe).parentRefs ((.Values.unsubscribe).ingress).enabled }}true{{ end -}}

@@ -4,12 +4,13 @@
 {{- $scope := dict "root" . "component" "feedback" "name" $name "values" .Values.feedback }}
 {{- $drain := include "postrider.seconds" ($config.feedback.drain_deadline | default "30s") | int }}
 {{- $ports := dict "smtp" (include "postrider.port" $config.feedback.listen) "health" (include "postrider.port" $config.health.listen) }}
-{{- if $config.feedback.unsubscribe_url }}
+{{- if or $config.feedback.unsubscribe_url $config.feedback.tracking_url }}
 {{- $_ := set $ports "unsubscribe" (include "postrider.port" $config.feedback.unsubscribe_listen) }}
 {{- end }}
+{{- /* Tracked links work without NATS, so a pod that starts during an outage has to become ready. */}}
 {{- $pod := dict
   "ports" $ports
-  "serves" "smtp"
+  "serves" (ternary "smtp" "unsubscribe" (empty $config.feedback.tracking_url))
   "preStopSeconds" 5
   "graceSeconds" (add 5 $drain 10)
 }}

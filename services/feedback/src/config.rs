@@ -112,8 +112,14 @@ impl TryFrom<RawConfig> for Config {
         );
         let tracking_url = (!raw.tracking_url.is_empty()).then(|| raw.tracking_url.parse());
         let tracking_url = faults.check("tracking_url", tracking_url.transpose());
-        let tracking_max_age = faults.check("tracking_max_age", parse_duration(&raw.tracking_max_age));
-        let tracking_max_age = faults.within("tracking_max_age", tracking_max_age, day..=day * 1000, "must be from 1d to 1000d");
+        let tracking_max_age =
+            faults.check("tracking_max_age", parse_duration(&raw.tracking_max_age));
+        let tracking_max_age = faults.within(
+            "tracking_max_age",
+            tracking_max_age,
+            day..=day * 1000,
+            "must be from 1d to 1000d",
+        );
         let drain_deadline = faults.check("drain_deadline", parse_duration(&raw.drain_deadline));
         let drain_deadline = faults.within(
             "drain_deadline",

@@ -57,16 +57,32 @@ pub(crate) fn router(
     Router::new()
         .route(LINK_ROUTE, get(answer))
         .route(CHECK_PATH, get(async || (HEADERS, CHECK_ANSWER)))
-        .with_state(Arc::new(Site { keys, requests, connected }))
+        .with_state(Arc::new(Site {
+            keys,
+            requests,
+            connected,
+        }))
 }
 
 /// Answers links while the process waits for the queue at its start, until this future is dropped or `tasks` shut down.
 /// So a restart during an outage breaks no link. Fails if the port cannot be opened.
-pub async fn redirect_without_queue(config: &Config, keys: LinkKeys, metrics: &Metrics, tasks: Tasks) -> anyhow::Result<()> {
+pub async fn redirect_without_queue(
+    config: &Config,
+    keys: LinkKeys,
+    metrics: &Metrics,
+    tasks: Tasks,
+) -> anyhow::Result<()> {
     tokio::time::sleep(QUEUE_PATIENCE).await;
     let listener = bind_web(config.unsubscribe_listen).await?;
-    tracing::warn!("tracked links redirect without the queue: nothing is recorded, and no tenant is blocked");
-    let later = async || (StatusCode::SERVICE_UNAVAILABLE, "Please try again in a minute.\n");
+    tracing::warn!(
+        "tracked links redirect without the queue: nothing is recorded, and no tenant is blocked"
+    );
+    let later = async || {
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Please try again in a minute.\n",
+        )
+    };
     let router = router(keys, metrics, None).fallback(later);
     serve_http(listener, MAX_WEB_CONNECTIONS, tasks, router).await;
     Ok(())
@@ -83,17 +99,31 @@ async fn answer(
         let text = "This link is not valid. If you have copied it, check that it is complete.\n";
         return (StatusCode::NOT_FOUND, HEADERS, text).into_response();
     };
-    if site.connected.as_ref().is_some_and(|(directory, _)| is_disabled(&link.mail, directory)) {
+    if site
+        .connected
+        .as_ref()
+        .is_some_and(|(directory, _)| is_disabled(&link.mail, directory))
+    {
         site.requests.add(1, &["disabled"]);
         return (StatusCode::GONE, HEADERS, "This link has been disabled.\n").into_response();
     }
     let (outcome, response) = match &link.target {
-        Some(target) => ("redirected", (StatusCode::FOUND, HEADERS, [(LOCATION, target.as_str())]).into_response()),
-        None => ("pixel", (HEADERS, [(CONTENT_TYPE, "image/gif")], PIXEL).into_response()),
+        Some(target) => (
+            "redirected",
+            (StatusCode::FOUND, HEADERS, [(LOCATION, target.as_str())]).into_response(),
+        ),
+        None => (
+            "pixel",
+            (HEADERS, [(CONTENT_TYPE, "image/gif")], PIXEL).into_response(),
+        ),
     };
     site.requests.add(1, &[outcome]);
     if let Some((_, recorder)) = &site.connected {
-        let request = Request { link, is_head: method == Method::HEAD, user_agent: user_agent(&headers) };
+        let request = Request {
+            link,
+            is_head: method == Method::HEAD,
+            user_agent: user_agent(&headers),
+        };
         recorder.start(&token, request);
     }
     response
@@ -104,7 +134,8 @@ fn is_disabled(mail: &Mail, directory: &Directory<DirectoryRecord>) -> bool {
     let record = directory.get(&tenant_key(&mail.tenant));
     let record = record.and_then(|record| record.value.ok());
     let tenant = record.as_deref().and_then(DirectoryRecord::tenant);
-    tenant.is_some_and(|tenant| tenant.links_are_blocked) || directory.was_removed_since(&mail.tenant, mail.due_at)
+    tenant.is_some_and(|tenant| tenant.links_are_blocked)
+        || directory.was_removed_since(&mail.tenant, mail.due_at)
 }
 
 fn user_agent(headers: &HeaderMap) -> String {

@@ -4,7 +4,13 @@ use model::{EventKind, Tenant};
 use telemetry::{Counter, Kind, Metric, Metrics, Names, Unit};
 
 /// Every metric of feedback.
-pub const METRICS: &[&Metric] = &[&REPORTS, &TENANT_EVENTS, &DROPPED_CONNECTIONS, &TRACKING_REQUESTS, &TRACKING_EVENTS];
+pub const METRICS: &[&Metric] = &[
+    &REPORTS,
+    &TENANT_EVENTS,
+    &DROPPED_CONNECTIONS,
+    &TRACKING_REQUESTS,
+    &TRACKING_EVENTS,
+];
 
 /// Received reports, by result.
 pub const REPORTS: Metric = Metric {

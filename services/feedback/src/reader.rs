@@ -200,20 +200,20 @@ impl Reader {
     }
 }
 
-    /// The event of the job's delivery, or else its first event.
-    pub(crate) async fn earlier_event(
- history: &History,
-        tenant: &Tenant,
-        job: JobId,
-    ) -> Result<Option<v1::Event>, HistoryError> {
-        // The worker writes the completion record at once. Its event moves to the timeline later, so that is read last.
-        let completion = history.done(job).await?;
-        let timeline = history.job(tenant, job).await?;
-        let timeline = timeline.into_iter().flat_map(|timeline| timeline.events);
-        let events = timeline.chain(completion.filter(|event| !event.is_empty()));
-        let events = events.filter_map(|event| v1::Event::decode(event).ok());
-        Ok(events.min_by_key(|event| !is_delivery(event)))
-    }
+/// The event of the job's delivery, or else its first event.
+pub(crate) async fn earlier_event(
+    history: &History,
+    tenant: &Tenant,
+    job: JobId,
+) -> Result<Option<v1::Event>, HistoryError> {
+    // The worker writes the completion record at once. Its event moves to the timeline later, so that is read last.
+    let completion = history.done(job).await?;
+    let timeline = history.job(tenant, job).await?;
+    let timeline = timeline.into_iter().flat_map(|timeline| timeline.events);
+    let events = timeline.chain(completion.filter(|event| !event.is_empty()));
+    let events = events.filter_map(|event| v1::Event::decode(event).ok());
+    Ok(events.min_by_key(|event| !is_delivery(event)))
+}
 
 pub(crate) fn is_delivery(event: &v1::Event) -> bool {
     event.kind() == v1::EventKind::Delivered

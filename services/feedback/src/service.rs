@@ -161,13 +161,22 @@ impl Feedback {
 }
 
 /// The routes of tracked links, if the installation has any. Opens and clicks are recorded in `tasks`.
-fn tracked_links(config: &Config, deps: &Deps, tenants: &Tenants, tasks: &Tasks) -> anyhow::Result<Router> {
+fn tracked_links(
+    config: &Config,
+    deps: &Deps,
+    tenants: &Tenants,
+    tasks: &Tasks,
+) -> anyhow::Result<Router> {
     let Some(keys) = deps.link_keys.clone() else {
         return Ok(Router::new());
     };
     let directory = tenants.directory.clone();
     let recorder = Arc::new(Recorder::new(config, deps, directory.clone(), tasks)?);
-    Ok(links::router(keys, &deps.metrics, Some((directory, recorder))))
+    Ok(links::router(
+        keys,
+        &deps.metrics,
+        Some((directory, recorder)),
+    ))
 }
 
 pub(crate) async fn bind_web(address: SocketAddr) -> anyhow::Result<TcpListener> {

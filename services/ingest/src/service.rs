@@ -244,7 +244,11 @@ async fn start_services(
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, tasks).await?)
-        .add_service(TrackingServer::new(TrackingService { tenants: tenants.clone(), domains: Arc::clone(&domains), opt_outs: deps.queue.opt_outs() }))
+        .add_service(TrackingServer::new(TrackingService {
+            tenants: tenants.clone(),
+            domains: Arc::clone(&domains),
+            opt_outs: deps.queue.opt_outs(),
+        }))
         .add_service(AdminServer::new(AdminService {
             domains,
             tenants,
@@ -476,7 +480,11 @@ async fn agent(
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
     let until = tasks.shutdown().token();
     tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
-    let links = deps.domains.tracking_url.clone().zip(deps.link_keys.clone());
+    let links = deps
+        .domains
+        .tracking_url
+        .clone()
+        .zip(deps.link_keys.clone());
     let acceptor = Acceptor {
         config: Arc::new(config),
         memory: Arc::clone(memory),

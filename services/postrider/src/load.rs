@@ -122,7 +122,8 @@ fn mail(args: &LoadArgs) -> anyhow::Result<Mail> {
     }
     let mut mail = Mail::new(&args.from, args.size, &args.to, args.class.into())?;
     if let Some(file) = &args.raw {
-        let content = std::fs::read(file).with_context(|| format!("read --raw {}", file.display()))?;
+        let content =
+            std::fs::read(file).with_context(|| format!("read --raw {}", file.display()))?;
         mail = mail.with_content(content.into());
     }
     let mail = mail.planned(plan(args)?);

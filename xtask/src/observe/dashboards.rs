@@ -9,8 +9,10 @@ mod webhooks;
 use delivery::metrics::{
     ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
 };
-use feedback::metrics::{DROPPED_CONNECTIONS, REPORTS, TENANT_EVENTS, TRACKING_EVENTS, TRACKING_REQUESTS};
-use ingest::metrics::{TENANT_RECIPIENTS, TRACKED_MESSAGES, WAITING, WAITING_ESTIMATED};
+use feedback::metrics::{
+    DROPPED_CONNECTIONS, REPORTS, TENANT_EVENTS, TRACKING_EVENTS, TRACKING_REQUESTS,
+};
+use ingest::metrics::{TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED};
 
 use super::grafana::Dashboard;
 use super::panel::Panel;
@@ -286,6 +288,20 @@ fn feedback() -> Dashboard {
                  Tenants.",
             )
             .link("tenants"),
+            Panel::lines(
+                "Opens and clicks per hour",
+                COUNT,
+                hourly(&TRACKING_EVENTS).increase(&["kind", "outcome"]),
+                "{{kind}}: {{outcome}}",
+                "`lost`: the link has worked, but Redis or NATS did not answer.",
+            ),
+            Panel::lines(
+                "Requests for tracked links per hour",
+                COUNT,
+                hourly(&TRACKING_REQUESTS).increase(&["outcome"]),
+                "{{outcome}}",
+                "Many `invalid` ones: feedback may lack the secret that the links were made with.",
+            ),
         ],
     }
 }

@@ -12,31 +12,60 @@ const CLICK_TTL: Duration = Duration::from_secs(10);
 
 impl History {
     /// Adds one to the job's `counter`, and returns it. The job's counters expire after `ttl`.
-    pub async fn count_engagement(&self, job: JobId, counter: &str, ttl: Duration) -> Result<u64, HistoryError> {
+    pub async fn count_engagement(
+        &self,
+        job: JobId,
+        counter: &str,
+        ttl: Duration,
+    ) -> Result<u64, HistoryError> {
         let key = self.inner.keys.engagement(job);
         let mut count = redis::pipe();
         count.cmd("HINCRBY").arg(&key).arg(counter).arg(1);
-        count.cmd("PEXPIRE").arg(&key).arg(milliseconds(ttl)).ignore();
+        count
+            .cmd("PEXPIRE")
+            .arg(&key)
+            .arg(milliseconds(ttl))
+            .ignore();
         let (count,): (u64,) = self.inner.link.run(&count).await?;
         Ok(count)
     }
 
     /// Remembers for ten seconds that `link` of the job was clicked `at` this time. `link` is a short id.
-    pub async fn note_click(&self, job: JobId, link: &[u8], at: Timestamp) -> Result<(), HistoryError> {
-        let (key, at, ttl) = (self.inner.keys.clicks(job), at.as_millisecond(), milliseconds(CLICK_TTL));
+    pub async fn note_click(
+        &self,
+        job: JobId,
+        link: &[u8],
+        at: Timestamp,
+    ) -> Result<(), HistoryError> {
+        let (key, at, ttl) = (
+            self.inner.keys.clicks(job),
+            at.as_millisecond(),
+            milliseconds(CLICK_TTL),
+        );
         let mut note = redis::pipe();
         note.cmd("ZADD").arg(&key).arg(at).arg(link).ignore();
-        note.cmd("ZREMRANGEBYSCORE").arg(&key).arg(0).arg(at.saturating_sub_unsigned(ttl)).ignore();
+        note.cmd("ZREMRANGEBYSCORE")
+            .arg(&key)
+            .arg(0)
+            .arg(at.saturating_sub_unsigned(ttl))
+            .ignore();
         note.cmd("PEXPIRE").arg(&key).arg(ttl).ignore();
         self.inner.link.run(&note).await
     }
 
     /// How many different links of the job were last clicked up to `within` before or after `at`.
-    pub async fn links_clicked(&self, job: JobId, at: Timestamp, within: Duration) -> Result<usize, HistoryError> {
+    pub async fn links_clicked(
+        &self,
+        job: JobId,
+        at: Timestamp,
+        within: Duration,
+    ) -> Result<usize, HistoryError> {
         let (at, within) = (at.as_millisecond(), milliseconds(within));
         let mut count = redis::pipe();
         count.cmd("ZCOUNT").arg(self.inner.keys.clicks(job));
-        count.arg(at.saturating_sub_unsigned(within)).arg(at.saturating_add_unsigned(within));
+        count
+            .arg(at.saturating_sub_unsigned(within))
+            .arg(at.saturating_add_unsigned(within));
         let (count,): (usize,) = self.inner.link.run(&count).await?;
         Ok(count)
     }

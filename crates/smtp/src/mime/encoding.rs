@@ -96,7 +96,9 @@ pub(super) fn quoted_printable_around(word: &[u8], body: &[u8], out: &mut Vec<u8
     for end in memmem::find_iter(body, b"\r\n").chain([body.len()]) {
         while let Some(at) = words.next_if(|at| *at < end) {
             quote_line(&body[start..at], LineEnd::Soft, out);
-            [SOFT_BREAK, word, SOFT_BREAK].iter().for_each(|piece| out.extend_from_slice(piece));
+            [SOFT_BREAK, word, SOFT_BREAK]
+                .iter()
+                .for_each(|piece| out.extend_from_slice(piece));
             start = at + word.len();
         }
         if end == body.len() {
@@ -213,12 +215,20 @@ fn quote_line(text: &[u8], end: LineEnd, out: &mut Vec<u8>) {
         }
         match width {
             1 => out.push(octet),
-            _ => out.extend_from_slice(&[b'=', HEX[usize::from(octet >> 4)], HEX[usize::from(octet & 15)]]),
+            _ => out.extend_from_slice(&[
+                b'=',
+                HEX[usize::from(octet >> 4)],
+                HEX[usize::from(octet & 15)],
+            ]),
         }
         column += width;
         // Copy the literals that follow at once. The last octet has rules of its own.
-        let room = (LINE - 1).saturating_sub(column).min(after.len().saturating_sub(1));
-        let escaped = after[..room].iter().position(|octet| !IS_LITERAL[usize::from(*octet)]);
+        let room = (LINE - 1)
+            .saturating_sub(column)
+            .min(after.len().saturating_sub(1));
+        let escaped = after[..room]
+            .iter()
+            .position(|octet| !IS_LITERAL[usize::from(*octet)]);
         let literals;
         (literals, rest) = after.split_at(escaped.unwrap_or(room));
         out.extend_from_slice(literals);

@@ -56,7 +56,8 @@ impl<'a> Fields<'a> {
     /// Whether a field has a signature or a checksum of the body.
     pub(super) fn is_sealed(&self) -> bool {
         let seals = ["DKIM-Signature", "ARC-Message-Signature", "Content-MD5"];
-        self.all().any(|field| seals.iter().any(|seal| is(field, seal)))
+        self.all()
+            .any(|field| seals.iter().any(|seal| is(field, seal)))
     }
 
     /// The Content-Transfer-Encoding in lower case; "7bit" if there is none.

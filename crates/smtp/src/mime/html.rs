@@ -52,7 +52,12 @@ pub fn rewrite_html(
 fn find_html<'a>(entity: &'a [u8], role: Role, depth: usize, found: &mut Vec<&'a [u8]>) {
     let (head, body) = header::split(entity);
     let fields = Fields::of(head);
-    if depth == 0 || body.is_empty() || !fields.is_header() || fields.is_sealed() || fields.is_attachment() {
+    if depth == 0
+        || body.is_empty()
+        || !fields.is_header()
+        || fields.is_sealed()
+        || fields.is_attachment()
+    {
         return;
     }
     let kind = role.media_type(&fields);
@@ -80,7 +85,10 @@ mod tests {
     const HTML: &str = "Content-Type: text/html\r\n\r\n<p>Hello</p>\r\n";
 
     fn multipart(kind: &str, parts: &[&str]) -> String {
-        let parts: String = parts.iter().map(|part| format!("--{kind}\r\n{part}\r\n")).collect();
+        let parts: String = parts
+            .iter()
+            .map(|part| format!("--{kind}\r\n{part}\r\n"))
+            .collect();
         format!("Content-Type: multipart/{kind}; boundary={kind}\r\n\r\n{parts}--{kind}--\r\n")
     }
 
@@ -99,7 +107,8 @@ mod tests {
             let forms = multipart("alternative", &[text, html]);
             multipart("mixed", &[&forms, &attached, &file]) + "épilogue\r\n"
         };
-        let before = "Content-Type: text/html\r\nContent-Transfer-Encoding: BASE64\r\n\r\nPGEg\r\nYj1jPg==";
+        let before =
+            "Content-Type: text/html\r\nContent-Transfer-Encoding: BASE64\r\n\r\nPGEg\r\nYj1jPg==";
         let after = "Content-Type: text/html\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n<A B=3DC>";
         assert_eq!(shouted(&message(before)), Some(message(after)));
     }
@@ -108,7 +117,9 @@ mod tests {
     fn signed_and_undecodable_html_stays() {
         assert!(shouted(&multipart("mixed", &[HTML])).is_some());
         let encoded = |encoding, body| {
-            format!("Content-Type: text/html\r\nContent-Transfer-Encoding: {encoding}\r\n\r\n{body}\r\n")
+            format!(
+                "Content-Type: text/html\r\nContent-Transfer-Encoding: {encoding}\r\n\r\n{body}\r\n"
+            )
         };
         for message in [
             multipart("signed", &[HTML, "\r\nsignature"]),

@@ -67,7 +67,12 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     /// A recorder that works in `tasks`.
-    pub(crate) fn new(config: &Config, deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> anyhow::Result<Self> {
+    pub(crate) fn new(
+        config: &Config,
+        deps: &Deps,
+        directory: Directory<DirectoryRecord>,
+        tasks: &Tasks,
+    ) -> anyhow::Result<Self> {
         let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
         // Ends by itself, once the recorder is dropped.
         tasks.spawn("record opens and clicks", record_events);
@@ -103,10 +108,13 @@ impl Recorder {
         let recorder = Arc::clone(self);
         self.tasks.spawn("record an open or a click", async move {
             let recorded = timeout(RECORD_TIMEOUT, recorder.record(token, request, now)).await;
-            let outcome = recorded.context("record in time").flatten().unwrap_or_else(|error| {
-                tracing::debug!(error = format!("{error:#}"), "open or click not recorded");
-                "lost"
-            });
+            let outcome = recorded
+                .context("record in time")
+                .flatten()
+                .unwrap_or_else(|error| {
+                    tracing::debug!(error = format!("{error:#}"), "open or click not recorded");
+                    "lost"
+                });
             recorder.outcomes.add(1, &[kind, outcome]);
             recorder.release(token.job());
         });
@@ -140,12 +148,18 @@ impl Recorder {
     }
 
     /// Records the event for a request that came `at` this time. Returns the outcome for the metric.
-    async fn record(&self, token: Token, request: Request, at: Timestamp) -> anyhow::Result<&'static str> {
+    async fn record(
+        &self,
+        token: Token,
+        request: Request,
+        at: Timestamp,
+    ) -> anyhow::Result<&'static str> {
         let (job, kind, mail) = (token.job(), request.kind(), &request.link.mail);
         let links_clicked = self.links_clicked(job, &request.link, at).await?;
         let known = earlier_event(&self.history, &mail.tenant, job).await?;
         let delivered_at = known.as_ref().filter(|known| is_delivery(known));
-        let delivered_at = delivered_at.and_then(|known| api::timestamp_from_wire(&known.occurred_at?));
+        let delivered_at =
+            delivered_at.and_then(|known| api::timestamp_from_wire(&known.occurred_at?));
         let since_delivery = elapsed(delivered_at.unwrap_or(mail.due_at), at);
         let machine = self.rules.reason(&Visit {
             is_head: request.is_head,
@@ -155,7 +169,10 @@ impl Recorder {
         });
         let share = Share::of(kind, machine);
         let ttl = self.max_age.saturating_sub(elapsed(mail.due_at, at));
-        let count = self.history.count_engagement(job, share.counter, ttl).await?;
+        let count = self
+            .history
+            .count_engagement(job, share.counter, ttl)
+            .await?;
         if count > share.limit {
             return Ok("over_limit");
         }
@@ -185,7 +202,10 @@ impl Recorder {
         let Some(target) = &link.target else {
             return Ok(0);
         };
-        let (link, window) = (MessageId::derived(&[target.as_bytes()]), self.rules.window());
+        let (link, window) = (
+            MessageId::derived(&[target.as_bytes()]),
+            self.rules.window(),
+        );
         self.history.note_click(job, link.as_bytes(), at).await?;
         sleep(window).await;
         Ok(self.history.links_clicked(job, at, window).await?)
@@ -221,7 +241,11 @@ impl Share {
             (_, None) => ("o", 6, 0),
             (_, Some(_)) => ("mo", 2, 6),
         };
-        Self { counter, limit, numbered_after }
+        Self {
+            counter,
+            limit,
+            numbered_after,
+        }
     }
 }
 
@@ -244,7 +268,11 @@ fn about_job(token: &Token, mail: &Mail, known: v1::Event) -> v1::Event {
         list: known.list,
         accepted_at: known.accepted_at,
         from_domain: known.from_domain,
-        hop: known.hop.map(|hop| v1::Hop { provider: hop.provider, source: hop.source, ..v1::Hop::default() }),
+        hop: known.hop.map(|hop| v1::Hop {
+            provider: hop.provider,
+            source: hop.source,
+            ..v1::Hop::default()
+        }),
         ..v1::Event::default()
     }
 }
@@ -253,7 +281,12 @@ fn about_job(token: &Token, mail: &Mail, known: v1::Event) -> v1::Event {
 fn anonymous(event: v1::Event) -> v1::Event {
     let engagement = event.engagement.map(|engagement| v1::Engagement {
         // A query often has the id of its recipient.
-        url: engagement.url.split(['?', '#']).next().unwrap_or_default().to_owned(),
+        url: engagement
+            .url
+            .split(['?', '#'])
+            .next()
+            .unwrap_or_default()
+            .to_owned(),
         is_anonymous: true,
         user_agent: String::new(),
         ..engagement

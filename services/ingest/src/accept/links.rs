@@ -26,7 +26,11 @@ impl Links {
         for outcome in ["rewritten", "unchanged"] {
             messages.add(0, &[outcome]);
         }
-        Self { base, keys, messages }
+        Self {
+            base,
+            keys,
+            messages,
+        }
     }
 }
 
@@ -39,15 +43,26 @@ impl Acceptor {
             return None;
         }
         let Some(links) = &self.links else {
-            return Some("opens and clicks are not tracked: the operator has to set feedback.tracking_url".to_owned());
+            return Some(
+                "opens and clicks are not tracked: the operator has to set feedback.tracking_url"
+                    .to_owned(),
+            );
         };
-        let (mut rewriter, content) = (self.rewriter(links, draft, settings), draft.content.clone());
+        let (mut rewriter, content) =
+            (self.rewriter(links, draft, settings), draft.content.clone());
         let rewrite = move || {
             let word = PLACEHOLDER.as_bytes();
-            rewrite_html(&content, word, |html, charset| rewriter.rewrite(html, charset))
+            rewrite_html(&content, word, |html, charset| {
+                rewriter.rewrite(html, charset)
+            })
         };
         let rewritten = match draft.content.len() >= LARGE_REQUEST {
-            true => self.memory.compute(&draft.tenant, rewrite).await.ok().flatten(),
+            true => self
+                .memory
+                .compute(&draft.tenant, rewrite)
+                .await
+                .ok()
+                .flatten(),
             false => rewrite(),
         };
         match rewritten.filter(|content| content.len() as u64 <= self.config.max_message_size.0) {
@@ -65,7 +80,9 @@ impl Acceptor {
         let record = self.directory.get(&tenant_key(&draft.tenant));
         let record = record.and_then(|record| record.value.ok());
         let tenant = record.as_deref().and_then(|record| record.tenant());
-        let settings = tenant.map(|tenant| tenant.tracking.clone()).unwrap_or_default();
+        let settings = tenant
+            .map(|tenant| tenant.tracking.clone())
+            .unwrap_or_default();
         TrackingSettings {
             opens: draft.tracking.opens.unwrap_or(settings.opens),
             clicks: draft.tracking.clicks.unwrap_or(settings.clicks),
@@ -95,8 +112,12 @@ impl Acceptor {
     /// The tracking host of the message's sending domain, if it has one that works.
     fn own_tracking_host(&self, draft: &Draft) -> Option<String> {
         let get = |key: &str| self.directory.get(key)?.value.ok();
-        let (_, record) = covering_domain(&draft.tenant, &draft.author, get, |record| record.is_verified_domain())?;
-        let domain = record.domain().filter(|domain| domain.is_proven() && domain.tracking_host_works)?;
+        let (_, record) = covering_domain(&draft.tenant, &draft.author, get, |record| {
+            record.is_verified_domain()
+        })?;
+        let domain = record
+            .domain()
+            .filter(|domain| domain.is_proven() && domain.tracking_host_works)?;
         domain.tracking_host()
     }
 }

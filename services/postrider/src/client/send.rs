@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use anyhow::{Context as _, bail};
 use api::json::to_json;
 use api::v1::submit_request::Content;
-use api::v1::{Attachment, Class, HeaderField, MessageParts, MessageTracking, SubmitRequest, SubmitResponse};
+use api::v1::{
+    Attachment, Class, HeaderField, MessageParts, MessageTracking, SubmitRequest, SubmitResponse,
+};
 use clap::Args;
 use tonic::Code;
 

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use api::v1::{SetTrackingRequest, TrackingMode, TrackingSettings};
 use ingest::Publishing;
 
-use super::{Embedded, free_port};
 use super::senders::{RETURN_PATH_HOST, SPF_INCLUDE, add_domain};
+use super::{Embedded, free_port};
 use crate::client::{ApiClient, ServerArgs};
 use crate::config::{Config, Log, RawLog};
 use crate::print::print_stderr;
@@ -134,7 +134,15 @@ async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
     if tenants.iter().any(|tenant| tenant.tracking.is_some()) {
         return Ok(());
     }
-    let settings = Some(TrackingSettings { opens: true, clicks: true, mode: TrackingMode::Individual.into(), exempt_hosts: Vec::new() });
-    let request = SetTrackingRequest { tenant: String::new(), settings };
+    let settings = Some(TrackingSettings {
+        opens: true,
+        clicks: true,
+        mode: TrackingMode::Individual.into(),
+        exempt_hosts: Vec::new(),
+    });
+    let request = SetTrackingRequest {
+        tenant: String::new(),
+        settings,
+    };
     client.tracking().set_tracking(request).await.map(drop)
 }

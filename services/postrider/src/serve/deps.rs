@@ -83,7 +83,8 @@ pub(crate) async fn queue_of_feedback(
             }
         }
     };
-    let redirecting = feedback::redirect_without_queue(&config.feedback, keys, &observed.metrics, tasks.clone());
+    let redirecting =
+        feedback::redirect_without_queue(&config.feedback, keys, &observed.metrics, tasks.clone());
     tokio::select! {
         connected = connecting => connected,
         Err(error) = redirecting => Err(error),
@@ -266,7 +267,11 @@ pub(crate) fn link_keys(config: &Config, former: &[PathBuf]) -> anyhow::Result<O
 }
 
 /// The key for `purpose` that derives from the current secret, and those from the secrets in the files `former`.
-fn derived_keys(current: &Sealer, former: &[PathBuf], purpose: &'static str) -> anyhow::Result<([u8; 32], Vec<[u8; 32]>)> {
+fn derived_keys(
+    current: &Sealer,
+    former: &[PathBuf],
+    purpose: &'static str,
+) -> anyhow::Result<([u8; 32], Vec<[u8; 32]>)> {
     let derive = |sealer: &Sealer| {
         let key = sealer.derive(purpose);
         key.with_context(|| format!("make the key of {purpose}"))

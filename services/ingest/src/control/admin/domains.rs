@@ -256,7 +256,11 @@ impl Domains {
             faults: domain.faults.clone(),
             return_path_label: domain.return_path_label.to_string(),
             warnings: Vec::new(),
-            tracking_label: domain.tracking_label.as_ref().map(ToString::to_string).unwrap_or_default(),
+            tracking_label: domain
+                .tracking_label
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
         }
     }
 }

@@ -80,7 +80,15 @@ impl WantedDomain {
         if let Some(label) = tracking_label.as_ref().filter(|label| !label.is_empty()) {
             label.parse::<ReturnPathLabel>().context("tracking_label")?;
         }
-        Ok((name, Self { label, tracking_label, keys, dkim }))
+        Ok((
+            name,
+            Self {
+                label,
+                tracking_label,
+                keys,
+                dkim,
+            },
+        ))
     }
 
     /// The step that adds the domain.

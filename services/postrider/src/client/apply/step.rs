@@ -81,7 +81,11 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
             .into_iter()
             .map(Step::Webhook),
     );
-    changes.extend(tracking::difference(wanted, known).into_iter().map(Step::Tracking));
+    changes.extend(
+        tracking::difference(wanted, known)
+            .into_iter()
+            .map(Step::Tracking),
+    );
     changes.extend(surplus(wanted, known));
     changes
 }

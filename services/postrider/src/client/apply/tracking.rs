@@ -27,7 +27,9 @@ impl RawTracking {
         let is_individual = match self.mode.as_deref() {
             None | Some("anonymous") => false,
             Some("individual") => true,
-            Some(other) => bail!("{at}.tracking.mode: {other:?} is not a mode; write anonymous or individual"),
+            Some(other) => {
+                bail!("{at}.tracking.mode: {other:?} is not a mode; write anonymous or individual")
+            }
         };
         let host = |host: &String| {
             let read = host.parse::<Domain>();
@@ -37,7 +39,11 @@ impl RawTracking {
             opens: self.opens,
             clicks: self.clicks,
             is_individual,
-            exempt_hosts: self.exempt_hosts.iter().map(host).collect::<Result<_, _>>()?,
+            exempt_hosts: self
+                .exempt_hosts
+                .iter()
+                .map(host)
+                .collect::<Result<_, _>>()?,
         })
     }
 }
@@ -51,22 +57,33 @@ pub(super) enum TrackingStep {
 
 /// The steps from the `known` settings and hosts to the `wanted` ones.
 pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<TrackingStep> {
-    let (mut steps, off) = (Vec::new(), api::tracking_to_wire(&TrackingSettings::default()));
+    let (mut steps, off) = (
+        Vec::new(),
+        api::tracking_to_wire(&TrackingSettings::default()),
+    );
     for (tenant, wanted) in wanted {
         let own = known.tenants.iter().find(|own| own.name == tenant.as_str());
         let own = own.and_then(|own| own.tracking.as_ref()).unwrap_or(&off);
         let settings = wanted.tracking.as_ref().map(api::tracking_to_wire);
         if settings.as_ref().is_some_and(|settings| settings != own) {
             let tenant = tenant.to_string();
-            steps.push(TrackingStep::Settings(SetTrackingRequest { tenant, settings }));
+            steps.push(TrackingStep::Settings(SetTrackingRequest {
+                tenant,
+                settings,
+            }));
         }
         for (name, domain) in &wanted.domains {
             let mut domains = known.domains.iter();
-            let own = domains.find(|own| own.tenant == tenant.as_str() && own.name == name.as_str());
+            let own =
+                domains.find(|own| own.tenant == tenant.as_str() && own.name == name.as_str());
             let own = own.map_or("", |own| own.tracking_label.as_str());
             if let Some(label) = domain.tracking_label.clone().filter(|label| label != own) {
                 let (tenant, name) = (tenant.to_string(), name.to_string());
-                steps.push(TrackingStep::Host(SetTrackingHostRequest { tenant, name, label }));
+                steps.push(TrackingStep::Host(SetTrackingHostRequest {
+                    tenant,
+                    name,
+                    label,
+                }));
             }
         }
     }
@@ -76,9 +93,19 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<TrackingSt
 impl TrackingStep {
     pub(super) fn text(&self) -> String {
         match self {
-            Self::Settings(SetTrackingRequest { tenant, .. }) => format!("~ tracking of tenant {tenant}"),
-            Self::Host(SetTrackingHostRequest { tenant, name, label }) => {
-                let host = if label.is_empty() { "none".to_owned() } else { format!("{label}.{name}") };
+            Self::Settings(SetTrackingRequest { tenant, .. }) => {
+                format!("~ tracking of tenant {tenant}")
+            }
+            Self::Host(SetTrackingHostRequest {
+                tenant,
+                name,
+                label,
+            }) => {
+                let host = if label.is_empty() {
+                    "none".to_owned()
+                } else {
+                    format!("{label}.{name}")
+                };
                 format!("~ tracking host of domain {name} of tenant {tenant}: {host}")
             }
         }
@@ -86,8 +113,14 @@ impl TrackingStep {
 
     pub(super) fn json(&self) -> Value {
         match self {
-            Self::Settings(request) => json!({ "change": "change", "tenant": request.tenant, "tracking": true }),
-            Self::Host(SetTrackingHostRequest { tenant, name, label }) => {
+            Self::Settings(request) => {
+                json!({ "change": "change", "tenant": request.tenant, "tracking": true })
+            }
+            Self::Host(SetTrackingHostRequest {
+                tenant,
+                name,
+                label,
+            }) => {
                 json!({ "change": "change", "tenant": tenant, "domain": name, "tracking_label": label })
             }
         }

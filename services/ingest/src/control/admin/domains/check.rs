@@ -118,7 +118,9 @@ pub(crate) async fn check(dns: &impl Dns, domain: &str, record: DnsRecord) -> Dn
         RecordPurpose::ReturnPathSpf => spf::check(dns, domain, name, value).await,
         RecordPurpose::ReturnPathMx => return_path::check(dns, domain, name, value).await,
         RecordPurpose::Dmarc => dmarc::check(dns, domain, name, value).await,
-        RecordPurpose::Spf | RecordPurpose::Tracking | RecordPurpose::Unspecified => Finding::unknown(),
+        RecordPurpose::Spf | RecordPurpose::Tracking | RecordPurpose::Unspecified => {
+            Finding::unknown()
+        }
     };
     finding.about(record)
 }

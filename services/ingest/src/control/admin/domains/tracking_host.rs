@@ -19,7 +19,11 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Domains {
     /// Changes or removes the tracking host, and returns the domain with the findings about it.
-    pub(crate) async fn set_tracking_host(&self, found: &Found, label: Option<ReturnPathLabel>) -> Result<v1::SendingDomain, Status> {
+    pub(crate) async fn set_tracking_host(
+        &self,
+        found: &Found,
+        label: Option<ReturnPathLabel>,
+    ) -> Result<v1::SendingDomain, Status> {
         let mut domain = found.domain.clone();
         if domain.tracking_label != label {
             (domain.tracking_label, domain.tracking_host_works) = (label, false);
@@ -43,11 +47,20 @@ impl Domains {
     }
 
     /// Checks the tracking host, notes in `domain` whether it works, and returns its record with the findings.
-    pub(super) async fn check_tracking_host(&self, domain: &mut SendingDomain) -> Option<DnsRecord> {
+    pub(super) async fn check_tracking_host(
+        &self,
+        domain: &mut SendingDomain,
+    ) -> Option<DnsRecord> {
         let (mut record, base) = (self.tracking_record(domain)?, self.tracking_url.as_ref()?);
         let (status, advice) = match self.dns.cname(&record.name).await {
-            Answer::Silence => (RecordStatus::Unknown, "DNS did not answer; try again later".to_owned()),
-            Answer::Missing => (RecordStatus::Missing, "publish it exactly as shown, and not through a CDN's proxy".to_owned()),
+            Answer::Silence => (
+                RecordStatus::Unknown,
+                "DNS did not answer; try again later".to_owned(),
+            ),
+            Answer::Missing => (
+                RecordStatus::Missing,
+                "publish it exactly as shown, and not through a CDN's proxy".to_owned(),
+            ),
             Answer::Found(found) => {
                 record.found = found;
                 judge(&record, base).await
@@ -69,7 +82,8 @@ impl Domains {
 async fn judge(record: &DnsRecord, base: &BaseUrl) -> (RecordStatus, String) {
     let (host, own) = (&record.name, base.host());
     if !record.found.contains(&record.value) {
-        let advice = format!("point it to {own}, with a dot at the end; until then, links use that host");
+        let advice =
+            format!("point it to {own}, with a dot at the end; until then, links use that host");
         return (RecordStatus::Wrong, advice);
     }
     match ask(host, base).await {
@@ -97,6 +111,9 @@ async fn ask(host: &str, base: &BaseUrl) -> anyhow::Result<()> {
         .build()?;
     let url = format!("{}{CHECK_PATH}", base.with_host(host.to_owned()));
     let answer = client.get(url).send().await?.error_for_status()?;
-    ensure!(answer.bytes().await? == CHECK_ANSWER, "another site answers");
+    ensure!(
+        answer.bytes().await? == CHECK_ANSWER,
+        "another site answers"
+    );
     Ok(())
 }
