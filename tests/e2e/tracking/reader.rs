@@ -83,10 +83,10 @@ impl Reader {
             async || {
                 for file in std::fs::read_dir(self.inbox.path())? {
                     let file = file?.path();
-                if file.extension().is_none_or(|extension| extension != "eml") {
-                    continue;
-                }
-                let bytes = std::fs::read(file)?;
+                    if file.extension().is_none_or(|extension| extension != "eml") {
+                        continue;
+                    }
+                    let bytes = std::fs::read(file)?;
                     let mail = MessageParser::default().parse(&bytes).unwrap_or_default();
                     let to = mail.to().and_then(|to| to.first()?.address());
                     let html = mail.body_html(0).filter(|html| html.contains("</body>"));

@@ -50,7 +50,7 @@ impl Acceptor {
         };
         let (mut rewriter, content) =
             (self.rewriter(links, draft, settings), draft.content.clone());
-        let rewrite = move || {
+        let mut rewrite = move || {
             let word = PLACEHOLDER.as_bytes();
             rewrite_html(&content, word, |html, charset| {
                 rewriter.rewrite(html, charset)
