@@ -18,6 +18,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "webhooks",
         "limits",
         "log",
+        "tracking",
     ]
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [

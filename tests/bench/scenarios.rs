@@ -14,6 +14,7 @@ mod sources;
 mod submission;
 mod telemetry;
 mod throughput;
+mod tracking;
 mod webhooks;
 
 use std::fs::File;
@@ -60,6 +61,8 @@ pub(crate) enum Scenario {
     Telemetry,
     /// The same mail with the message log and without, and how far the log falls behind.
     Log,
+    /// A signed newsletter of 50 KB with 20 links, with open and click tracking and without.
+    Tracking,
     /// The same mail with batched webhooks and without, and the time from an event to its webhook.
     Webhooks,
 }
@@ -90,6 +93,7 @@ impl Scenario {
             Self::Sources => sources::run(bench, table).await,
             Self::Telemetry => telemetry::run(bench, table).await,
             Self::Log => log::run(bench, table).await,
+            Self::Tracking => tracking::run(bench, table).await,
             Self::Webhooks => webhooks::run(bench, table).await,
         }
     }

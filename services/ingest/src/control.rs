@@ -9,5 +9,6 @@ pub(crate) mod operations;
 pub(crate) mod privacy;
 pub(crate) mod sources;
 pub(crate) mod suppressions;
+pub(crate) mod tracking;
 pub(crate) mod warm_up;
 pub(crate) mod webhooks;

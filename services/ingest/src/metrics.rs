@@ -24,6 +24,7 @@ pub const METRICS: &[&Metric] = &[
     &TENANT_RECIPIENTS,
     &ACCEPT_DURATION,
     &KEPT_CONTENT,
+    &TRACKED_MESSAGES,
     &WARM_UP_CAP,
     &WARM_UP_DELIVERED,
     &WAITING,
@@ -42,6 +43,15 @@ pub const METRICS: &[&Metric] = &[
     &DEGRADED_DOMAINS,
 ];
 
+/// Messages for which tracking was on.
+pub const TRACKED_MESSAGES: Metric = Metric {
+    name: "postrider.tracking.messages",
+    kind: Kind::Counter,
+    unit: Unit::Things("message"),
+    labels: &["outcome"],
+    about: "Messages for which open or click tracking was on: rewritten, or unchanged (no HTML, no link, signed, or not safe to rewrite).",
+    question: "How much mail is tracked?",
+};
 /// The daily caps of warm-ups.
 pub const WARM_UP_CAP: Metric = Metric {
     name: "postrider.warm_up.cap",

@@ -18,7 +18,7 @@ use crate::client::privacy::{audit, erase, whoami};
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, content, domain, events, key, limit, send, status, suppression, suspend,
-    tenant, top, webhook, why,
+    tenant, top, tracking, webhook, why,
 };
 use crate::config::{Config, keys, reference};
 use crate::local::Playground;
@@ -157,6 +157,8 @@ enum Client {
     Erase(erase::EraseArgs),
     /// Manage the URLs that events are posted to.
     Webhook(Box<webhook::WebhookArgs>),
+    /// Track opens and clicks.
+    Tracking(Box<tracking::TrackingArgs>),
     /// Apply tenants, domains, API keys, webhooks, limits and pools from a file. Print the differences first.
     Apply(apply::ApplyArgs),
     /// Send mail through another mail server (a smart host).
@@ -317,6 +319,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Audit(args) => audit::run(args).await,
         Client::Erase(args) => erase::run(args).await,
         Client::Webhook(args) => webhook::run(args).await,
+        Client::Tracking(args) => tracking::run(args).await,
         Client::Apply(args) => apply::run(args).await,
         Client::Relay(args) => relay::run(args).await,
         Client::Source(args) => source::run(args).await,

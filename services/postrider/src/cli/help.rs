@@ -17,7 +17,9 @@ const COMMAND_INDENT: usize = 20;
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Send messages",
-        &["send", "status", "content", "events", "webhook", "cancel"],
+        &[
+            "send", "status", "content", "events", "webhook", "tracking", "cancel",
+        ],
     ),
     ("Look at past mail", &["log", "stats", "usage"]),
     (

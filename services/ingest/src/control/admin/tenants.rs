@@ -53,7 +53,7 @@ impl Tenants {
         check_revision(name, read, revision.unwrap_or_default())?;
         let set = self.store(name, change, revision).await?;
         let (quotas, without_bounce_mail) = (set.quotas, set.without_bounce_mail);
-        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, set.keep_content, "settings of a tenant changed");
+        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, set.keep_content, ?set.tracking, set.links_are_blocked, "settings of a tenant changed");
         self.show(name)
     }
 
@@ -162,6 +162,8 @@ impl Tenants {
                 without_bounce_mail: false,
                 without_subjects: false,
                 counted_tags: Vec::new(),
+                tracking: model::TrackingSettings::default(),
+                links_are_blocked: false,
             },
         };
         change(&mut record);
@@ -236,6 +238,8 @@ fn describe(tenant: &mut v1::Tenant, record: &Record<DirectoryRecord>) {
         tenant.without_bounce_mail = known.without_bounce_mail;
         tenant.without_subjects = known.without_subjects;
         tenant.counted_tags.clone_from(&known.counted_tags);
+        tenant.tracking = Some(api::tracking_to_wire(&known.tracking));
+        tenant.links_are_blocked = known.links_are_blocked;
     }
 }
 

@@ -5,11 +5,12 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
 use api::v1::{CreateKeyRequest, Quotas};
-use model::{ByteSize, Domain, KeyName, Scope, Tenant, parse_network};
+use model::{ByteSize, Domain, KeyName, Scope, Tenant, TrackingSettings, parse_network};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::domain::WantedDomain;
+use super::tracking::RawTracking;
 use super::webhook::{self, WantedWebhooks};
 use crate::client::args::time::parse_time;
 
@@ -53,6 +54,8 @@ struct RawTenant {
     subjects: Option<bool>,
     /// The tags that statistics are counted by. If missing, the setting stays unchanged.
     counted_tags: Option<BTreeSet<String>>,
+    /// What is tracked. If missing, the settings stay unchanged.
+    tracking: Option<RawTracking>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -98,6 +101,7 @@ pub(super) struct Wanted {
     pub(super) webhooks: WantedWebhooks,
     pub(super) subjects: Option<bool>,
     pub(super) counted_tags: Option<BTreeSet<String>>,
+    pub(super) tracking: Option<TrackingSettings>,
 }
 
 pub(super) fn read(file: &Path) -> anyhow::Result<Installation> {
@@ -122,6 +126,7 @@ pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<Installation
             webhooks: webhook::read(tenant.webhooks, directory, &at)?,
             subjects: tenant.subjects,
             counted_tags: tenant.counted_tags,
+            tracking: tenant.tracking.map(|raw| raw.read(&at)).transpose()?,
         };
         let is_new = installation.insert(name, wanted).is_none();
         ensure!(

@@ -14,6 +14,7 @@ use super::Secret;
 use super::file::Installation;
 use super::limits::LimitStep;
 use super::sources::SourceStep;
+use super::tracking::{self, TrackingStep};
 use super::webhook::{self, WebhookStep};
 use crate::client::api_client::ApiClient;
 
@@ -43,6 +44,7 @@ pub(super) enum Step {
     RemoveTenant(RemoveTenantRequest),
     Limits(LimitStep),
     Sources(SourceStep),
+    Tracking(TrackingStep),
     Webhook(WebhookStep),
 }
 
@@ -87,6 +89,11 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
         webhook::difference(wanted, known)
             .into_iter()
             .map(Step::Webhook),
+    );
+    changes.extend(
+        tracking::difference(wanted, known)
+            .into_iter()
+            .map(Step::Tracking),
     );
     changes.extend(surplus(wanted, known));
     changes
@@ -201,6 +208,7 @@ impl Step {
             | Self::AddDomain(_)
             | Self::SetReturnPath(_)
             | Self::RotateDkim(_)
+            | Self::Tracking(_)
             | Self::CreateKey(_)
             | Self::ChangeKey(_) => false,
         }
@@ -249,6 +257,7 @@ impl Step {
                 let state = if set.keep_content { "on" } else { "off" };
                 format!("~ kept content of tenant {}: {state}", set.tenant)
             }
+            Self::Tracking(step) => step.text(),
             Self::Webhook(step) => step.text(),
             Self::AddDomain(domain) => {
                 format!("+ domain {} of tenant {}", domain.name, domain.tenant)
@@ -285,6 +294,7 @@ impl Step {
         match self {
             Self::Limits(step) => step.json(),
             Self::Sources(step) => step.json(),
+            Self::Tracking(step) => step.json(),
             Self::Webhook(step) => step.json(),
             Self::SetKeepContent(set) => {
                 json!({ "change": "change", "tenant": set.tenant, "keep_content": set.keep_content })
@@ -346,6 +356,7 @@ impl Step {
                     secret,
                 }));
             }
+            Self::Tracking(step) => step.make(client).await?,
             Self::Webhook(step) => return step.make(client).await,
             Self::SetKeepContent(request) => {
                 client.contents().set_keep_content(request).await?;
