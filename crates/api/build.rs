@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
     let public = [
         "submission",
+        "tls",
         "messages",
         "admin",
         "suppressions",
@@ -18,6 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     .map(|name| format!("postrider/v1/{name}.proto"));
     let internal = [
         "job",
+        "tls",
         "directory",
         "order",
         "worker",

@@ -36,16 +36,17 @@ const DELIVERY: Arrows = &[
     ("message",    "judge"),
     ("limiter",    "config"),
     ("connect",    "judge config"),
-    ("sources",    "connect"),
+    ("sources",    "config connect"),
     ("metrics",    "job sources"),
+    ("policy",     "config connect sources metrics"),
     ("site",       "config job sources"),
     ("settle",     "judge job metrics site"),
     ("session",    "judge job message connect site settle limiter"),
     ("sites",      "judge config job sources metrics connect site session limiter"),
-    ("pull",       "judge config job sources settle sites"),
+    ("pull",       "judge config job sources policy settle sites"),
     ("inspect",    "job sources metrics connect site settle sites pull limiter"),
-    ("background", "settle"),
-    ("service",    "judge config job message connect sources metrics site settle session sites pull inspect background limiter"),
+    ("background", "policy settle"),
+    ("service",    "judge config job message connect sources metrics policy site settle session sites pull inspect background limiter"),
 ];
 
 /// Two arrows point to a later row: `checks` and `cluster` add methods to `Queue`.

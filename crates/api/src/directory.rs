@@ -12,6 +12,7 @@ use crate::limits::decode_limits;
 use crate::sending_domain::decode_domain;
 use crate::sources::{decode_outage, decode_source_plan};
 use crate::tenant::{decode_api_key, decode_removal, decode_tenant};
+use crate::tls::decode_tls_exemption;
 
 /// Decodes the directory's record for `key`, or says why this build cannot read it.
 pub fn read_record(key: &str, bytes: &Bytes) -> Result<DirectoryRecord, String> {
@@ -19,6 +20,8 @@ pub fn read_record(key: &str, bytes: &Bytes) -> Result<DirectoryRecord, String> 
         decode_domain(bytes).map(DirectoryRecord::Domain)
     } else if key.starts_with(model::LIMITS_PREFIX) {
         decode_limits(bytes).map(|(provider, limits)| DirectoryRecord::Limits(provider, limits))
+    } else if key.starts_with(model::TLS_EXEMPTION_PREFIX) {
+        decode_tls_exemption(bytes).map(DirectoryRecord::TlsExemption)
     } else if key.starts_with(&tenant_prefix()) {
         decode_tenant(bytes).map(DirectoryRecord::Tenant)
     } else if key.starts_with(&api_key_prefix(None)) {

@@ -206,6 +206,8 @@ fn hop_to_wire(hop: &Hop) -> v1::Hop {
         source: hop.source.to_string(),
         tls: hop.tls.clone(),
         tls_verification: hop.tls_verification.clone(),
+        tls_policy: hop.tls_policy.clone(),
+        tls_policy_failure: hop.tls_policy_failure.clone(),
     }
 }
 
@@ -220,6 +222,8 @@ fn hop_from_wire(hop: v1::Hop) -> Result<Hop, DecodeError> {
             .map_err(|_| DecodeError::Field("hop.source"))?,
         tls: hop.tls,
         tls_verification: hop.tls_verification,
+        tls_policy: hop.tls_policy,
+        tls_policy_failure: hop.tls_policy_failure,
     })
 }
 
@@ -255,6 +259,8 @@ mod tests {
                 source: "default".parse().unwrap(),
                 tls: "TLSv1.3".into(),
                 tls_verification: String::new(),
+                tls_policy: "mta-sts-testing".into(),
+                tls_policy_failure: "no TLS".into(),
             }),
             sender: Some("orders@shop.example".parse().unwrap()),
             traceparent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into(),

@@ -94,6 +94,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         route: None,
         dsn: dsn_to_wire(&job.dsn),
         require_tls: job.require_tls,
+        tls_optional: job.tls_optional,
         traceparent: job.traceparent.clone(),
         checksum: Bytes::copy_from_slice(&job.checksum),
         recipient_header: job.recipient_header.clone(),
@@ -160,6 +161,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         engagement: wire.engagement,
         dsn: wire.dsn.map(dsn_from_wire).unwrap_or_default(),
         require_tls: wire.require_tls,
+        tls_optional: wire.tls_optional,
         wants_bounce_mail: wire.wants_bounce_mail,
         traceparent: wire.traceparent,
         checksum: exactly(&wire.checksum, "checksum")?,
@@ -266,6 +268,7 @@ mod tests {
                 ..Dsn::default()
             },
             require_tls: true,
+            tls_optional: true,
             wants_bounce_mail: true,
             traceparent: String::new(),
             checksum: Job::checksum_of(b"", &body),

@@ -21,6 +21,7 @@ mod sending_domain;
 mod sources;
 mod suppression;
 mod tenant;
+mod tls;
 mod webhook;
 
 pub use convert::{
@@ -50,6 +51,7 @@ pub use tenant::{
     encode_api_key, encode_removal, encode_tenant, key_scope_from_wire, key_scope_to_wire,
     quotas_from_wire, quotas_to_wire,
 };
+pub use tls::{check_tls_exemption, encode_tls_exemption, tls_exemption_to_wire};
 pub use webhook::{StoredWebhook, read_webhook, webhook_digest, webhook_key, webhook_prefix};
 
 /// The generated bindings of package `postrider.v1`.

@@ -8,12 +8,13 @@ pub(crate) mod removal;
 pub(crate) mod sending_domain;
 pub(crate) mod source;
 pub(crate) mod tenant_record;
+pub(crate) mod tls_exemption;
 
 use std::sync::Arc;
 
 use crate::{
     ApiKey, Domain, KeyName, LimitSettings, Provider, Removal, SendingDomain, SourceOutage,
-    SourcePlan, Tenant, TenantRecord,
+    SourcePlan, Tenant, TenantRecord, TlsExemption,
 };
 
 /// A record of the directory.
@@ -23,6 +24,8 @@ pub enum DirectoryRecord {
     Domain(SendingDomain),
     /// The limits that an operator has set for a provider.
     Limits(Provider, LimitSettings),
+    /// A recipients' domain whose TLS policies are ignored.
+    TlsExemption(TlsExemption),
     /// A tenant.
     Tenant(TenantRecord),
     /// An API key of a tenant.

@@ -97,6 +97,10 @@ pub struct Hop {
     pub tls: String,
     /// Why the certificate is not valid. Empty if it is valid.
     pub tls_verification: String,
+    /// The name of the TLS policy that applied, such as "dane" or "mta-sts". Empty if none did.
+    pub tls_policy: String,
+    /// What did not satisfy that policy. Empty if everything did.
+    pub tls_policy_failure: String,
 }
 
 /// What was submitted, and by whom.

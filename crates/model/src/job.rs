@@ -149,6 +149,8 @@ pub struct Job {
     pub dsn: Dsn,
     /// RFC 8689: verified TLS all the way, or not at all.
     pub require_tls: bool,
+    /// Whether the header has "TLS-Required: No" (RFC 8689 section 5): the recipient's TLS policies do not apply.
+    pub tls_optional: bool,
     /// Whether the envelope sender gets a bounce mail if the job fails.
     pub wants_bounce_mail: bool,
     /// W3C trace context of the submission; may be empty.

@@ -16,6 +16,7 @@ mod sabotage;
 mod suppression;
 mod tenant;
 mod terminal;
+mod tlsa;
 mod units;
 
 pub use address::mailbox::{AuthorError, Mailbox, author, mailboxes};
@@ -40,6 +41,7 @@ pub use directory::source::{
     outage_key,
 };
 pub use directory::tenant_record::{Quotas, TenantRecord};
+pub use directory::tls_exemption::{TLS_EXEMPTION_PREFIX, TlsExemption, tls_exemption_key};
 pub use directory::{
     DirectoryRecord, api_key_key, api_key_prefix, covering_domain, domain_key, domain_prefix,
     removal_key, removal_prefix, tenant_key, tenant_prefix,
@@ -60,6 +62,7 @@ pub use suppression::{
 };
 pub use tenant::{NameError, Tenant};
 pub use terminal::{escape_line, escape_lines, shell_flag, shell_operand};
+pub use tlsa::Tlsa;
 pub use units::{ByteSize, Rate, UnitError, describe_rate, parse_duration, parse_nonzero_duration};
 
 /// Wall time in UTC, to the nanosecond.

@@ -64,6 +64,7 @@ pub use stores::events::{Encode, EventReader, EventRecorder, RecordedBatch, Sinc
 pub use stores::failures::{Failures, PulledFailure, StoredFailure};
 pub use stores::large_bodies::{LargeBodies, LargeBody, PutError};
 pub use stores::reports::{PulledReport, Reports};
+pub use stores::streams::TLS_POLICIES_AGE;
 pub use stores::suppressions::{StoredShard, SuppressionStore, SuppressionUpdate};
 pub use stores::usage::{ReaderLag, StreamUsage, Usage};
 pub use stores::webhooks::{Outbox, OutboxSize, OutboxSizes, Outboxes, WaitingRequest};

@@ -15,7 +15,7 @@ use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
+use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, TLS_POLICIES, WARM_UPS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Outboxes, Peers,
@@ -292,6 +292,14 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), PATHS, decode)
+    }
+
+    /// What workers have learned about recipients' TLS policies, and the task that keeps it up to date.
+    pub fn tls_policies<T: Send + Sync + 'static>(
+        &self,
+        decode: Decode<T>,
+    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
+        Directory::follow(self.jetstream.clone(), TLS_POLICIES, decode)
     }
 
     /// The webhooks of all tenants, and the task that keeps them up to date.

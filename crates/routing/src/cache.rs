@@ -31,6 +31,19 @@ impl<V> Resolved<V> {
         Self { value, ttl }
     }
 
+    /// The result of `asking`, which is a value with its TTL. It is boxed, so that a hit in the cache does not pay for
+    /// its size.
+    pub(crate) fn of(
+        asking: impl Future<Output = Result<(V, Duration), RouteError>>,
+    ) -> impl Future<Output = Self> {
+        Box::pin(async {
+            match asking.await {
+                Ok((value, ttl)) => Self::new(Ok(value), ttl),
+                Err(error) => Self::new(Err(error), Duration::ZERO),
+            }
+        })
+    }
+
     fn lifetime(&self) -> Duration {
         match &self.value {
             Ok(_) => self.ttl.clamp(MIN_TTL, MAX_TTL),
@@ -100,6 +113,15 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         let slot = self.slots.get(key).await?;
         let entry = slot.try_lock().ok()?;
         entry.as_ref()?.value.clone().ok()
+    }
+
+    /// Lets the value for `key` expire when it is `age` old, at the latest.
+    pub(crate) async fn limit_age(&self, key: &str, age: Duration) {
+        if let Some(slot) = self.slots.get(key).await
+            && let Some(entry) = slot.lock().await.as_mut()
+        {
+            entry.lifetime = entry.lifetime.min(age);
+        }
     }
 
     /// The entry that replaces `known`, given a new `answer`.

@@ -38,6 +38,19 @@ pub(crate) struct Mx {
     pub(crate) exchange: String,
 }
 
+impl Mx {
+    /// `None` if the record has another type.
+    pub(crate) fn of(data: &RData) -> Option<Self> {
+        match data {
+            RData::MX(mx) => Some(Self {
+                preference: mx.preference,
+                exchange: host_name(&mx.exchange),
+            }),
+            _ => None,
+        }
+    }
+}
+
 /// The result of one query.
 #[derive(Debug, Clone)]
 pub(crate) enum Lookup<T> {
@@ -138,14 +151,7 @@ impl Dns {
 
     /// The mail exchangers of `name`.
     pub(crate) async fn mx(&self, name: &str) -> Lookup<Mx> {
-        self.lookup(name, RecordType::MX, |data| match data {
-            RData::MX(mx) => Some(Mx {
-                preference: mx.preference,
-                exchange: host_name(&mx.exchange),
-            }),
-            _ => None,
-        })
-        .await
+        self.lookup(name, RecordType::MX, Mx::of).await
     }
 
     /// The TXT records of `name`, each with its strings joined (RFC 7208 section 3.3).
@@ -188,8 +194,13 @@ impl Dns {
             Err(error) => return Lookup::Failed(error.into()),
         };
         absolute.set_fqdn(true);
+        self.in_turn(self.ask_all(&absolute, kind, &read)).await
+    }
+
+    /// Runs a query to all servers, within the limits on sockets and on unanswered queries.
+    pub(crate) async fn in_turn<T>(&self, query: impl Future<Output = T>) -> T {
         let _permit = self.permits.acquire().await;
-        self.pace.run(self.ask_all(&absolute, kind, &read)).await
+        self.pace.run(query).await
     }
 
     /// Queries every server, and returns the answer with the highest weight.
@@ -270,7 +281,7 @@ impl Server {
 }
 
 /// The servers to ask: at least one.
-fn servers(settings: &Settings) -> Vec<NameServerConfig> {
+pub(crate) fn servers(settings: &Settings) -> Vec<NameServerConfig> {
     if settings.dns_servers.is_empty() {
         let servers = system::name_servers().into_iter();
         return servers
@@ -308,8 +319,16 @@ fn seconds(ttl: Option<u32>) -> Duration {
     Duration::from_secs(ttl.unwrap_or_default().into())
 }
 
-fn host_name(name: &Name) -> String {
+pub(crate) fn host_name(name: &Name) -> String {
     normalise(&name.to_ascii())
+}
+
+/// `name` for a message.
+pub(crate) fn shown(name: &Name) -> String {
+    match name.is_root() {
+        true => "the root zone".to_owned(),
+        false => host_name(name),
+    }
 }
 
 fn name_server(address: &SocketAddr) -> NameServerConfig {
@@ -321,7 +340,7 @@ fn name_server(address: &SocketAddr) -> NameServerConfig {
 }
 
 /// Spoofed answers must guess the case of the name (0x20) as well as port and id; big answers move to TCP.
-fn resolver_options(timeout: Duration) -> ResolverOpts {
+pub(crate) fn resolver_options(timeout: Duration) -> ResolverOpts {
     let mut options = ResolverOpts::default();
     options.timeout = timeout / (RETRIES as u32 + 1);
     options.attempts = RETRIES;

@@ -1,7 +1,10 @@
 //! The reasons for a missing route.
 
 use hickory_resolver::net::NetError;
+use hickory_resolver::proto::rr::Name;
 use model::{BounceClass, EnhancedCode, Permanence};
+
+use crate::dns::shown;
 
 /// Why a domain has no route, or a host has no address.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -56,6 +59,14 @@ pub enum RouteError {
         /// The underlying error.
         source: NetError,
     },
+    /// DNS has answered, but without the signatures that DNSSEC demands.
+    #[error("DNSSEC validation failed for {name} ({problem})")]
+    NotValidated {
+        /// The name asked for.
+        name: String,
+        /// What is wrong with the answer.
+        problem: String,
+    },
     /// DNS did not answer in time.
     #[error("DNS did not answer for {name} in time")]
     TimedOut {
@@ -65,6 +76,13 @@ pub enum RouteError {
 }
 
 impl RouteError {
+    pub(crate) fn not_validated(name: &Name, problem: impl ToString) -> Self {
+        Self::NotValidated {
+            name: shown(name),
+            problem: problem.to_string(),
+        }
+    }
+
     /// Whether trying again can help.
     pub fn permanence(&self) -> Permanence {
         match self {
@@ -75,6 +93,7 @@ impl RouteError {
             | Self::LoopsBack { .. } => Permanence::Hard,
             Self::NoAddress { .. }
             | Self::Unconfirmed { .. }
+            | Self::NotValidated { .. }
             | Self::Unanswered { .. }
             | Self::TimedOut { .. } => Permanence::Soft,
         }
@@ -90,6 +109,7 @@ impl RouteError {
             | Self::LoopsBack { .. }
             | Self::NoAddress { .. }
             | Self::Unconfirmed { .. }
+            | Self::NotValidated { .. }
             | Self::Unanswered { .. }
             | Self::TimedOut { .. } => BounceClass::Dns,
         }
@@ -103,9 +123,10 @@ impl RouteError {
             Self::NoUsableExchanger { .. } => (550, EnhancedCode(5, 4, 4)),
             Self::LoopsBack { .. } => (550, EnhancedCode(5, 4, 6)),
             Self::NoAddress { .. } => (450, EnhancedCode(4, 4, 4)),
-            Self::Unconfirmed { .. } | Self::Unanswered { .. } | Self::TimedOut { .. } => {
-                (450, EnhancedCode(4, 4, 3))
-            }
+            Self::Unconfirmed { .. }
+            | Self::NotValidated { .. }
+            | Self::Unanswered { .. }
+            | Self::TimedOut { .. } => (450, EnhancedCode(4, 4, 3)),
         }
     }
 
@@ -118,7 +139,10 @@ impl RouteError {
             | Self::NoUsableExchanger { .. }
             | Self::LoopsBack { .. }
             | Self::NoAddress { .. } => true,
-            Self::Unconfirmed { .. } | Self::Unanswered { .. } | Self::TimedOut { .. } => false,
+            Self::Unconfirmed { .. }
+            | Self::NotValidated { .. }
+            | Self::Unanswered { .. }
+            | Self::TimedOut { .. } => false,
         }
     }
 }

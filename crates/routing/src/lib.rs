@@ -1,5 +1,5 @@
-//! Finds the mail exchangers of a domain and their order, the provider that runs them, and the addresses that
-//! Postrider must not connect to.
+//! Finds the mail exchangers of a domain and their order, the provider that runs them, the addresses that
+//! Postrider must not connect to, and what DNS says about the TLS that they need (DANE, MTA-STS).
 //!
 //! Owns the DNS client and its caches. Never connects to a mail server, and does not know the queue. A missing DNS
 //! answer is an error that [`RouteError::permanence`] calls soft.
@@ -18,6 +18,10 @@ mod routing;
 
 mod route;
 
+mod dane;
+mod dnssec;
+mod mta_sts;
+
 mod error;
 
 mod provider;
@@ -33,8 +37,12 @@ mod system;
 
 mod records;
 
+pub use dane::TlsaRecords;
 pub use dialable::{Dialable, NotDialable};
 pub use error::RouteError;
+#[cfg(any(test, fuzzing))]
+pub use mta_sts::fuzz_sts_policy;
+pub use mta_sts::{InvalidStsPolicy, StsMode, StsPolicy, StsRecord, registered_domain};
 pub use provider::{ProviderError, ProviderRule, Providers};
 pub use records::{Answer, Records};
 pub use route::{Exchanger, Route, Site};

@@ -20,9 +20,13 @@ pub struct Exchanger {
     pub host: String,
 }
 
-/// The hosts of a route and their order. Jobs with the same site can share connections.
+/// The hosts of a route, their order, and how DANE applies to them. Jobs with the same site can share connections.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Site(Arc<str>);
+pub struct Site {
+    hosts: Arc<str>,
+    /// `None` if the route is not signed. Otherwise the names besides its own that an exchanger's certificate may have.
+    other_names: Option<Arc<[String]>>,
+}
 
 impl Site {
     /// `exchangers` are sorted. Only the order of their preferences counts, not the numbers.
@@ -32,19 +36,22 @@ impl Site {
             let hosts: Vec<&str> = equals.iter().map(|e| e.host.as_str()).collect();
             hosts.join(",")
         });
-        Self(ranks.collect::<Vec<_>>().join(" ").into())
+        Self {
+            hosts: ranks.collect::<Vec<_>>().join(" ").into(),
+            other_names: None,
+        }
     }
 
     /// The host names, the most preferred first: `mx1.test,mx2.test backup.test`. Commas join hosts
     /// of equal preference.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.hosts
     }
 }
 
 impl fmt::Display for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.hosts)
     }
 }
 
@@ -54,6 +61,8 @@ pub struct Route {
     provider: Provider,
     exchangers: Vec<Exchanger>,
     site: Site,
+    /// If the route is signed: the recipients' domain, and the name that it is an alias of.
+    next_hop: Option<Arc<[String]>>,
 }
 
 impl Route {
@@ -73,6 +82,7 @@ impl Route {
         Some(Self {
             provider: name(&exchangers),
             site: Site::of(&exchangers),
+            next_hop: None,
             exchangers,
         })
     }
@@ -86,8 +96,45 @@ impl Route {
         Self {
             provider: Provider::new(host),
             site: Site::of(&exchangers),
+            next_hop: None,
             exchangers,
         }
+    }
+
+    /// Marks the route as validated by DNSSEC.
+    pub(crate) fn signed(mut self, next_hop: Vec<String>) -> Self {
+        self.site.other_names = Some(Arc::default());
+        self.next_hop = Some(next_hop.into());
+        self
+    }
+
+    /// Whether DNSSEC has validated the names of the hosts. Only then does DANE apply.
+    pub fn is_signed(&self) -> bool {
+        self.next_hop.is_some()
+    }
+
+    /// The same route, on which DANE also accepts a certificate for the recipients' domain (RFC 7672 section 3.2.2). Such
+    /// a certificate says nothing about other domains, so the route has a site of its own.
+    pub fn accepting_domain(&self) -> Self {
+        let mut route = self.clone();
+        route.site.other_names.clone_from(&self.next_hop);
+        route
+    }
+
+    /// The names that DANE accepts in a certificate, besides that of the exchanger.
+    pub fn other_names(&self) -> &[String] {
+        self.site.other_names.as_deref().unwrap_or_default()
+    }
+
+    /// The route over the hosts that `is_allowed`. `None` if there are none.
+    pub fn only(self: &Arc<Self>, is_allowed: impl Fn(&str) -> bool) -> Option<Arc<Self>> {
+        if self.exchangers.iter().all(|one| is_allowed(&one.host)) {
+            return Some(Arc::clone(self));
+        }
+        let mut route = Self::clone(self);
+        route.exchangers.retain(|one| is_allowed(&one.host));
+        route.site.hosts = Site::of(&route.exchangers).hosts;
+        (!route.exchangers.is_empty()).then(|| Arc::new(route))
     }
 
     /// The provider that runs the mailboxes.

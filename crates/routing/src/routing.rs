@@ -9,11 +9,15 @@ use futures_util::future::{Either, select};
 use hickory_resolver::net::NetError;
 use model::{Clock, Domain};
 use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cache::{Cache, MAX_NEGATIVE_TTL, Resolved};
-use crate::dns::{Dns, Lookup, Mx};
+use crate::dns::{Dns, Lookup, Mx, servers};
+use crate::dnssec::Dnssec;
 use crate::host::{is_host_name, normalise};
-use crate::{Exchanger, ProviderError, Providers, Route, RouteError, Settings};
+use crate::{
+    Exchanger, ProviderError, Providers, Route, RouteError, Settings, StsRecord, TlsaRecords,
+};
 
 /// The maximum number of addresses tried per host.
 const MAX_ADDRESSES: usize = 5;
@@ -31,15 +35,23 @@ pub enum StartError {
     /// A provider rule cannot be used.
     #[error("cannot use the provider rules")]
     Providers(#[from] ProviderError),
+    /// The trust anchors cannot be read.
+    #[error("delivery.tls.trust_anchors must have DNSKEY records, one on each line: {0}")]
+    TrustAnchors(String),
 }
 
 /// Decides which hosts may receive mail for a domain, and in what order (RFC 5321 section 5.1).
 pub struct Routing {
-    dns: Dns,
+    pub(crate) dns: Arc<Dns>,
+    pub(crate) dnssec: Dnssec,
+    dnssec_setup: u64,
     providers: Providers,
     own_hosts: Vec<String>,
     routes: Cache<Arc<Route>>,
     addresses: Cache<Arc<[IpAddr]>>,
+    pub(crate) signed_routes: Cache<Option<Arc<Route>>>,
+    pub(crate) tlsa: Cache<Option<Arc<TlsaRecords>>>,
+    pub(crate) sts_records: Cache<StsRecord>,
 }
 
 impl Routing {
@@ -47,8 +59,11 @@ impl Routing {
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Result<Self, StartError> {
         let capacity = settings.cache_capacity;
         let stale = settings.serve_stale;
+        let dns = Arc::new(Dns::new(&settings)?);
         Ok(Self {
-            dns: Dns::new(&settings)?,
+            dnssec: Dnssec::new(&settings, Arc::clone(&dns), Arc::clone(&clock))?,
+            dnssec_setup: dnssec_setup(&settings),
+            dns,
             providers: Providers::with(settings.providers)?,
             own_hosts: settings
                 .own_hosts
@@ -56,8 +71,17 @@ impl Routing {
                 .map(|host| normalise(host))
                 .collect(),
             routes: Cache::new(capacity, stale, Arc::clone(&clock)),
+            signed_routes: Cache::new(capacity, stale, Arc::clone(&clock)),
+            // An old answer would let an attacker who blocks DNS hide new records.
+            tlsa: Cache::new(capacity, Duration::ZERO, Arc::clone(&clock)),
+            sts_records: Cache::new(capacity, Duration::ZERO, Arc::clone(&clock)),
             addresses: Cache::new(capacity, stale, clock),
         })
+    }
+
+    /// A number that is the same in all processes with the same resolvers and trust anchors.
+    pub fn dnssec_setup(&self) -> u64 {
+        self.dnssec_setup
     }
 
     /// The hosts that may receive mail for `domain`.
@@ -105,7 +129,11 @@ impl Routing {
 
     /// The route from MX records. If none is usable, there is no fallback to the domain's own
     /// address.
-    fn explicit(&self, domain: String, records: Vec<Mx>) -> Result<Arc<Route>, RouteError> {
+    pub(crate) fn explicit(
+        &self,
+        domain: String,
+        records: Vec<Mx>,
+    ) -> Result<Arc<Route>, RouteError> {
         if records.iter().all(|mx| mx.exchange.is_empty()) {
             return Err(RouteError::NullMx { domain });
         }
@@ -133,7 +161,7 @@ impl Routing {
     }
 
     /// The domain as its own mail exchanger, if it has an address.
-    async fn implicit(&self, domain: String) -> Result<Arc<Route>, RouteError> {
+    pub(crate) async fn implicit(&self, domain: String) -> Result<Arc<Route>, RouteError> {
         match self.addresses(&domain).await {
             Ok(_) => {}
             Err(RouteError::NoAddress { .. }) => return Err(RouteError::NoMailHost { domain }),
@@ -167,6 +195,15 @@ impl Routing {
         };
         both_families(host, ipv4, ipv6)
     }
+}
+
+fn dnssec_setup(settings: &Settings) -> u64 {
+    let mut text = settings.trust_anchors.clone().unwrap_or_default();
+    for server in servers(settings) {
+        let port = server.connections.first().map_or(0, |first| first.port);
+        text.push_str(&format!(" {} {port}", server.ip));
+    }
+    xxh3_64(text.as_bytes())
 }
 
 impl From<Mx> for Exchanger {

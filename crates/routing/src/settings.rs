@@ -23,6 +23,8 @@ pub struct Settings {
     pub own_hosts: Vec<String>,
     /// Providers to name in addition to the built-in ones, which they precede.
     pub providers: Vec<ProviderRule>,
+    /// The DNSKEY records that DNSSEC trusts, as in a zone file. `None`: those of the root zone.
+    pub trust_anchors: Option<String>,
 }
 
 impl Default for Settings {
@@ -35,6 +37,7 @@ impl Default for Settings {
             serve_stale: Duration::from_secs(6 * 3600),
             own_hosts: Vec::new(),
             providers: Vec::new(),
+            trust_anchors: None,
         }
     }
 }

@@ -5,12 +5,13 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use model::{DirectoryRecord, Order};
 use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue};
 use reputation::WarmUp;
 use runtime::{Shutdown, Tasks};
 
+use crate::policy::store::Stored;
 use crate::settle::QUEUE_FLUSH_TIMEOUT;
 
 /// The background tasks, with the job leases and the membership that they maintain.
@@ -30,6 +31,7 @@ pub(crate) struct QueueState {
     /// The copies of what all workers have learned and counted.
     pub(crate) paths: Directory<throttle::State>,
     pub(crate) warm_ups: Directory<WarmUp>,
+    pub(crate) tls_policies: Directory<Stored>,
     /// Records the events of jobs. Its task ends when the last clone is dropped.
     pub(crate) events: EventRecorder,
 }
@@ -45,6 +47,7 @@ impl Background {
         let (orders, follow_orders) = queue.orders(api::read_order);
         let (paths, follow_paths) = queue.paths(|_, bytes| throttle::State::read(bytes));
         let (warm_ups, follow_warm_ups) = queue.warm_ups(|_, bytes| WarmUp::decode(bytes));
+        let (tls_policies, follow_tls_policies) = queue.tls_policies(Stored::read);
         let members = Arc::new(queue.members());
         tasks.spawn_vital("record events", until(Shutdown::default(), record_events));
         tasks.spawn_vital("keep time", until(end.clone(), queue.keep_time()));
@@ -57,6 +60,10 @@ impl Background {
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
         tasks.spawn_vital("follow paths", until(end.clone(), follow_paths));
         tasks.spawn_vital("follow warm-ups", until(end.clone(), follow_warm_ups));
+        tasks.spawn_vital(
+            "follow TLS policies",
+            until(end.clone(), follow_tls_policies),
+        );
         let (membership, leave) = (Arc::clone(&members), shutdown.clone());
         tasks.spawn_vital("keep membership", async move {
             until(leave, membership.keep()).await
@@ -67,6 +74,7 @@ impl Background {
             orders,
             paths,
             warm_ups,
+            tls_policies,
             events,
         };
         let this = Self {
@@ -90,7 +98,7 @@ impl Background {
 }
 
 impl QueueState {
-    /// Waits until cancellations, the directory, orders, paths and warm-ups are loaded, or until `shutdown`.
+    /// Waits until cancellations, the directory, orders, paths, warm-ups and TLS policies are loaded, or until `shutdown`.
     pub(crate) async fn loaded(&self, shutdown: &Shutdown) {
         let loading = join5(
             self.cancellations.loaded(),
@@ -100,7 +108,7 @@ impl QueueState {
             self.warm_ups.loaded(),
         );
         tokio::select! {
-            _ = loading => {}
+            _ = join(loading, self.tls_policies.loaded()) => {}
             () = shutdown.requested() => {}
         }
     }

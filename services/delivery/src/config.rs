@@ -3,6 +3,7 @@
 mod limits;
 mod own;
 mod timeouts;
+mod tls;
 mod transport;
 
 use std::collections::HashSet;
@@ -20,7 +21,10 @@ use serde::{Deserialize, Serialize};
 pub use limits::{LimitTable, RawLimits, RawProviderLimits};
 pub(crate) use own::ehlo_name;
 pub use timeouts::Timeouts;
-pub use transport::{RawChunking, RawDomain, RawTls, Security, Transport, TransportTable};
+pub use tls::{DaneMode, TlsConfig};
+pub use transport::{
+    Published, RawChunking, RawDomain, RawTls, Security, Transport, TransportTable,
+};
 
 use crate::judge::backoff::Backoff;
 
@@ -72,6 +76,8 @@ pub struct RawConfig {
     /// "never": send content with DATA. "offered": use BDAT if the server offers CHUNKING (RFC 3030). This saves a
     /// round trip if a connection carries only one message. But the content is also sent if the recipient is refused.
     pub chunking: RawChunking,
+    /// DANE and MTA-STS.
+    pub tls: TlsConfig,
     /// Limits for each provider and source, for all workers together. `delivery.providers` can change them for one
     /// provider.
     pub limits: RawLimits,
@@ -96,7 +102,7 @@ pub struct RawProvider {
     /// Limits for this provider.
     #[serde(default)]
     pub limits: RawProviderLimits,
-    /// "opportunistic": use TLS if the server offers it, with any certificate; otherwise send without encryption.
+    /// "opportunistic": unless DANE or MTA-STS demands more, use TLS if the server offers it, with any certificate.
     /// "required": send only over TLS, and only if the certificate is valid for the name of the mail exchanger.
     #[serde(default)]
     pub tls: RawTls,
@@ -127,6 +133,7 @@ impl Default for RawConfig {
             drain_deadline: "11min".into(),
             trusted_roots: Vec::new(),
             chunking: RawChunking::default(),
+            tls: TlsConfig::default(),
             limits: RawLimits::default(),
             providers: Vec::new(),
             domains: Vec::new(),
@@ -167,6 +174,8 @@ pub struct Config {
     pub trusted_roots: Vec<PathBuf>,
     /// TLS and framing, by provider and domain.
     pub transport: TransportTable,
+    /// DANE and MTA-STS.
+    pub tls: TlsConfig,
 }
 
 impl Config {
@@ -216,6 +225,12 @@ impl TryFrom<RawConfig> for Config {
         if raw.mx_port == 0 {
             faults.add("mx_port", "must not be 0; mail exchangers listen on 25");
         }
+        if raw.tls.mta_sts_port == 0 {
+            faults.add(
+                "tls.mta_sts_port",
+                "must not be 0; policies are on port 443",
+            );
+        }
         let config = || {
             Some(Self {
                 ehlo_name: Some(raw.ehlo_name).filter(|name| !name.is_empty()),
@@ -232,6 +247,7 @@ impl TryFrom<RawConfig> for Config {
                 limits,
                 trusted_roots: raw.trusted_roots,
                 transport,
+                tls: raw.tls,
                 providers: raw
                     .providers
                     .into_iter()

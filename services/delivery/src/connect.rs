@@ -4,6 +4,7 @@ pub(crate) mod dial;
 pub(crate) mod handshake;
 pub(crate) mod hosts;
 pub(crate) mod open_files;
+pub(crate) mod policy;
 pub(crate) mod probe;
 mod proxy;
 pub(crate) mod setup;
@@ -14,15 +15,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use classify::SmtpStage;
-use model::{BounceClass, Hop, Provider, Reply, Source};
+use model::{BounceClass, Hop, Reply, Source};
 use routing::{Dialable, NotDialable, Route, Routing};
-use smtp::client::{Options, Session, SessionError, TlsDetails, Verb};
+use smtp::client::{
+    Options, Session, SessionError, TlsDetails, TlsFailure, Verb, VerificationFailure,
+};
 use tokio::net::TcpStream;
 
 use self::dial::{Dialler, Race, SourceFault};
 use self::handshake::{OpenSession, error_chain};
 use self::hosts::Hosts;
 use self::open_files::{FilePermit, Files};
+use self::policy::{HostPolicy, PolicyName};
 use self::source::Via;
 use self::waits::{Awaited, Waits};
 use crate::config::{Security, Timeouts, Transport};
@@ -147,7 +151,13 @@ impl NotConnected {
         }
     }
 
-    fn from_session(error: &SessionError, security: Security, hop: Hop) -> Self {
+    /// Whether the server does not satisfy `policy`.
+    fn breaks(&self, policy: PolicyName) -> bool {
+        let mut hop = self.hop.iter();
+        hop.any(|hop| hop.tls_policy == policy.as_str() && !hop.tls_policy_failure.is_empty())
+    }
+
+    fn from_session(error: &SessionError, policy: &HostPolicy, mut hop: Hop) -> Self {
         let class = match error {
             SessionError::Timeout { .. } => BounceClass::Timeout,
             SessionError::Tls(_) => BounceClass::Tls,
@@ -160,16 +170,18 @@ impl NotConnected {
                 BounceClass::Connect
             }
         };
-        let required = match (error, security) {
-            (SessionError::Tls(_), Security::Required) => "TLS is required: ",
-            (SessionError::Tls(_), Security::RequireTlsExtension) => "the message requires TLS: ",
+        let demand = policy.name.demand().filter(|_| class == BounceClass::Tls);
+        let required = match (error, policy.transport.security) {
+            (SessionError::Tls(_), Security::RequireTlsExtension) if policy.demands.is_none() => {
+                "the message requires TLS: "
+            }
             (
                 SessionError::Refused {
                     verb: Verb::Auth, ..
                 },
                 _,
             ) => "login refused: ",
-            _ => "",
+            _ => demand.unwrap_or_default(),
         };
         let why = match error {
             SessionError::Refused {
@@ -179,6 +191,9 @@ impl NotConnected {
             _ => error_chain(error),
         };
         let detail = format!("{} [{}]: {required}{why}", hop.mx_host, hop.address);
+        if demand.is_some() {
+            hop.tls_policy_failure = why;
+        }
         Self {
             class,
             detail,
@@ -215,24 +230,10 @@ impl Connector {
                 Security::RequireTlsExtension => ADDRESS_LIMIT,
             },
         };
-        let path = self.path(route.provider());
         let exchangers = route.attempt_order(&mut rand::rng());
         for exchanger in self.hosts.in_order(exchangers) {
-            let addresses = match self.routing.addresses(&exchanger.host).await {
-                Ok(addresses) => addresses,
-                Err(error) => {
-                    self.hosts.failed(&exchanger.host);
-                    let detail = format!("{}: {error}", exchanger.host);
-                    last = Some(NotConnected::new(error.bounce_class(), detail));
-                    continue;
-                }
-            };
-            let _wait = self
-                .waits
-                .begin(&path, &exchanger.host, Awaited::Connection);
-            let hop = |address| self.hop(route.provider(), &exchanger.host, address);
             match self
-                .connect_to(addresses, transport, hop, &mut budget)
+                .connect_to_host(route, &exchanger.host, transport, &mut budget)
                 .await
             {
                 Ok(mut connection) if connection.satisfies(transport.security) => {
@@ -251,6 +252,8 @@ impl Connector {
                 Err(Some(failure)) if failure.blame == Blame::Family => {
                     last = last.or(Some(failure))
                 }
+                // The host may be fine for domains without this policy.
+                Err(Some(failure)) if failure.breaks(PolicyName::MtaSts) => last = Some(failure),
                 Err(failure) => {
                     self.hosts.failed(&exchanger.host);
                     last = failure.or(last);
@@ -275,11 +278,29 @@ impl Connector {
         }
     }
 
+    /// Looks up the addresses and the policy of one exchanger of `route`, and connects to it.
+    async fn connect_to_host(
+        &self,
+        route: &Route,
+        host: &str,
+        transport: Transport,
+        budget: &mut Budget,
+    ) -> Result<Connection, Option<NotConnected>> {
+        let addresses = self.routing.addresses(host).await;
+        let addresses = addresses
+            .map_err(|error| NotConnected::new(error.bounce_class(), format!("{host}: {error}")))?;
+        let policy = self.policy_of(route, host, transport).await?;
+        let path = self.path(route.provider());
+        let _wait = self.waits.begin(&path, host, Awaited::Connection);
+        let hop = |address| self.hop(route, host, address);
+        self.connect_to(addresses, &policy, hop, budget).await
+    }
+
     /// Connects to the first address of one host that works. Otherwise returns the last failure.
     async fn connect_to(
         &self,
         addresses: Vec<IpAddr>,
-        transport: Transport,
+        policy: &HostPolicy,
         hop: impl Fn(IpAddr) -> Hop,
         budget: &mut Budget,
     ) -> Result<Connection, Option<NotConnected>> {
@@ -298,8 +319,14 @@ impl Connector {
             let hop = hop(address);
             match connected {
                 Ok(stream) => {
-                    budget.sessions -= 1;
-                    match self.open_session(stream, address, transport, hop).await {
+                    let opened = self.open_session(stream, address, policy, hop).await;
+                    // RFC 8461 section 5.1: every exchanger gets its chance to satisfy the policy.
+                    let is_about_policy = policy.demands.is_some()
+                        && opened
+                            .as_ref()
+                            .is_err_and(|failure| failure.breaks(policy.name));
+                    budget.sessions -= usize::from(!is_about_policy);
+                    match opened {
                         Ok(connection) => return Ok(connection),
                         Err(failure) => last = Some(failure),
                     }
@@ -342,7 +369,7 @@ impl Connector {
         &self,
         stream: TcpStream,
         address: IpAddr,
-        transport: Transport,
+        policy: &HostPolicy,
         mut hop: Hop,
     ) -> Result<Connection, NotConnected> {
         if let Err(error) = self.check_peer(&stream) {
@@ -351,8 +378,10 @@ impl Connector {
         }
         let path = self.path(&hop.provider);
         let _wait = self.waits.begin(&path, &hop.mx_host, Awaited::Greeting);
-        match self.open(stream, address, transport, &hop).await {
+        policy.name.as_str().clone_into(&mut hop.tls_policy);
+        match self.open(stream, address, policy, &hop).await {
             Ok(OpenSession { session, used_helo }) => {
+                hop.tls_policy_failure = policy.tolerated(session.tls());
                 if let Some(tls) = session.tls() {
                     hop.tls = format!("{} {}", tls.version, tls.cipher);
                     hop.tls_verification = tls
@@ -373,7 +402,18 @@ impl Connector {
                     file: FilePermit::default(),
                 })
             }
-            Err(error) => Err(NotConnected::from_session(&error, transport.security, hop)),
+            Err(error) => {
+                if let SessionError::Tls(TlsFailure::Unverified(VerificationFailure::NameMismatch)) =
+                    error
+                    && policy
+                        .demands
+                        .as_ref()
+                        .is_some_and(|demands| demands.dane.is_some())
+                {
+                    self.hosts.misnamed(&hop.mx_host);
+                }
+                Err(NotConnected::from_session(&error, policy, hop))
+            }
         }
     }
 
@@ -399,14 +439,10 @@ impl Connector {
         }
     }
 
-    fn hop(&self, provider: &Provider, host: &str, address: IpAddr) -> Hop {
+    fn hop(&self, route: &Route, host: &str, address: IpAddr) -> Hop {
         Hop {
-            provider: provider.clone(),
-            mx_host: host.to_owned(),
             address: SocketAddr::new(address, self.mx_port).to_string(),
-            source: self.source.clone(),
-            tls: String::new(),
-            tls_verification: String::new(),
+            ..self.hop_without_address(route, host)
         }
     }
 }

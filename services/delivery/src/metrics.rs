@@ -1,6 +1,7 @@
 //! The metrics of a worker. docs/metrics.md, the dashboards and the alerts are generated from this list.
 
 pub mod limits;
+pub mod tls;
 
 use std::sync::Arc;
 
@@ -31,6 +32,9 @@ pub const METRICS: &[&Metric] = &[
     &limits::LEARNED_CONNECTIONS,
     &limits::CUT_TIME,
     &limits::CAP_USE,
+    &tls::POLICY_RESULTS,
+    &tls::STS_FETCHES,
+    &tls::DANE_ON,
 ];
 
 /// Outcomes by provider and class.
@@ -203,6 +207,7 @@ pub(crate) struct Tally {
     refusals: Counter,
     source_outcomes: Counter,
     tenant_outcomes: Counter,
+    tls_policy_results: Counter,
     latency: Histogram,
     attempt_duration: Histogram,
     providers: Names,
@@ -226,6 +231,7 @@ impl Tally {
             refusals: metrics.counter(&REFUSALS),
             source_outcomes: metrics.counter(&SOURCE_OUTCOMES),
             tenant_outcomes: metrics.counter(&TENANT_OUTCOMES),
+            tls_policy_results: metrics.counter(&tls::POLICY_RESULTS),
             latency: metrics.histogram(&LATENCY),
             attempt_duration: metrics.histogram(&ATTEMPT_DURATION),
             providers: Names::closed(named.clone()),
@@ -287,6 +293,13 @@ impl Tally {
         self.tenant_outcomes.add(1, &[tenant, outcome]);
         if let Some(reason) = event.bounce_class {
             self.refusals.add(1, &[provider_label, reason_name(reason)]);
+        }
+        if let Some(hop) = hop.filter(|hop| !hop.tls_policy.is_empty()) {
+            if !hop.tls_policy_failure.is_empty() {
+                self.tls_policy_results.add(1, &[&hop.tls_policy, "failed"]);
+            } else if active.times.sending.is_some() {
+                self.tls_policy_results.add(1, &[&hop.tls_policy, "met"]);
+            }
         }
         if let (Some(hop), Some(provider)) = (hop, provider) {
             let outcome = match event.bounce_class {

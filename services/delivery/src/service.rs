@@ -33,6 +33,7 @@ use crate::limiter::Limiter;
 use crate::message::bodies::Bodies;
 use crate::message::signatures::Signatures;
 use crate::metrics::{self, Tally};
+use crate::policy::Policies;
 use crate::pull::intake::Intake;
 use crate::pull::owned_lanes::OwnedLanes;
 use crate::session::outgoing::Hook;
@@ -186,6 +187,7 @@ async fn assemble(
 ) -> anyhow::Result<Arc<Intake>> {
     let sources = sources(&deps, &queue_state, connector.clone(), tasks);
     let limiter = limiter(config, &deps, &queue_state, tasks)?;
+    let policies = policies(config, &deps, &queue_state, &connector, tasks)?;
     let Deps {
         queue,
         history,
@@ -250,6 +252,7 @@ async fn assemble(
     });
     Ok(Arc::new(Intake {
         routing: connector.routing,
+        policies,
         sources,
         history,
         publisher,
@@ -287,6 +290,27 @@ fn sources(
     );
     tasks.spawn("try sources", until.run_until_cancelled_owned(trials));
     sources
+}
+
+/// Probes DNSSEC, and keeps the MTA-STS policies fresh.
+fn policies(
+    config: &Config,
+    deps: &Deps,
+    queue_state: &QueueState,
+    connector: &Connector,
+    tasks: &Tasks,
+) -> anyhow::Result<Policies> {
+    let records = (
+        queue_state.directory.clone(),
+        queue_state.tls_policies.clone(),
+    );
+    Policies::start(
+        config,
+        connector,
+        records,
+        (&deps.metrics, &deps.clock),
+        tasks,
+    )
 }
 
 /// Follows the limits, and stores copies of what is learned.

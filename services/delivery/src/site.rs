@@ -70,7 +70,7 @@ impl Site {
         sources: Vec<SiteSource>,
         transport: Transport,
     ) -> Self {
-        let Placement { route, pool } = placement;
+        let Placement { route, pool, .. } = placement;
         let choice = SourceChoice::new(
             sources
                 .iter()

@@ -95,7 +95,11 @@ impl Sites {
     /// Queues a job for the site of `placement`, and opens one more connection if the site needs it. At shutdown the job goes
     /// back to the queue.
     pub(crate) fn push(&self, placement: Placement, active: ActiveJob) {
-        let Placement { route, pool } = &placement;
+        let Placement {
+            route,
+            pool,
+            published,
+        } = &placement;
         self.misnamed
             .check(active.job.destination(), route.provider());
         if let Some(domain) = self.limited_domain(route.provider(), &active) {
@@ -106,7 +110,7 @@ impl Sites {
             self.tasks.spawn("give back", active.give_back());
             return;
         }
-        let transport = self.transport.of(route.provider(), &active.job);
+        let transport = self.transport.of(route.provider(), &active.job, *published);
         let site = by_key
             .entry((route.site().clone(), transport, Arc::clone(pool)))
             .or_insert_with(|| Arc::new(self.site(placement, transport)));

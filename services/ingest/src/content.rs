@@ -5,6 +5,7 @@ pub(crate) mod compose;
 pub(crate) mod raw;
 pub(crate) mod received;
 pub(crate) mod summary;
+pub(crate) mod tls_required;
 
 use model::Address;
 

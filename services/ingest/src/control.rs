@@ -6,5 +6,6 @@ pub(crate) mod messages;
 pub(crate) mod operations;
 pub(crate) mod sources;
 pub(crate) mod suppressions;
+pub(crate) mod tls;
 pub(crate) mod warm_up;
 pub(crate) mod webhooks;

@@ -13,6 +13,7 @@ use api::v1::operations_server::OperationsServer;
 use api::v1::sources_server::SourcesServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
+use api::v1::tls_server::TlsServer;
 use api::v1::warm_ups_server::WarmUpsServer;
 use api::v1::webhooks_server::WebhooksServer;
 use axum::Router;
@@ -45,6 +46,7 @@ use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
+use crate::control::tls::TlsService;
 use crate::control::warm_up::WarmUpService;
 use crate::control::{admin, suppressions, webhooks};
 use crate::grpc::admission::{self, Admission};
@@ -237,6 +239,7 @@ async fn start_services(
         .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(LimitsServer::from_arc(limits))
+        .add_service(TlsServer::new(TlsService::new(&directory, clock)))
         .add_service(messages(memory, deps, directory, tasks).await?)
         .add_service(AdminServer::new(AdminService {
             domains,

@@ -16,7 +16,7 @@ use telemetry::Telemetry;
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
-    top, webhook, why,
+    tls, top, webhook, why,
 };
 use crate::config::{Config, keys, reference};
 use crate::local::Playground;
@@ -161,6 +161,8 @@ enum Client {
     Retry(suspend::ResumeArgs),
     /// Show and change how fast mail goes to each provider.
     Limit(Box<limit::LimitArgs>),
+    /// Exempt recipients' domains from their own DANE records and MTA-STS policies.
+    Tls(Box<tls::TlsArgs>),
     /// Show past events, or new ones as they happen.
     Events(events::EventsArgs),
     /// Send 5,000 messages through a cluster on this machine. Starts the cluster, and compares all records at the end.
@@ -303,6 +305,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Suspend(args) => suspend::suspend(args).await,
         Client::Retry(args) => suspend::retry(args).await,
         Client::Limit(args) => limit::run(args).await,
+        Client::Tls(args) => tls::run(args).await,
         Client::Resume(args) => suspend::resume(args).await,
         Client::Events(args) => events::run(args).await,
         Client::Demo(args) => demo::run(args).await,

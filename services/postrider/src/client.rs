@@ -15,6 +15,7 @@ pub mod status;
 pub mod suppression;
 pub mod suspend;
 pub mod tenant;
+pub mod tls;
 pub mod top;
 pub mod webhook;
 pub mod why;

@@ -30,6 +30,10 @@ pub(crate) const DIRECTORY: &str = "directory";
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 /// The bucket with the warm-up of each source.
 pub(crate) const WARM_UPS: &str = "warm-ups";
+/// The bucket of the MTA-STS policies that workers have fetched.
+pub(crate) const TLS_POLICIES: &str = "tls-policies";
+/// How long the bucket of TLS policies keeps a record after its last change.
+pub const TLS_POLICIES_AGE: Duration = Duration::from_secs(35 * 86_400);
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
 /// The bucket of webhooks.
@@ -83,6 +87,7 @@ pub(crate) async fn set_up(
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
     ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
+    ensure_bucket(jetstream, TLS_POLICIES, TLS_POLICIES_AGE, settings).await?;
     ensure_object_store(jetstream, settings).await
 }
 
@@ -291,6 +296,7 @@ pub(crate) async fn missing(
         format!("KV_{ENDPOINTS}"),
         webhooks::WEBHOOKS.to_owned(),
         format!("KV_{PATHS}"),
+        format!("KV_{TLS_POLICIES}"),
         format!("OBJ_{BODIES}"),
     ];
     let lanes = lanes.lanes().flat_map(lane_streams);

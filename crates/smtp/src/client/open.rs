@@ -71,7 +71,7 @@ struct Opening<'a> {
 impl Opening<'_> {
     /// Runs the plaintext phase. Returns the extensions, and whether the TLS handshake follows.
     async fn begin(&mut self) -> Result<(Extensions, bool), SessionError> {
-        if self.options.tls == TlsMode::Implicit {
+        if self.options.tls_mode() == TlsMode::Implicit {
             return Ok((Extensions::default(), true));
         }
         self.greeting().await?;
@@ -93,12 +93,14 @@ impl Opening<'_> {
     /// Repeats EHLO over TLS and returns the new extensions. Fails first if the certificate is not
     /// acceptable.
     async fn begin_encrypted(&mut self, tls: &TlsDetails) -> Result<Extensions, SessionError> {
-        if self.options.tls == TlsMode::Implicit {
+        if self.options.tls_mode() == TlsMode::Implicit {
             self.greeting().await?;
         }
-        if let (TlsMode::Required | TlsMode::Implicit, Err(why)) =
-            (self.options.tls, &tls.verification)
-        {
+        let must_verify = match &self.options.demands {
+            Some(demands) => demands.authenticates(),
+            None => matches!(self.options.tls, TlsMode::Required | TlsMode::Implicit),
+        };
+        if let (true, Err(why)) = (must_verify, &tls.verification) {
             return Err(TlsFailure::Unverified(why.clone()).into());
         }
         self.hello().await
@@ -174,7 +176,7 @@ impl Opening<'_> {
 
     /// Asks for TLS if the mode wants it.
     async fn start_tls(&mut self, offered: &Extensions) -> Result<StartTls, SessionError> {
-        match (self.options.tls, offered.starttls) {
+        match (self.options.tls_mode(), offered.starttls) {
             (TlsMode::Off | TlsMode::Implicit, _)
             | (TlsMode::Opportunistic | TlsMode::Unproven, false) => {
                 return Ok(StartTls::NotWanted);
@@ -183,7 +185,7 @@ impl Opening<'_> {
             (TlsMode::Opportunistic | TlsMode::Unproven | TlsMode::Required, true) => {}
         }
         let reply = self.wire.ask(Verb::StartTls, "STARTTLS\r\n").await?;
-        match (reply.code(), self.options.tls) {
+        match (reply.code(), self.options.tls_mode()) {
             (220, _) if self.wire.has_unread() => Err(TlsFailure::Injected.into()),
             (220, _) => Ok(StartTls::Granted),
             (421, _) => Err(refused(Verb::StartTls, reply)),
@@ -200,7 +202,7 @@ impl Opening<'_> {
         };
         let verb = Verb::Handshake;
         let settings = &self.options.tls_settings;
-        let connecting = settings.connect(peer, self.options.tls, stream);
+        let connecting = settings.connect(peer, self.options, stream);
         let (stream, details) = timeout(self.options.timeouts.of(verb), connecting)
             .await
             .map_err(|_| SessionError::Timeout { verb })?

@@ -1,6 +1,8 @@
 //! The options of a session.
 
-use super::{Credentials, HostName, Timeouts, TlsSettings};
+use std::sync::Arc;
+
+use super::{Credentials, Demands, HostName, Timeouts, TlsSettings};
 
 /// Whether the session is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -75,6 +77,8 @@ pub struct Options {
     pub dialect: Dialect,
     /// Whether the session is encrypted.
     pub tls: TlsMode,
+    /// What a published policy demands. It takes the place of `tls`: the session is encrypted, or is not opened.
+    pub demands: Option<Arc<Demands>>,
     /// The trusted certificate authorities.
     pub tls_settings: TlsSettings,
     /// The timeout of each step.
@@ -96,12 +100,21 @@ impl Options {
             hello,
             dialect: Dialect::Esmtp,
             tls: TlsMode::Opportunistic,
+            demands: None,
             tls_settings,
             timeouts: Timeouts::default(),
             framing: Framing::Data,
             eight_bit: EightBit::Reencode,
             pipelining: Pipelining::Offered,
             credentials: None,
+        }
+    }
+
+    /// The mode that applies.
+    pub(super) fn tls_mode(&self) -> TlsMode {
+        match self.demands {
+            Some(_) => TlsMode::Required,
+            None => self.tls,
         }
     }
 }

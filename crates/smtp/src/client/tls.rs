@@ -9,6 +9,11 @@
 //! They still protect against eavesdropping (RFC 7435), so
 //! [`TlsMode::Unproven`](super::TlsMode::Unproven) accepts them. Such sessions have their own
 //! cache, and never count as verified.
+//!
+//! A session under [`Demands`] is never resumed, so that it is judged by the certificate that the server has now.
+
+pub(super) mod dane;
+mod key_holder;
 
 use std::fmt;
 use std::io;
@@ -30,7 +35,9 @@ use rustls::{
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::{ByteStream, HostName, TlsMode};
+use self::dane::Dane;
+use self::key_holder::KeyHolder;
+use super::{ByteStream, HostName, Options, TlsMode};
 
 /// The number of sessions cached for resumption.
 const SESSION_CACHE_SIZE: usize = 1024;
@@ -40,12 +47,32 @@ const SESSION_CACHE_SIZE: usize = 1024;
 #[error("the TLS settings cannot be used")]
 pub struct TlsSettingsError(#[source] Box<dyn std::error::Error + Send + Sync>);
 
+/// What a policy demands besides encryption. In every case the server must prove that it has its certificate's key.
+#[derive(Debug)]
+pub struct Demands {
+    /// The name to ask for in the handshake (SNI). `None`: the peer's name.
+    pub server_name: Option<HostName>,
+    /// Whether the certificate must be from a trusted authority, and valid for the peer's name.
+    pub authority: bool,
+    /// The TLSA records that the certificate must match.
+    pub dane: Option<Dane>,
+}
+
+impl Demands {
+    /// Whether any certificate is refused.
+    pub(super) fn authenticates(&self) -> bool {
+        self.authority || self.dane.is_some()
+    }
+}
+
 /// TLS 1.2 and 1.3 on aws-lc-rs, with a session cache. Cheap to clone; clones share the cache.
 #[derive(Clone)]
 pub struct TlsSettings {
     config: Arc<ClientConfig>,
     /// Does not check that the peer owns its certificate.
     unproven: Arc<ClientConfig>,
+    /// For sessions under [`Demands`].
+    demanding: Arc<ClientConfig>,
     verifier: Arc<WebPkiServerVerifier>,
     time: Arc<WallTime>,
 }
@@ -65,6 +92,9 @@ impl TlsSettings {
         let proven: Arc<dyn ServerCertVerifier> = Arc::new(AnyCertificate(algorithms));
         let unproven: Arc<dyn ServerCertVerifier> = Arc::new(NoVerification(algorithms));
         let time = Arc::new(WallTime(clock));
+        let holder: Arc<dyn ServerCertVerifier> = Arc::new(KeyHolder(algorithms));
+        let mut demanding = client_config(&provider, &time, &holder)?;
+        demanding.resumption = Resumption::disabled();
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
                 .build()
@@ -72,6 +102,7 @@ impl TlsSettings {
         Ok(Self {
             config: Arc::new(client_config(&provider, &time, &proven)?),
             unproven: Arc::new(client_config(&provider, &time, &unproven)?),
+            demanding: Arc::new(demanding),
             verifier,
             time,
         })
@@ -81,26 +112,35 @@ impl TlsSettings {
     pub(crate) async fn connect(
         &self,
         peer: &HostName,
-        mode: TlsMode,
+        options: &Options,
         stream: Box<dyn ByteStream>,
     ) -> io::Result<(TlsStream<Box<dyn ByteStream>>, TlsDetails)> {
-        let name = peer.server_name();
-        let config = match mode {
-            TlsMode::Unproven => &self.unproven,
-            TlsMode::Off | TlsMode::Opportunistic | TlsMode::Required | TlsMode::Implicit => {
-                &self.config
-            }
+        let (demands, is_unproven) = (options.demands.as_deref(), options.tls == TlsMode::Unproven);
+        let config = match demands {
+            Some(_) => &self.demanding,
+            None if is_unproven => &self.unproven,
+            None => &self.config,
         };
+        let asked = demands.and_then(|demands| demands.server_name.as_ref());
         let connector = TlsConnector::from(Arc::clone(config));
-        let stream = connector.connect(name.clone(), stream).await?;
-        let mut details = self.details(&name, stream.get_ref().1);
-        if mode == TlsMode::Unproven {
-            details.verification = Err(VerificationFailure::Unproven);
-        }
+        let stream = connector
+            .connect(asked.unwrap_or(peer).server_name(), stream)
+            .await?;
+        let (name, session) = (peer.server_name(), stream.get_ref().1);
+        let chain = session.peer_certificates().unwrap_or_default();
+        let verification = match demands {
+            Some(demands) => self.verify_for(demands, &name, chain),
+            None if is_unproven => Err(VerificationFailure::Unproven),
+            None => self.verify(&name, chain),
+        };
+        let details = Self::details(session, verification);
         Ok((stream, details))
     }
 
-    fn details(&self, name: &ServerName<'_>, session: &rustls::ClientConnection) -> TlsDetails {
+    fn details(
+        session: &rustls::ClientConnection,
+        verification: Result<(), VerificationFailure>,
+    ) -> TlsDetails {
         let version = session
             .protocol_version()
             .and_then(|version| version.as_str());
@@ -109,8 +149,28 @@ impl TlsSettings {
         TlsDetails {
             version: version.unwrap_or("unknown"),
             cipher: cipher.unwrap_or("unknown"),
-            verification: self.verify(name, session.peer_certificates().unwrap_or_default()),
+            verification,
         }
+    }
+
+    /// A certificate from an authority never makes up for a failure of DANE (RFC 8461 section 2).
+    fn verify_for(
+        &self,
+        demands: &Demands,
+        name: &ServerName<'_>,
+        chain: &[CertificateDer<'_>],
+    ) -> Result<(), VerificationFailure> {
+        if let Some(dane) = &demands.dane {
+            let algorithms = self
+                .demanding
+                .crypto_provider()
+                .signature_verification_algorithms;
+            dane.verify(chain, self.time.unix(), algorithms.all)?;
+            if !demands.authority {
+                return Ok(());
+            }
+        }
+        self.verify(name, chain)
     }
 
     fn verify(
@@ -164,7 +224,7 @@ pub struct TlsDetails {
     pub version: &'static str,
     /// As IANA names it: "TLS13_AES_256_GCM_SHA384".
     pub cipher: &'static str,
-    /// Whether the certificate verifies for the peer's name, and if not, why.
+    /// Whether the certificate verifies, by DANE or for the peer's name, and if not, why.
     pub verification: Result<(), VerificationFailure>,
 }
 
@@ -180,6 +240,9 @@ pub enum VerificationFailure {
     /// The issuer is not trusted.
     #[error("the certificate's issuer is not trusted")]
     Untrusted,
+    /// Neither the certificate nor one of its issuers is the one in DNS.
+    #[error("the certificate matches no TLSA record")]
+    TlsaMismatch,
     /// The certificate cannot be checked: it is too old, or its key is too small.
     #[error("the certificate is too old or too weak to verify")]
     Unproven,

@@ -56,6 +56,23 @@ pub enum Security {
     RequireTlsExtension,
 }
 
+/// What the recipient's domain publishes by MTA-STS, or why its policies are ignored. The route says whether DANE applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Published {
+    /// No policy.
+    Nothing,
+    /// An enforced policy that names every exchanger of the route.
+    StsEnforce,
+    /// A policy in testing mode that names every exchanger.
+    StsTesting,
+    /// A policy in testing mode that does not.
+    StsTestingOthers,
+    /// The operator has exempted the domain.
+    Exempt,
+    /// The message has "TLS-Required: No".
+    Optional,
+}
+
 /// The settings of a session. Jobs with different settings do not share a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Transport {
@@ -63,6 +80,22 @@ pub struct Transport {
     pub security: Security,
     /// How content is framed.
     pub framing: Framing,
+    /// Whether the operator requires TLS, whatever the message does.
+    pub is_required: bool,
+    /// The policy of the recipient's domain.
+    pub published: Published,
+}
+
+impl Transport {
+    /// The settings for a domain without a policy.
+    pub fn new(security: Security, framing: Framing) -> Self {
+        Self {
+            security,
+            framing,
+            is_required: security == Security::Required,
+            published: Published::Nothing,
+        }
+    }
 }
 
 /// The transport settings of all providers and domains.
@@ -108,7 +141,7 @@ impl TransportTable {
     }
 
     /// The transport settings for `job` and its `provider`.
-    pub fn of(&self, provider: &Provider, job: &Job) -> Transport {
+    pub fn of(&self, provider: &Provider, job: &Job, published: Published) -> Transport {
         let (tls, chunking) = self.by_provider.get(provider).copied().unwrap_or_default();
         let is_required = RawTls::Required == tls || self.is_required_for(job.destination());
         let security = match (job.require_tls, is_required) {
@@ -120,7 +153,12 @@ impl TransportTable {
             RawChunking::Never => Framing::Data,
             RawChunking::Offered => Framing::Chunking,
         };
-        Transport { security, framing }
+        Transport {
+            security,
+            framing,
+            is_required,
+            published,
+        }
     }
 
     fn is_required_for(&self, domain: &Domain) -> bool {

@@ -11,6 +11,7 @@ use smtp::client::{
 use tokio::net::TcpStream;
 
 use super::Connector;
+use super::policy::HostPolicy;
 use crate::config::{Security, Transport};
 
 /// An open session.
@@ -22,7 +23,7 @@ pub(crate) struct OpenSession {
 }
 
 impl Connector {
-    /// Opens the session. With opportunistic security, it reconnects with a fallback:
+    /// Opens the session. With opportunistic security and no policy, it reconnects with a fallback:
     ///
     /// - without a certificate check, if the handshake fails;
     /// - without TLS, if STARTTLS fails or the handshake fails again (RFC 7435);
@@ -31,7 +32,7 @@ impl Connector {
         &self,
         stream: TcpStream,
         address: IpAddr,
-        transport: Transport,
+        policy: &HostPolicy,
         hop: &Hop,
     ) -> Result<OpenSession, SessionError> {
         // If the host name is not valid for TLS, the address is used.
@@ -39,7 +40,11 @@ impl Connector {
             .mx_host
             .parse()
             .unwrap_or_else(|_| HostName::from(address));
-        let mut options = self.options_for(transport);
+        let mut options = self.options_for(policy.transport);
+        options.demands.clone_from(&policy.demands);
+        let may_fall_back = policy.transport.security == Security::Opportunistic
+            && policy.demands.is_none()
+            && !self.requires_tls();
         options.pipelining = self.hosts.pipelining(&hop.mx_host);
         let mut stream = stream;
         loop {
@@ -52,9 +57,9 @@ impl Connector {
                 }
                 Err(failure) => failure,
             };
-            options = match (transport.security, fallback(&failure, &options)) {
-                (Security::Opportunistic, Some(fallback)) if !self.requires_tls() => fallback,
-                _ => return Err(failure),
+            options = match fallback(&failure, &options) {
+                Some(fallback) if may_fall_back => fallback,
+                Some(_) | None => return Err(failure),
             };
             tracing::debug!(host = hop.mx_host, error = %error_chain(&failure), "session not opened, trying a simpler one");
             let dialled = self.dialler().dial(address).await;

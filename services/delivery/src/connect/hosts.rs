@@ -32,6 +32,8 @@ struct HostState {
     failed_at: Option<Instant>,
     /// When it lost commands last.
     lost_commands_at: Option<Instant>,
+    /// Whether DANE has refused its certificate for lack of the exchanger's name.
+    is_misnamed: bool,
 }
 
 impl HostState {
@@ -82,6 +84,20 @@ impl Hosts {
             ..self.state(host)
         };
         self.0.insert(host.to_owned(), state);
+    }
+
+    /// Records that DANE has refused the certificate of `host` only for its names.
+    pub(crate) fn misnamed(&self, host: &str) {
+        let state = HostState {
+            is_misnamed: true,
+            ..self.state(host)
+        };
+        self.0.insert(host.to_owned(), state);
+    }
+
+    /// Whether that has happened.
+    pub(crate) fn is_misnamed(&self, host: &str) -> bool {
+        self.state(host).is_misnamed
     }
 
     /// Whether to pipeline commands to `host`.

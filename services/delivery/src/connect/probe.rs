@@ -91,6 +91,11 @@ impl Probe {
         self.connector.routing.resolve(domain).await
     }
 
+    /// Checks that DNSSEC validates through the worker's resolvers.
+    pub async fn dnssec(&self) -> Result<(), RouteError> {
+        self.connector.routing.probe_dnssec().await
+    }
+
     /// The names in `delivery.providers` that are recipient domains, each with the name of its provider.
     pub async fn misnamed_providers(&self) -> BTreeMap<String, String> {
         let mut misnamed = BTreeMap::new();
@@ -135,10 +140,7 @@ impl Probe {
 
     /// Like [`Self::greet_within`], without a time limit of its own.
     pub(crate) async fn greet(&self, route: &Route) -> Result<String, (Obstacle, String)> {
-        let transport = Transport {
-            security: Security::Opportunistic,
-            framing: Framing::Data,
-        };
+        let transport = Transport::new(Security::Opportunistic, Framing::Data);
         let connected = self.connector.connect(route, transport).await;
         let connection = connected.map_err(|failure| (Obstacle::of(&failure), failure.detail))?;
         let hop = connection.hop;

@@ -1,6 +1,6 @@
 //! Builds the connector from the configuration.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -61,6 +61,12 @@ pub(crate) fn connector(
     let files = runtime::open_files();
     let settings = routing::Settings {
         sockets: files / 4,
+        trust_anchors: config
+            .tls
+            .trust_anchors
+            .as_deref()
+            .map(trust_anchors)
+            .transpose()?,
         dns_servers: config.dns_servers.clone(),
         own_hosts: vec![own_name.to_owned()],
         providers: config
@@ -89,8 +95,13 @@ pub(crate) fn connector(
     })
 }
 
+fn trust_anchors(file: &Path) -> anyhow::Result<String> {
+    std::fs::read_to_string(file)
+        .with_context(|| format!("read delivery.tls.trust_anchors: {}", file.display()))
+}
+
 /// The certificates in `files`.
-fn trusted(files: &[PathBuf]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+pub(crate) fn trusted(files: &[PathBuf]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let mut certificates = Vec::new();
     for file in files {
         let context = || format!("read delivery.trusted_roots: {}", file.display());

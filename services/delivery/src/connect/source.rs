@@ -10,6 +10,7 @@ use signing::Sealer;
 use smtp::client::{Credentials, Framing, TlsMode};
 
 use super::dial::SourceFault;
+use super::policy::HostPolicy;
 use super::proxy::Proxy;
 use super::{ADDRESS_LIMIT, Blame, Budget, Connection, Connector, NotConnected};
 use crate::config::{Security, Transport};
@@ -116,10 +117,7 @@ impl Connector {
                 .or_else(|error| SourceFault::of_bind(address, &error).map_or(Ok(()), Err)),
             (Via::Proxy(proxy), _) => proxy.greet().await.map(drop),
             (Via::Relay(relay), _) => {
-                let transport = Transport {
-                    security: Security::Opportunistic,
-                    framing: Framing::Data,
-                };
+                let transport = Transport::new(Security::Opportunistic, Framing::Data);
                 let connected = self.connect_to_relay(relay, transport).await;
                 let connection = connected.map_err(|failure| SourceFault(failure.detail))?;
                 connection.session.quit().await;
@@ -138,14 +136,19 @@ impl Connector {
         let file = self.files.open().await;
         let host = relay.site().as_str();
         let addresses = self.relay_addresses(host).await?;
-        let hop = |address| self.hop(relay.provider(), host, address);
+        let hop = |address| self.hop(relay, host, address);
         let mut budget = Budget {
             addresses: ADDRESS_LIMIT,
             // Each refused login can count towards a lockout.
             sessions: 1,
         };
         let failure = match self
-            .connect_to(addresses, transport, hop, &mut budget)
+            .connect_to(
+                addresses,
+                &HostPolicy::of_relay(transport),
+                hop,
+                &mut budget,
+            )
             .await
         {
             Ok(connection) => return Ok(Connection { file, ..connection }),

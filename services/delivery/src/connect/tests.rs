@@ -68,10 +68,7 @@ fn connector(port: u16) -> Connector {
 }
 
 fn transport(security: Security) -> Transport {
-    Transport {
-        security,
-        framing: Framing::Data,
-    }
+    Transport::new(security, Framing::Data)
 }
 
 /// Opens a session with a server that does not offer TLS.
@@ -95,8 +92,9 @@ async fn session_in_the_clear(security: Security) -> Result<Session, SessionErro
     };
     let opening = async {
         let stream = connector.dialler().dial(address.ip()).await.unwrap();
-        let hop = connector.hop(&Provider::new("acme"), "mx.example.com", address.ip());
-        let opened = connector.open(stream, address.ip(), transport(security), &hop);
+        let hop = connector.hop(&Route::to_relay("acme"), "mx.example.com", address.ip());
+        let policy = HostPolicy::of(transport(security), None, &[]);
+        let opened = connector.open(stream, address.ip(), &policy, &hop);
         opened.await.map(|opened| opened.session)
     };
     tokio::select! {
@@ -142,9 +140,10 @@ async fn the_peer_address_is_checked_after_connecting() {
         addresses: 1,
         sessions: 1,
     };
-    let hop = |address| connector.hop(&Provider::new("acme"), "mx.example.com", address);
+    let hop = |address| connector.hop(&Route::to_relay("acme"), "mx.example.com", address);
     let transport = transport(Security::Opportunistic);
-    let connected = connector.connect_to(addresses, transport, hop, &mut budget);
+    let policy = HostPolicy::of(transport, None, &[]);
+    let connected = connector.connect_to(addresses, &policy, hop, &mut budget);
     let failure = connected.await.err().flatten().unwrap();
     assert!(
         failure

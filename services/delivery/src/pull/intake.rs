@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use backon::Retryable as _;
 use bytes::Bytes;
+use classify::SmtpStage;
 use futures_util::FutureExt as _;
 use history::History;
-use model::{Clock, Job, Provider, Timestamp, Verdict};
+use model::{Clock, EnhancedCode, Job, Provider, Reply, Timestamp, Verdict};
 use queue::{Blobs, Publisher, Pulled, QueueError, ScheduledBatch};
 use routing::{RouteError, Routing};
+use smtp::client::Party;
 use tokio::sync::watch;
 
 use crate::job::custody::Custody;
@@ -23,6 +25,7 @@ use crate::job::screen::Screen;
 use crate::job::window::Occupancy;
 use crate::job::{ActiveJob, Times};
 use crate::judge::{AttemptResult, Judge, Judgement};
+use crate::policy::{Policies, Stop};
 use crate::settle::Settler;
 use crate::sites::Sites;
 use crate::sources::Sources;
@@ -33,6 +36,8 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The delay of a job whose pool this worker does not know.
 const UNKNOWN_POOL_DELAY: Duration = Duration::from_secs(10);
+/// The delay of a job whose domain's MTA-STS policy is being fetched.
+const FETCH_DELAY: Duration = Duration::from_secs(5);
 /// The delay before a job is redelivered if a duplicate of it is in progress in this worker.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The minimum age of a possible duplicate before its completion record is looked up.
@@ -50,6 +55,7 @@ const COMPLETION_PAUSES: [Duration; 3] = [
 pub(crate) struct Intake {
     pub(crate) routing: Arc<Routing>,
     pub(crate) sources: Arc<Sources>,
+    pub(crate) policies: Policies,
     pub(crate) history: History,
     pub(crate) publisher: Publisher,
     pub(crate) settler: Arc<Settler>,
@@ -139,12 +145,40 @@ impl Intake {
                 let orders = self.screen.orders.current();
                 match orders.suspended_for(&active.job, placement.route.provider()) {
                     Some(time) => Next::Postpone(time),
-                    None => Next::Send(placement),
+                    None => self.under_policies(&active.job, placement).await,
                 }
             }
             Err(NotPlaced::Unroutable(error)) => self.unroutable(&active.job, &error),
             Err(NotPlaced::UnknownPool) => Next::Postpone(UNKNOWN_POOL_DELAY),
         }
+    }
+
+    /// Applies the TLS policies of the job's domain.
+    async fn under_policies(&self, job: &Job, placement: Placement) -> Next {
+        let provider = placement.route.provider().clone();
+        let (result, hop) = match self.policies.apply(job, placement).await {
+            Ok(placement) => return Next::Send(placement),
+            Err(Stop::Fetching) => return Next::Postpone(FETCH_DELAY),
+            Err(Stop::Unroutable(error)) => return self.unroutable(job, &error),
+            Err(Stop::Forbidden(failure)) => (
+                AttemptResult::soft(failure.class, failure.detail),
+                failure.hop,
+            ),
+            Err(Stop::Unconfirmed) => {
+                let text = "REQUIRETLS: neither DNSSEC nor MTA-STS confirms the names of the mail exchangers";
+                let refused = AttemptResult::Refused {
+                    by: Party::Us,
+                    is_second_choice: false,
+                    stage: SmtpStage::MailFrom,
+                    reply: Reply::new(550, Some(EnhancedCode(5, 7, 10)), text),
+                };
+                (refused, None)
+            }
+        };
+        let judgement = self
+            .judge
+            .judge(job, &provider, result, hop, self.clock.now());
+        Next::Settle(Box::new(judgement))
     }
 
     /// Decodes the job and registers it as in progress. An unreadable job, or a duplicate of a job

@@ -39,7 +39,15 @@ impl Sites {
             for active in site.take(|active| self.limited_domain(site.provider(), active).is_some())
             {
                 let (route, pool) = (Arc::clone(&site.route), Arc::clone(&site.pool));
-                self.push(Placement { route, pool }, active);
+                let published = site.transport.published;
+                self.push(
+                    Placement {
+                        route,
+                        pool,
+                        published,
+                    },
+                    active,
+                );
             }
         }
     }

@@ -14,6 +14,7 @@ use routing::{Route, RouteError, Routing};
 use signing::Sealer;
 
 use super::outlet::Outlet;
+use crate::config::Published;
 use crate::connect::Connector;
 
 /// How long a new job waits if it names a pool that this worker does not allow. Ingest has allowed it, so the worker
@@ -71,7 +72,7 @@ impl ActivePool {
     }
 
     /// The route to the first relay, if all sources are relays. Such a pool needs no DNS for its recipients.
-    fn relay_route(&self) -> Option<&Arc<Route>> {
+    pub(crate) fn relay_route(&self) -> Option<&Arc<Route>> {
         let mut relays = self.members.iter().map(|(one, _)| one.connector.relay());
         let first = relays.next()?;
         first.filter(|_| relays.all(|relay| relay.is_some()))
@@ -96,6 +97,8 @@ impl Hash for ActivePool {
 pub(crate) struct Placement {
     pub(crate) route: Arc<Route>,
     pub(crate) pool: Arc<ActivePool>,
+    /// The TLS policy of the recipient's domain.
+    pub(crate) published: Published,
 }
 
 /// Why a job has no placement.
@@ -216,7 +219,11 @@ impl Pools {
             Some(relay) => Arc::clone(relay),
             None => resolve(routing, job).await?,
         };
-        Ok(Placement { route, pool })
+        Ok(Placement {
+            route,
+            pool,
+            published: Published::Nothing,
+        })
     }
 
     /// The relay that the last job for `domain` was placed at. It stands for the domain's provider.

@@ -128,8 +128,10 @@ fn write_hop(hop: &Hop, object: &mut Object<'_>) {
         source,
         tls,
         tls_verification,
+        tls_policy,
+        tls_policy_failure,
     } = hop;
-    fields!(object: provider, mx_host, address, source, tls, tls_verification);
+    fields!(object: provider, mx_host, address, source, tls, tls_verification, tls_policy, tls_policy_failure);
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use crate::content::bulk::BulkMarks;
 use crate::content::compose::compose;
 use crate::content::raw::{Dated, canonicalise};
 use crate::content::summary::summary;
+use crate::content::tls_required::declines_tls_policies;
 use crate::refusal::Refusal;
 use crate::refusal::violations::{Violations, quoted, read_time};
 
@@ -55,6 +56,8 @@ pub(crate) struct Draft {
     pub(crate) labels: Labels,
     /// REQUIRETLS (RFC 8689).
     pub(crate) require_tls: bool,
+    /// Whether the header has "TLS-Required: No".
+    tls_optional: bool,
     /// Whether the sender gets bounce mail.
     pub(crate) sends_bounce_mail: bool,
     /// The recipients for which the sender has turned off bounce mail.
@@ -138,6 +141,7 @@ impl Draft {
                 requested,
                 labels,
                 require_tls: request.require_tls,
+                tls_optional: declines_tls_policies(&content.bytes),
                 sends_bounce_mail: false,
                 without_bounce_mail: without_bounce_mail.unwrap_or_default(),
                 accepted_at: now,
@@ -231,6 +235,7 @@ impl Draft {
             engagement: 0,
             dsn: model::Dsn::default(),
             require_tls: self.require_tls,
+            tls_optional: self.tls_optional,
             wants_bounce_mail: self.wants_bounce_mail(recipient),
             traceparent: String::new(),
             checksum: Job::checksum_of(&recipient_header, &self.content),

@@ -195,6 +195,7 @@ mod tests {
             pool: None,
             dsn: Dsn::default(),
             require_tls: false,
+            tls_optional: false,
             wants_bounce_mail: false,
             traceparent: String::new(),
             checksum: [0; 16],

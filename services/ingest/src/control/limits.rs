@@ -253,7 +253,7 @@ fn check_keepable(settings: &LimitSettings, published: &LimitSettings) -> Result
     Ok(violations.finish(Some(()))?)
 }
 
-fn invalid(field: &str, problem: &str) -> Status {
+pub(super) fn invalid(field: &str, problem: &str) -> Status {
     let mut violations = Violations::default();
     violations.add(field, problem);
     violations.into_refusal().into()

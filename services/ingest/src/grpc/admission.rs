@@ -39,6 +39,7 @@ const PRIVATE: &str = "/postrider.";
 const ADMIN: &[&str] = &[
     "/postrider.v1.Admin/",
     "/postrider.v1.Limits/",
+    "/postrider.v1.Tls/",
     "/postrider.v1.Messages/Get",
     "/postrider.v1.Messages/Watch",
     "/postrider.v1.Operations/",

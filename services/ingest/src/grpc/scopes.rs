@@ -48,6 +48,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
+        "Tls/ListTlsExemptions" | "Tls/SetTlsExemption" | "Tls/RemoveTlsExemption" => &[],
         "Sources/ListSources"
         | "Sources/SetSource"
         | "Sources/RemoveSource"

@@ -33,6 +33,10 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/limits",                      "Limits/SetLimits",           "set_limits"),
     ("DELETE /v1/limits/{provider}",         "Limits/RemoveLimits",        "remove_limits"),
 
+    ("GET /v1/tls-exemptions",               "Tls/ListTlsExemptions",      "list_tls_exemptions"),
+    ("PUT /v1/tls-exemptions/{domain}",      "Tls/SetTlsExemption",        "set_tls_exemption"),
+    ("DELETE /v1/tls-exemptions/{domain}",   "Tls/RemoveTlsExemption",     "remove_tls_exemption"),
+
     ("GET /v1/sources",                      "Sources/ListSources",        "list_sources"),
     ("POST /v1/sources",                     "Sources/SetSource",          "set_source"),
     ("DELETE /v1/sources/{name}",            "Sources/RemoveSource",       "remove_source"),

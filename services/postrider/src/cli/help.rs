@@ -21,7 +21,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Watch and control the queue",
-        &["top", "why", "suspend", "resume", "retry", "limit"],
+        &["top", "why", "suspend", "resume", "retry", "limit", "tls"],
     ),
     (
         "Manage senders and recipients",

@@ -11,6 +11,7 @@ use api::v1::operations_client::OperationsClient;
 use api::v1::sources_client::SourcesClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::suppressions_client::SuppressionsClient;
+use api::v1::tls_client::TlsClient;
 use api::v1::warm_ups_client::WarmUpsClient;
 use api::v1::webhooks_client::WebhooksClient;
 use api::v1::{
@@ -111,6 +112,11 @@ impl ApiClient {
     /// `postrider.v1.Limits`.
     pub fn limits(&self) -> LimitsClient<InterceptedService<Channel, WithKey>> {
         LimitsClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Tls`.
+    pub fn tls(&self) -> TlsClient<InterceptedService<Channel, WithKey>> {
+        TlsClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Messages`.

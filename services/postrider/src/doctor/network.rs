@@ -1,9 +1,10 @@
-//! Checks DNS, outgoing port 25, and the reverse DNS name of this machine.
+//! Checks DNS, DNSSEC, outgoing port 25, and the reverse DNS name of this machine.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use delivery::config::DaneMode;
 use delivery::{Obstacle, Probe};
 use model::{Clock, Domain, SystemClock};
 use routing::{Answer, Records, Route};
@@ -33,13 +34,14 @@ pub(super) async fn check(config: &Config, to: &Domain) -> Vec<Finding> {
         let source = probe.source(&route).await?;
         Some(reverse_dns(config, source, &probe.ehlo_name()).await)
     };
-    let (port, providers, reverse) = tokio::join!(
+    let (dnssec, port, providers, reverse) = tokio::join!(
+        dnssec(&probe, config.delivery.tls.dane),
         port_25(&probe, to, &route),
         providers(&probe),
         tokio::time::timeout(CHECK_TIMEOUT, reverse),
     );
     let reverse = reverse.unwrap_or_else(|_| Some(dns_is_silent()));
-    [dns, port]
+    [dns, dnssec, port]
         .into_iter()
         .chain(reverse)
         .chain(providers)
@@ -53,6 +55,28 @@ async fn within<T>(
     match tokio::time::timeout(limit, step).await {
         Ok(result) => result.map_err(|error| error.to_string()),
         Err(_) => Err(format!("no answer within {} s", limit.as_secs())),
+    }
+}
+
+/// Checks that workers can obey DANE.
+async fn dnssec(probe: &Probe, mode: DaneMode) -> Finding {
+    let about = "dnssec";
+    let (grade, consequence) = match mode {
+        DaneMode::Off => return Finding::fine(about, "not used: delivery.tls.dane is off"),
+        DaneMode::On => (Grade::Bad, "all mail waits"),
+        DaneMode::Auto => (
+            Grade::Doubtful,
+            "DANE is off, or, if it has validated before, mail waits",
+        ),
+    };
+    match within(CHECK_TIMEOUT, probe.dnssec()).await {
+        Ok(()) => Finding::fine(about, "validates, so DANE is on"),
+        Err(error) => Finding::new(
+            about,
+            grade,
+            format!("does not validate, so {consequence}: {error}"),
+            "Set delivery.dns_servers to resolvers that pass signatures on, such as unbound, and check this machine's clock. Or set delivery.tls.dane to off.",
+        ),
     }
 }
 

@@ -53,10 +53,20 @@ pub(crate) fn event_details(event: &Event, zone: &TimeZone) -> String {
     if let Some(next) = time_in(event.next_attempt_at.as_ref(), zone) {
         line.push_str(&format!("  next at {next}"));
     }
-    if let Some(hop) = event.hop.as_ref().filter(|hop| !hop.mx_host.is_empty()) {
+    if let Some(hop) = event
+        .hop
+        .as_ref()
+        .filter(|hop| !hop.mx_host.is_empty() && !hop.address.is_empty())
+    {
         // Only the version: JSON output has the cipher suite.
         let tls = hop.tls.split_whitespace().next().unwrap_or("no TLS");
         line.push_str(&format!("  via {} [{}] {tls}", hop.mx_host, hop.address));
+    }
+    if let Some(hop) = event.hop.as_ref().filter(|hop| !hop.tls_policy.is_empty()) {
+        line.push_str(&format!("  TLS policy: {}", hop.tls_policy));
+        if !event.detail.contains(&hop.tls_policy_failure) {
+            line.push_str(&format!(" ({})", hop.tls_policy_failure));
+        }
     }
     line.trim_start().to_owned()
 }

@@ -54,6 +54,8 @@ fn refused(to: &str, text: &str) -> Failure {
         source: "default".parse().unwrap(),
         tls: String::new(),
         tls_verification: String::new(),
+        tls_policy: String::new(),
+        tls_policy_failure: String::new(),
     });
     failure
 }

@@ -1,5 +1,7 @@
 //! Explains what one job waits for. Has no I/O: the caller collects the data.
 
+mod tls_policy;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,8 +66,8 @@ impl Case<'_> {
             waits_for: wait.waits_for,
             since: Some(api::timestamp_to_wire(wait.since)),
             last_reply: reply.unwrap_or_else(|| self.last.detail.clone()),
-            meaning: diagnosis
-                .map(|diagnosis| diagnosis.explanation().to_owned())
+            meaning: tls_policy::meaning(self.last)
+                .or_else(|| diagnosis.map(|diagnosis| diagnosis.explanation().to_owned()))
                 .unwrap_or_default(),
             expected_at: wait.expected_at.map(api::timestamp_to_wire),
             remedy: wait.remedy,
@@ -330,6 +332,9 @@ impl Case<'_> {
             "postrider retry {}",
             shell_flag("domain", self.last.recipient.domain().as_str())
         );
+        if let Some(remedy) = tls_policy::remedy(self.last, self.is_tenant, &retry) {
+            return remedy;
+        }
         let fault = diagnosis.map(|diagnosis| diagnosis.reason.fault());
         match (self.last.bounce_class, fault) {
             (Some(class), None) if is_connect_timeout(class, &self.last.detail) => {

@@ -21,6 +21,8 @@ struct RawInstallation {
     // The modules `limits` and `sources` read these.
     #[serde(default, rename = "limits")]
     _limits: IgnoredAny,
+    #[serde(default, rename = "tls_exemptions")]
+    _tls_exemptions: IgnoredAny,
     #[serde(default, rename = "sources")]
     _sources: IgnoredAny,
     #[serde(default, rename = "pools")]

@@ -13,6 +13,7 @@ use super::Secret;
 use super::file::Installation;
 use super::limits::LimitStep;
 use super::sources::SourceStep;
+use super::tls::TlsStep;
 use super::webhook::{self, WebhookStep};
 use crate::client::api_client::ApiClient;
 
@@ -40,6 +41,7 @@ pub(super) enum Step {
     RemoveDomain(RemoveDomainRequest),
     RemoveTenant(RemoveTenantRequest),
     Limits(LimitStep),
+    Tls(TlsStep),
     Sources(SourceStep),
     Webhook(WebhookStep),
 }
@@ -182,6 +184,7 @@ impl Step {
     pub(super) fn removes(&self) -> bool {
         match self {
             Self::Limits(step) => matches!(step, LimitStep::Remove(_)),
+            Self::Tls(step) => matches!(step, TlsStep::Remove(_)),
             Self::Sources(step) => step.removes(),
             Self::RevokeKey(_) | Self::RemoveDomain(_) | Self::RemoveTenant(_) => true,
             Self::Webhook(step) => step.removes(),
@@ -209,6 +212,7 @@ impl Step {
     pub(super) fn text(&self) -> String {
         match self {
             Self::Limits(step) => step.text(),
+            Self::Tls(step) => step.text(),
             Self::Sources(step) => step.text(),
             Self::AddTenant(tenant) => {
                 let quotas = tenant.quotas.map(|quotas| shown(&quotas));
@@ -270,6 +274,7 @@ impl Step {
     pub(super) fn json(&self) -> Value {
         match self {
             Self::Limits(step) => step.json(),
+            Self::Tls(step) => step.json(),
             Self::Sources(step) => step.json(),
             Self::Webhook(step) => step.json(),
             Self::AddTenant(tenant) => json!({ "change": "add", "tenant": tenant.name }),
@@ -310,6 +315,7 @@ impl Step {
         let mut admin = client.admin();
         match self {
             Self::Limits(step) => step.make(client).await?,
+            Self::Tls(step) => step.make(client).await?,
             Self::Sources(step) => step.make(client).await?,
             Self::AddTenant(request) => admin.add_tenant(request).await.map(drop)?,
             Self::SetQuotas(request) => admin.set_quotas(request).await.map(drop)?,

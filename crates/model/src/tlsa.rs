@@ -1,0 +1,14 @@
+//! The DNS record with which a mail exchanger names its certificate.
+
+/// A TLSA record as DNS has it (RFC 6698 section 2.1). Its numbers may be ones that nobody has assigned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tlsa {
+    /// Which certificate it names: 2 is an issuer (DANE-TA), 3 is the server's own (DANE-EE).
+    pub usage: u8,
+    /// Which part of it: 0 is the whole certificate, 1 is its public key.
+    pub selector: u8,
+    /// How `data` represents that part: 0 is the part itself, 1 is its SHA-256, 2 is its SHA-512.
+    pub matching: u8,
+    /// The certificate association data.
+    pub data: Vec<u8>,
+}

@@ -1,0 +1,131 @@
+//! The DNS side of DANE for SMTP (RFC 7672 section 2): signed routes, and the TLSA records of an exchanger.
+//!
+//! Invariant: only a validated answer is a result, signed or not. A failed lookup is an error, never "no DANE".
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use model::{Domain, Tlsa};
+
+use crate::cache::{MAX_NEGATIVE_TTL, Resolved};
+use crate::dns::{Mx, host_name};
+use crate::{Route, RouteError, Routing};
+
+/// The signed TLSA records of a mail exchanger.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TlsaRecords {
+    /// The TLSA base domain: the exchanger's name, or the name that it is an alias of.
+    pub base_domain: String,
+    /// At least one. They need not be usable.
+    pub records: Vec<Tlsa>,
+}
+
+impl Routing {
+    /// Checks that DNSSEC can be validated through the resolvers.
+    pub async fn probe_dnssec(&self) -> Result<(), RouteError> {
+        self.dnssec.probe().await
+    }
+
+    /// The route of `domain` by its signed MX records, or by the signed proof that it has none. `None` if the domain is
+    /// proven to be unsigned: DANE does not apply to it (RFC 7672 section 2.2.1).
+    pub async fn signed_route(&self, domain: &Domain) -> Result<Option<Arc<Route>>, RouteError> {
+        let domain = domain.as_str();
+        let ask = || Resolved::of(self.ask_for_signed_route(domain));
+        self.signed_routes.get(domain, ask).await
+    }
+
+    /// The TLSA records of `host`, which a signed route names. `None` if DANE does not apply to the host. After an
+    /// error, the host must be skipped.
+    pub async fn tlsa(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> Result<Option<Arc<TlsaRecords>>, RouteError> {
+        let ask = || Resolved::of(self.ask_for_tlsa(host, port));
+        self.tlsa.get(&format!("{host}:{port}"), ask).await
+    }
+
+    async fn ask_for_signed_route(
+        &self,
+        domain: &str,
+    ) -> Result<(Option<Arc<Route>>, Duration), RouteError> {
+        let found = self
+            .dnssec
+            .lookup(&absolute(domain)?, RecordType::MX)
+            .await?;
+        let Some(records) = &found.records else {
+            return Ok((None, found.ttl));
+        };
+        let exchangers: Vec<Mx> = records.iter().filter_map(Mx::of).collect();
+        let route = match exchangers.is_empty() {
+            true => self.implicit(domain.to_owned()).await?,
+            false => self.explicit(domain.to_owned(), exchangers)?,
+        };
+        let mut next_hop = vec![domain.to_owned(), host_name(&found.name)];
+        next_hop.dedup();
+        let route = Arc::unwrap_or_clone(route).signed(next_hop);
+        Ok((Some(Arc::new(route)), found.ttl))
+    }
+
+    /// RFC 7672 sections 2.2.2 and 2.2.3.
+    async fn ask_for_tlsa(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> Result<(Option<Arc<TlsaRecords>>, Duration), RouteError> {
+        let host = absolute(host)?;
+        // A signed proof that there is no A record counts as well, so AAAA need not be asked for.
+        let addresses = self.dnssec.lookup(&host, RecordType::A).await?;
+        let (is_signed, is_alias) = (addresses.records.is_some(), addresses.name != host);
+        let expanded = (is_alias && is_signed).then_some(&addresses.name);
+        // A signed alias counts even if it leads into an unsigned zone.
+        let original = (is_alias || is_signed).then_some(&host);
+        let mut ttl = addresses.ttl;
+        for base in [expanded, original].into_iter().flatten() {
+            // A name that is too long for the prefix cannot have records.
+            let name = base.prepend_label("_tcp");
+            let Ok(name) = name.and_then(|name| name.prepend_label(format!("_{port}"))) else {
+                continue;
+            };
+            let found = self.dnssec.lookup(&name, RecordType::TLSA).await?;
+            ttl = ttl.min(found.ttl);
+            let records: Vec<Tlsa> = found
+                .records
+                .into_iter()
+                .flatten()
+                .filter_map(tlsa)
+                .collect();
+            if !records.is_empty() {
+                let base_domain = host_name(base);
+                return Ok((
+                    Some(Arc::new(TlsaRecords {
+                        base_domain,
+                        records,
+                    })),
+                    ttl,
+                ));
+            }
+        }
+        Ok((None, ttl.min(MAX_NEGATIVE_TTL)))
+    }
+}
+
+fn absolute(name: &str) -> Result<Name, RouteError> {
+    Name::from_ascii(format!("{name}.")).map_err(|error| RouteError::Unanswered {
+        name: name.to_owned(),
+        source: error.into(),
+    })
+}
+
+fn tlsa(data: RData) -> Option<Tlsa> {
+    match data {
+        RData::TLSA(record) => Some(Tlsa {
+            usage: record.cert_usage.into(),
+            selector: record.selector.into(),
+            matching: record.matching.into(),
+            data: record.cert_data,
+        }),
+        _ => None,
+    }
+}

@@ -1,0 +1,248 @@
+//! Looks up records and validates them with DNSSEC (RFC 4035 section 5), from a trust anchor down (ADR 62).
+//!
+//! Trusts neither the resolvers nor the way to them: their AD bit and their response code mean nothing here.
+//!
+//! Invariants:
+//!
+//! - A name counts as unsigned only if a signed zone above it proves that. Missing signatures are an error.
+//! - No query is sent for a name below an unsigned delegation. So name servers that fail on DS or TLSA queries do no
+//!   harm, unless their zone is signed.
+
+mod client;
+mod denial;
+mod zone;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hickory_resolver::proto::dnssec::rdata::{DNSKEY, DNSSECRData, DS};
+use hickory_resolver::proto::dnssec::{DigestType, TrustAnchors, Verifier as _};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::proto::serialize::txt::trust_anchor::{Entry, Parser};
+use model::Clock;
+
+use self::client::Client;
+use self::denial::Denial;
+use self::zone::{Proven, Zone};
+use crate::cache::{Cache, MAX_NEGATIVE_TTL, Resolved};
+use crate::dns::Dns;
+use crate::{RouteError, Settings, StartError};
+
+/// The most aliases that one lookup follows.
+const MAX_ALIASES: usize = 8;
+/// A label that no zone has. The probe asks for the proof of that.
+const PROBE_LABEL: &str = "postrider-dnssec-probe";
+
+/// The validated result of a lookup.
+#[derive(Debug)]
+pub(crate) struct Validated {
+    /// The last name that signed aliases lead to. The name itself if it is no alias, or an unsigned one.
+    pub(crate) name: Name,
+    /// The records at that name, which may be none. `None` if the name is in an unsigned zone.
+    pub(crate) records: Option<Vec<RData>>,
+    pub(crate) ttl: Duration,
+}
+
+/// What the zone above a name proves about it.
+#[derive(Clone)]
+enum Cut {
+    /// A signed zone begins here.
+    Signed(Arc<Zone>),
+    /// An unsigned zone begins here, or may begin here.
+    Unsigned,
+    /// The name belongs to the zone above.
+    None,
+    /// The name does not exist.
+    NoName,
+}
+
+/// A validating stub resolver.
+pub(crate) struct Dnssec {
+    client: Client,
+    /// The trusted keys of each zone that has any.
+    anchors: BTreeMap<Name, TrustAnchors>,
+    cuts: Cache<Cut>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Dnssec {
+    pub(crate) fn new(
+        settings: &Settings,
+        dns: Arc<Dns>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, StartError> {
+        let (capacity, stale) = (settings.cache_capacity, settings.serve_stale);
+        Ok(Self {
+            client: Client::new(settings, dns)?,
+            anchors: match &settings.trust_anchors {
+                Some(text) => anchors(text).map_err(StartError::TrustAnchors)?,
+                None => [(Name::root(), TrustAnchors::default())].into(),
+            },
+            cuts: Cache::new(capacity, stale, Arc::clone(&clock)),
+            clock,
+        })
+    }
+
+    /// Checks that a resolver passes on signatures, and proofs that a name does not exist. Uses no cache.
+    pub(crate) async fn probe(&self) -> Result<(), RouteError> {
+        for apex in self.anchors.keys() {
+            let (zone, _) = self.anchored_zone(apex).await?;
+            let absent = apex.prepend_label(PROBE_LABEL);
+            let absent = absent.map_err(|error| RouteError::not_validated(apex, error))?;
+            self.ask(&zone, &absent, RecordType::DS).await?;
+        }
+        Ok(())
+    }
+
+    /// The records of `name`, after following its aliases.
+    pub(crate) async fn lookup(
+        &self,
+        name: &Name,
+        kind: RecordType,
+    ) -> Result<Validated, RouteError> {
+        let (mut name, mut ttl) = (name.clone(), Duration::MAX);
+        for _ in 0..=MAX_ALIASES {
+            let (proven, own_ttl) = self.lookup_once(&name, kind).await?;
+            ttl = ttl.min(own_ttl);
+            let records = match proven {
+                Proven::Alias(target) => {
+                    name = target;
+                    continue;
+                }
+                Proven::Records(records) => Some(records),
+                Proven::Denied(Denial::Unsigned) => None,
+                Proven::Denied(Denial::NoData | Denial::NoName) => Some(Vec::new()),
+            };
+            return Ok(Validated { name, records, ttl });
+        }
+        Err(RouteError::not_validated(&name, "too many aliases"))
+    }
+
+    /// Follows the delegations down to `name`, and validates its records in the last signed zone.
+    async fn lookup_once(
+        &self,
+        name: &Name,
+        kind: RecordType,
+    ) -> Result<(Proven, Duration), RouteError> {
+        let unsigned = Ok((Proven::Denied(Denial::Unsigned), MAX_NEGATIVE_TTL));
+        let Some(apex) = self.anchors.keys().rfind(|apex| apex.zone_of(name)) else {
+            return unsigned;
+        };
+        let mut zone = None;
+        for labels in apex.iter().count()..=name.iter().count() {
+            let step = name.trim_to(labels);
+            match (self.cut(zone.as_deref(), &step).await, &zone) {
+                (Ok(Cut::Signed(below)), _) => zone = Some(below),
+                (Ok(Cut::None), _) => {}
+                (Ok(Cut::Unsigned), _) => return unsigned,
+                // A top-level domain that only the local resolvers know, such as `internal`.
+                (Ok(Cut::NoName), _) if labels == 1 => return unsigned,
+                (Ok(Cut::NoName), _) => break,
+                // A resolver follows an alias even for a DS query, perhaps to a server that fails on it. Trying the zone
+                // above is safe: it can prove nothing about a name that it has delegated to a signed zone.
+                (Err(error), Some(zone)) => return self.ask(zone, name, kind).await.or(Err(error)),
+                (Err(error), None) => return Err(error),
+            }
+        }
+        let zone = zone.ok_or_else(|| RouteError::not_validated(name, "no trusted zone"))?;
+        self.ask(&zone, name, kind).await
+    }
+
+    /// Whether a zone begins at `name`, which is directly below a name of `parent`, or else has a trust anchor.
+    async fn cut(&self, parent: Option<&Zone>, name: &Name) -> Result<Cut, RouteError> {
+        let asking = async {
+            match parent {
+                Some(parent) => self.ask_for_cut(parent, name).await,
+                None => {
+                    let (zone, ttl) = self.anchored_zone(name).await?;
+                    Ok((Cut::Signed(Arc::new(zone)), ttl))
+                }
+            }
+        };
+        let key = name.to_lowercase().to_ascii();
+        self.cuts.get(&key, || Resolved::of(asking)).await
+    }
+
+    async fn ask_for_cut(&self, parent: &Zone, name: &Name) -> Result<(Cut, Duration), RouteError> {
+        let (proven, ttl) = self.ask(parent, name, RecordType::DS).await?;
+        let signers = match proven {
+            Proven::Records(records) => usable_signers(records),
+            Proven::Denied(Denial::Unsigned) => return Ok((Cut::Unsigned, ttl)),
+            Proven::Denied(Denial::NoName) => return Ok((Cut::NoName, ttl)),
+            Proven::Denied(Denial::NoData) | Proven::Alias(_) => return Ok((Cut::None, ttl)),
+        };
+        if signers.is_empty() {
+            // RFC 4035 section 5.2: a zone with only unknown algorithms counts as unsigned.
+            return Ok((Cut::Unsigned, ttl));
+        }
+        let is_named = |key: &DNSKEY| {
+            let tag = key.calculate_key_tag().ok();
+            let names = |ds: &DS| {
+                (Some(ds.key_tag()), ds.algorithm()) == (tag, key.algorithm())
+                    && ds.covers(name, key).unwrap_or(false)
+            };
+            signers.iter().any(names)
+        };
+        let (zone, keys_ttl) = self.zone(name, is_named).await?;
+        Ok((Cut::Signed(Arc::new(zone)), ttl.min(keys_ttl)))
+    }
+
+    async fn anchored_zone(&self, apex: &Name) -> Result<(Zone, Duration), RouteError> {
+        let trusted = self.anchors.get(apex);
+        let is_trusted = |key: &DNSKEY| trusted.is_some_and(|keys| keys.contains(key.public_key()));
+        self.zone(apex, is_trusted).await
+    }
+
+    /// The zone at `apex`, if one of the keys that `is_trusted` has signed all its keys.
+    async fn zone(
+        &self,
+        apex: &Name,
+        is_trusted: impl Fn(&DNSKEY) -> bool,
+    ) -> Result<(Zone, Duration), RouteError> {
+        let validate = |answer: &_| Zone::enter(apex, answer, &is_trusted, self.clock.now());
+        self.client.ask(apex, RecordType::DNSKEY, validate).await
+    }
+
+    async fn ask(
+        &self,
+        zone: &Zone,
+        name: &Name,
+        kind: RecordType,
+    ) -> Result<(Proven, Duration), RouteError> {
+        let validate = |answer: &_| zone.prove(name, kind, answer, self.clock.now());
+        self.client.ask(name, kind, validate).await
+    }
+}
+
+/// The DS records whose algorithms are supported. SHA-1 counts only if there is nothing better (RFC 4509 section 3).
+fn usable_signers(records: Vec<RData>) -> Vec<DS> {
+    let signers = records.into_iter().filter_map(|data| match data {
+        RData::DNSSEC(DNSSECRData::DS(ds)) => Some(ds),
+        _ => None,
+    });
+    let (weak, strong): (Vec<DS>, Vec<DS>) = signers
+        .filter(|ds| ds.algorithm().is_supported() && ds.digest_type().is_supported())
+        .partition(|ds| ds.digest_type() == DigestType::SHA1);
+    if strong.is_empty() { weak } else { strong }
+}
+
+/// Reads DNSKEY records in the format of a zone file.
+fn anchors(text: &str) -> Result<BTreeMap<Name, TrustAnchors>, String> {
+    let mut anchors = BTreeMap::new();
+    for entry in Parser::new(text)
+        .parse()
+        .map_err(|error| error.to_string())?
+    {
+        if let Entry::DNSKEY(record) = entry {
+            let mut apex = record.name().clone();
+            apex.set_fqdn(true);
+            let keys = anchors.entry(apex).or_insert_with(TrustAnchors::empty);
+            keys.insert(record.data().public_key());
+        }
+    }
+    match anchors.is_empty() {
+        true => Err("there is no record".to_owned()),
+        false => Ok(anchors),
+    }
+}

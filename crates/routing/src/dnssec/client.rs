@@ -1,0 +1,103 @@
+//! Asks all resolvers for records with their signatures. The first answer that validates wins, so a resolver that
+//! drops signatures changes nothing as long as another one passes them on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::net::{DnsError, DnsHandle as _, NetError, RetryDnsHandle};
+use hickory_resolver::proto::op::{DnsRequestOptions, Query};
+use hickory_resolver::proto::rr::{Name, Record, RecordType};
+use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
+use tokio::time::timeout;
+
+use crate::dns::{Dns, resolver_options, servers, shown};
+use crate::{RouteError, Settings};
+
+type Server = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
+
+/// The records of a response. Anybody may have written them.
+#[derive(Debug, Default)]
+pub(super) struct Response {
+    pub(super) answers: Vec<Record>,
+    pub(super) authorities: Vec<Record>,
+}
+
+pub(super) struct Client {
+    servers: Vec<Server>,
+    timeout: Duration,
+    /// Limits all queries of the process.
+    dns: Arc<Dns>,
+}
+
+impl Client {
+    pub(super) fn new(settings: &Settings, dns: Arc<Dns>) -> Result<Self, NetError> {
+        let options = resolver_options(settings.timeout);
+        let attempts = options.attempts;
+        let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
+        let server = |server| {
+            let runtime = TokioRuntimeProvider::default();
+            let pool = NameServerPool::from_config([server], Arc::clone(&context), runtime);
+            RetryDnsHandle::new(pool, attempts)
+        };
+        Ok(Self {
+            servers: servers(settings).into_iter().map(server).collect(),
+            timeout: settings.timeout,
+            dns,
+        })
+    }
+
+    /// What `validate` makes of the first response that it accepts.
+    pub(super) async fn ask<T>(
+        &self,
+        name: &Name,
+        kind: RecordType,
+        validate: impl Fn(&Response) -> Result<T, &'static str>,
+    ) -> Result<T, RouteError> {
+        let asking = async {
+            let mut asked = FuturesUnordered::new();
+            for server in &self.servers {
+                asked.push(self.ask_one(server, Query::query(name.clone(), kind)));
+            }
+            let (mut invalid, mut failure) = (None, NetError::Timeout);
+            while let Some(response) = asked.next().await {
+                match response.map(|response| validate(&response)) {
+                    Ok(Ok(validated)) => return Ok(validated),
+                    Ok(Err(problem)) => invalid = Some(format!("{kind}: {problem}")),
+                    Err(error) => failure = error,
+                }
+            }
+            Err(match invalid {
+                Some(problem) => RouteError::not_validated(name, problem),
+                None => RouteError::Unanswered {
+                    name: format!("{} ({kind})", shown(name)),
+                    source: failure,
+                },
+            })
+        };
+        self.dns.in_turn(asking).await
+    }
+
+    async fn ask_one(&self, server: &Server, query: Query) -> Result<Response, NetError> {
+        let mut options = DnsRequestOptions::default();
+        options.edns_set_dnssec_ok = true;
+        let mut responses = server.lookup(query, options);
+        match timeout(self.timeout, responses.next()).await {
+            Ok(Some(Ok(response))) => {
+                let message = response.into_message();
+                Ok(Response {
+                    answers: message.answers,
+                    authorities: message.authorities,
+                })
+            }
+            Ok(Some(Err(NetError::Dns(DnsError::NoRecordsFound(none))))) => Ok(Response {
+                answers: Vec::new(),
+                authorities: none.authorities.as_deref().unwrap_or_default().to_vec(),
+            }),
+            Ok(Some(Err(error))) => Err(error),
+            Ok(None) | Err(_) => Err(NetError::Timeout),
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Applies what a recipient's domain publishes about TLS to a job's route, before the job gets its site (ADR 62).
+//!
+//! A signed route replaces the unsigned one, and an MTA-STS policy removes the exchangers that it does not name. Both are
+//! part of the site's key. So a connection never carries mail under a policy that it was not opened for.
+//! `connect/policy.rs` then gives each exchanger its policy.
+
+mod dane;
+mod fetch;
+mod mta_sts;
+pub(crate) mod store;
+
+use std::sync::Arc;
+
+use model::{BounceClass, DirectoryRecord, Domain, Job, Permanence, tls_exemption_key};
+use queue::Directory;
+use routing::{Route, RouteError, Routing, StsMode};
+use runtime::Tasks;
+use telemetry::Metrics;
+
+use self::dane::DaneSwitch;
+use self::mta_sts::{Discovery, MtaSts};
+use self::store::{Store, Stored};
+use crate::config::{Config, Published};
+use crate::connect::hosts::Hosts;
+use crate::connect::policy::PolicyName;
+use crate::connect::{Connector, NotConnected};
+use crate::sources::pools::Placement;
+
+/// The TLS policies of all recipients' domains.
+pub(crate) struct Policies {
+    routing: Arc<Routing>,
+    hosts: Hosts,
+    directory: Directory<DirectoryRecord>,
+    dane: Arc<DaneSwitch>,
+    /// `None` if MTA-STS is switched off.
+    mta_sts: Option<Arc<MtaSts>>,
+}
+
+/// Why a job does not go to a site now.
+pub(crate) enum Stop {
+    /// Its domain's policy is being fetched. That costs no attempt.
+    Fetching,
+    /// A policy allows no exchanger, or cannot be looked up. The attempt fails temporarily.
+    Forbidden(Box<NotConnected>),
+    /// The signed records say that the domain gets no mail.
+    Unroutable(RouteError),
+    /// The job requires TLS, and nothing confirms the names of the exchangers.
+    Unconfirmed,
+}
+
+impl Policies {
+    /// Starts the probe of DNSSEC and the refresh of policies. Both directories must be loaded.
+    pub(crate) fn start(
+        config: &Config,
+        connector: &Connector,
+        (directory, stored): (Directory<DirectoryRecord>, Directory<Stored>),
+        (metrics, clock): (&Metrics, &Arc<dyn model::Clock>),
+        tasks: &Tasks,
+    ) -> anyhow::Result<Self> {
+        let (routing, store) = (Arc::clone(&connector.routing), Store::new(stored));
+        let dane = DaneSwitch::start(config.tls.dane, &routing, &store, metrics, tasks);
+        let start = || {
+            let fetcher = fetch::Fetcher::new(config, connector)?;
+            anyhow::Ok(MtaSts::start(fetcher, store, metrics, clock, tasks))
+        };
+        Ok(Self {
+            mta_sts: config.tls.mta_sts.then(start).transpose()?,
+            hosts: connector.hosts.clone(),
+            routing,
+            directory,
+            dane,
+        })
+    }
+
+    /// Changes `placement` so that it obeys the policies of the job's domain.
+    pub(crate) async fn apply(
+        &self,
+        job: &Job,
+        mut placement: Placement,
+    ) -> Result<Placement, Stop> {
+        if placement.pool.relay_route().is_some() {
+            return Ok(placement);
+        }
+        if let Some(reason) = self.reason_to_ignore(job) {
+            placement.published = reason;
+            return Ok(placement);
+        }
+        if let Some(signed) = self.signed_route(job.destination(), &placement).await? {
+            placement.route = signed;
+        }
+        let mut found = self.discover(job, job.next_attempt() > 1).await;
+        if found.forbids(&placement.route) {
+            // RFC 8461 section 5: the domain may have moved, and published a new policy.
+            found = self.discover(job, true).await;
+        }
+        self.obey(job, placement, &found)
+    }
+
+    /// REQUIRETLS goes before both reasons (RFC 8689 section 4.1).
+    fn reason_to_ignore(&self, job: &Job) -> Option<Published> {
+        if job.require_tls {
+            return None;
+        }
+        let exemption = self.directory.get(&tls_exemption_key(job.destination()));
+        match exemption.is_some_and(|record| record.value.is_ok()) {
+            true => Some(Published::Exempt),
+            false => job.tls_optional.then_some(Published::Optional),
+        }
+    }
+
+    /// The route by validated records. `None` if DANE is off, or the domain is unsigned.
+    async fn signed_route(
+        &self,
+        domain: &Domain,
+        placement: &Placement,
+    ) -> Result<Option<Arc<Route>>, Stop> {
+        if !self.dane.is_on().await {
+            return Ok(None);
+        }
+        match self.routing.signed_route(domain).await {
+            Ok(Some(route)) if self.may_be_named_after(domain, &route) => {
+                Ok(Some(Arc::new(route.accepting_domain())))
+            }
+            Ok(route) => Ok(route),
+            Err(error) if error.permanence() == Permanence::Hard => Err(Stop::Unroutable(error)),
+            Err(error) => Err(forbidden(
+                placement,
+                PolicyName::Dane,
+                BounceClass::Dns,
+                error.to_string(),
+            )),
+        }
+    }
+
+    /// Whether an exchanger's certificate may have only the domain's name. The domain can then share no connection, so
+    /// this is supposed only of its own servers, and of those whose certificate lacks their own name.
+    fn may_be_named_after(&self, domain: &Domain, route: &Route) -> bool {
+        route.exchangers().iter().any(|exchanger| {
+            let prefix = exchanger.host.strip_suffix(domain.as_str());
+            prefix.is_some_and(|prefix| prefix.ends_with('.'))
+                || self.hosts.is_misnamed(&exchanger.host)
+        })
+    }
+
+    /// After a failure, `is_in_doubt` makes it look at the policy's id again.
+    async fn discover(&self, job: &Job, is_in_doubt: bool) -> Discovery {
+        match &self.mta_sts {
+            Some(mta_sts) => mta_sts.discover(job.destination(), is_in_doubt).await,
+            None => Discovery::default(),
+        }
+    }
+
+    fn obey(
+        &self,
+        job: &Job,
+        mut placement: Placement,
+        found: &Discovery,
+    ) -> Result<Placement, Stop> {
+        // RFC 8689 section 4.2.1: DNSSEC or MTA-STS must confirm a name that comes from an MX record.
+        let is_own_name = |route: &Route| matches!(route.exchangers(), [only] if only.host == job.destination().as_str());
+        let needs_confirming =
+            job.require_tls && !placement.route.is_signed() && !is_own_name(&placement.route);
+        let Some(policy) = found.policy() else {
+            return match self.doubt(found) {
+                _ if found.is_fetching => Err(Stop::Fetching),
+                _ if !needs_confirming => Ok(placement),
+                Some((name, doubt)) => Err(forbidden(&placement, name, BounceClass::Tls, doubt)),
+                None => Err(Stop::Unconfirmed),
+            };
+        };
+        let is_enforced = policy.mode == StsMode::Enforce;
+        let named = placement.route.only(|host| policy.allows(host));
+        if !is_enforced {
+            placement.published = match &named {
+                Some(named) if needs_confirming || Arc::ptr_eq(named, &placement.route) => {
+                    Published::StsTesting
+                }
+                Some(_) | None => Published::StsTestingOthers,
+            };
+            if !needs_confirming {
+                return Ok(placement);
+            }
+        }
+        match named {
+            Some(route) if is_enforced => Ok(Placement {
+                route,
+                published: Published::StsEnforce,
+                ..placement
+            }),
+            Some(route) => Ok(Placement { route, ..placement }),
+            None if found.is_fetching => Err(Stop::Fetching),
+            None => {
+                let first = placement
+                    .route
+                    .exchangers()
+                    .first()
+                    .map_or("", |first| &first.host);
+                let failure = format!(
+                    "the policy of {} names none of its mail exchangers, such as {first}",
+                    job.destination()
+                );
+                Err(forbidden(
+                    &placement,
+                    PolicyName::MtaSts,
+                    BounceClass::Tls,
+                    failure,
+                ))
+            }
+        }
+    }
+
+    /// Why a later attempt may be able to confirm the names of the exchangers.
+    fn doubt(&self, found: &Discovery) -> Option<(PolicyName, String)> {
+        let (name, cause) = match &found.failure {
+            Some(failure) => (PolicyName::MtaSts, &**failure),
+            None if self.dane.is_undecided() => {
+                (PolicyName::Dane, "DNS does not answer DNSSEC queries")
+            }
+            None => return None,
+        };
+        Some((
+            name,
+            format!(
+                "the message requires TLS, and the mail exchangers cannot be confirmed: {cause}"
+            ),
+        ))
+    }
+}
+
+fn forbidden(
+    placement: &Placement,
+    policy: PolicyName,
+    class: BounceClass,
+    failure: String,
+) -> Stop {
+    let hop = placement.pool.members[0]
+        .0
+        .connector
+        .hop_without_address(&placement.route, "");
+    Stop::Forbidden(Box::new(NotConnected::forbidden(
+        hop, policy, class, failure,
+    )))
+}

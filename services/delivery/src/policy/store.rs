@@ -1,0 +1,234 @@
+//! The MTA-STS policies of all workers. They are in a bucket of the queue, which each worker follows.
+//!
+//! Invariant: no policy makes room for another, so no flood of domains can push one out. If there is no room, or the
+//! queue does not answer, a new policy stays in this worker's memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use api::internal::StsPolicyRecord;
+use bytes::Bytes;
+use model::{Domain, Timestamp};
+use moka::sync::Cache;
+use prost::Message as _;
+use queue::{Directory, Record, TLS_POLICIES_AGE};
+use routing::{StsPolicy, registered_domain};
+
+/// The room for all policies, which is about 150,000 ordinary ones, and for those below one registered domain.
+const MAX_BYTES: usize = 64 << 20;
+const MAX_BYTES_PER_OWNER: usize = 128 << 10;
+/// The room for policies that are only in this worker's memory.
+const MAX_UNSTORED_BYTES: u64 = 16 << 20;
+/// What a record and each of its patterns take besides their text.
+const RECORD_BYTES: usize = 300;
+const PATTERN_BYTES: usize = 32;
+/// A policy applies at least this long, so that a `max_age` of 0 does not cause a fetch for each job.
+const MIN_LIFETIME: Duration = Duration::from_secs(10);
+/// The prefix of the keys that say which resolvers have validated DNSSEC. No domain has a single label.
+const VALIDATED_PREFIX: &str = "dnssec/";
+
+/// A record of the bucket.
+#[derive(Debug)]
+pub(crate) enum Stored {
+    Policy(Arc<Cached>),
+    Validated,
+}
+
+/// A policy that was fetched. It may have expired.
+#[derive(Debug, Clone)]
+pub(crate) struct Cached {
+    pub(super) id: Arc<str>,
+    pub(super) policy: StsPolicy,
+    pub(super) fetched_at: Timestamp,
+    /// When a worker last began to fetch it.
+    pub(super) tried_at: Timestamp,
+    /// When mail last caused a fetch.
+    pub(super) used_at: Timestamp,
+}
+
+impl Cached {
+    pub(super) fn lifetime(&self) -> Duration {
+        self.policy.max_age.max(MIN_LIFETIME)
+    }
+
+    pub(super) fn is_valid(&self, now: Timestamp) -> bool {
+        now < self.fetched_at + self.lifetime()
+    }
+
+    fn size(&self) -> usize {
+        let patterns = self.policy.mx.iter().map(|mx| mx.len() + PATTERN_BYTES);
+        RECORD_BYTES + self.id.len() + patterns.sum::<usize>()
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let time = |time| Some(api::timestamp_to_wire(time));
+        let record = StsPolicyRecord {
+            id: self.id.to_string(),
+            policy: self.policy.to_string(),
+            fetched_at: time(self.fetched_at),
+            tried_at: time(self.tried_at),
+            used_at: time(self.used_at),
+        };
+        record.encode_to_vec()
+    }
+}
+
+impl Stored {
+    /// Decodes the record of `key`.
+    pub(crate) fn read(key: &str, bytes: &Bytes) -> Result<Self, String> {
+        if key.starts_with(VALIDATED_PREFIX) {
+            return Ok(Self::Validated);
+        }
+        let record = StsPolicyRecord::decode(bytes.clone()).map_err(|error| error.to_string())?;
+        let time = |time: Option<_>| {
+            time.as_ref()
+                .and_then(api::timestamp_from_wire)
+                .ok_or("a time is missing")
+        };
+        Ok(Self::Policy(Arc::new(Cached {
+            policy: StsPolicy::parse(record.policy.as_bytes())
+                .map_err(|error| error.to_string())?,
+            id: record.id.into(),
+            fetched_at: time(record.fetched_at)?,
+            tried_at: time(record.tried_at)?,
+            used_at: time(record.used_at)?,
+        })))
+    }
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Store {
+    bucket: Directory<Stored>,
+    /// The size of all policies at the last [`sweep`](Self::sweep), plus what this worker has added since.
+    bytes: Arc<AtomicUsize>,
+    unstored: Cache<Domain, Arc<Cached>>,
+}
+
+impl Store {
+    pub(super) fn new(bucket: Directory<Stored>) -> Self {
+        let unstored = Cache::builder()
+            .weigher(|_, cached: &Arc<Cached>| u32::try_from(cached.size()).unwrap_or(u32::MAX))
+            .max_capacity(MAX_UNSTORED_BYTES);
+        Self {
+            bucket,
+            bytes: Arc::default(),
+            unstored: unstored.build(),
+        }
+    }
+
+    /// The newest policy of `domain`.
+    pub(super) fn get(&self, domain: &Domain) -> Option<Arc<Cached>> {
+        let stored = self.bucket.get(&key(domain)).as_ref().and_then(policy_in);
+        let both = stored.into_iter().chain(self.unstored.get(domain));
+        both.max_by_key(|cached| cached.fetched_at)
+    }
+
+    /// Replaces the policy of `domain`. This worker obeys it at once.
+    pub(super) async fn put(&self, domain: &Domain, cached: Cached) {
+        let (key, cached) = (key(domain), Arc::new(cached));
+        self.unstored.insert(domain.clone(), Arc::clone(&cached));
+        if !self.reserve(domain, &cached) {
+            tracing::warn!(%domain, "no room for an MTA-STS policy, keeping it only in this worker");
+            return;
+        }
+        match self.bucket.force_put(&key, cached.encode()).await {
+            Ok(_) => self.unstored.invalidate(domain),
+            Err(error) => {
+                tracing::warn!(%domain, %error, "MTA-STS policy not stored, keeping it only in this worker");
+            }
+        }
+    }
+
+    /// Replaces the policy `seen` with the same one at later times. Of the workers that try this, one gets `true`.
+    pub(super) async fn claim(&self, domain: &Domain, seen: &Arc<Cached>, claimed: Cached) -> bool {
+        if self
+            .unstored
+            .get(domain)
+            .is_some_and(|own| Arc::ptr_eq(&own, seen))
+        {
+            self.unstored.insert(domain.clone(), Arc::new(claimed));
+            return true;
+        }
+        let key = key(domain);
+        let is_seen =
+            |record: &Record<Stored>| policy_in(record).is_some_and(|now| Arc::ptr_eq(&now, seen));
+        let Some(record) = self.bucket.get(&key).filter(is_seen) else {
+            return false;
+        };
+        let written = self
+            .bucket
+            .put(&key, claimed.encode(), Some(record.revision));
+        written.await.is_ok()
+    }
+
+    /// Forgets what the bucket has dropped. Returns the number of policies, and those that are `wanted`.
+    pub(super) fn sweep(
+        &self,
+        now: Timestamp,
+        wanted: impl Fn(&Cached) -> bool,
+    ) -> (usize, Vec<(Domain, Arc<Cached>)>) {
+        let count = self.bucket.forget(
+            |stored| matches!(stored, Stored::Policy(cached) if cached.tried_at + TLS_POLICIES_AGE < now),
+        );
+        let (mut bytes, mut found) = (0, Vec::new());
+        for (key, record) in self.bucket.list("") {
+            let Some(cached) = policy_in(&record) else {
+                continue;
+            };
+            bytes += cached.size();
+            if wanted(&cached)
+                && let Some(Ok(domain)) = key.split_once('/').map(|(_, domain)| domain.parse())
+            {
+                found.push((domain, cached));
+            }
+        }
+        self.bytes.store(bytes, Ordering::Relaxed);
+        (count, found)
+    }
+
+    /// Whether a worker with this `setup` of DNS has validated DNSSEC.
+    pub(super) fn has_validated(&self, setup: u64) -> bool {
+        self.bucket.get(&validated_key(setup)).is_some()
+    }
+
+    /// Returns whether it was stored.
+    pub(super) async fn record_validation(&self, setup: u64) -> bool {
+        self.bucket
+            .force_put(&validated_key(setup), vec![1])
+            .await
+            .is_ok()
+    }
+
+    /// Counts `cached` if it fits. A full bucket still takes changes to the policies that it has.
+    fn reserve(&self, domain: &Domain, cached: &Cached) -> bool {
+        let size_of = |record: &Record<Stored>| policy_in(record).map_or(0, |cached| cached.size());
+        let before = self.bucket.get(&key(domain)).as_ref().map_or(0, size_of);
+        let added = cached.size().saturating_sub(before);
+        let owners = self.bucket.list(&format!("{}/", registered_domain(domain)));
+        let owned: usize = owners.iter().map(|(_, record)| size_of(record)).sum();
+        let has_room = self.bytes.load(Ordering::Relaxed) + added <= MAX_BYTES;
+        let fits = added == 0
+            || owned + added <= MAX_BYTES_PER_OWNER
+                && (has_room || before > 0 && added <= RECORD_BYTES);
+        self.bytes
+            .fetch_add(if fits { added } else { 0 }, Ordering::Relaxed);
+        fits
+    }
+}
+
+fn key(domain: &Domain) -> String {
+    format!("{}/{domain}", registered_domain(domain))
+}
+
+fn validated_key(setup: u64) -> String {
+    format!("{VALIDATED_PREFIX}{setup:016x}")
+}
+
+fn policy_in(record: &Record<Stored>) -> Option<Arc<Cached>> {
+    match record.value.as_deref() {
+        Ok(Stored::Policy(cached)) => Some(Arc::clone(cached)),
+        Ok(Stored::Validated) | Err(_) => None,
+    }
+}
