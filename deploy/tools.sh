@@ -10,6 +10,7 @@
 #   clients        the mail programs of `make clients`
 #   cluster        Kubernetes, for `make chart-cluster`
 #   collector      the OpenTelemetry Collector, built with Go
+#   dnssec         unbound and ldnsutils, for the tests of DANE and MTA-STS
 #   fuzz           cargo-fuzz
 #   image          buildah
 #   observe        Prometheus
@@ -169,6 +170,10 @@ bench)
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
 clients | cluster | collector | fuzz | webhooks) "$1" ;;
+dnssec)
+    [ -x /usr/sbin/unbound ] || from_debian unbound
+    has ldns-signzone || from_debian ldnsutils
+    ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;

@@ -170,6 +170,7 @@ simulator:
     limits: { memory: 512Mi }
 
 # Allows only the pods of this release to connect to its NATS and Redis. Needs a network plugin that supports policies.
+# These policies limit only incoming traffic. If you limit outgoing traffic, allow workers DNS, port 25, and port 443 for MTA-STS.
 networkPolicy:
   enabled: true
   from: []               # other allowed clients: monitoring, the nodes of workers with hostNetwork

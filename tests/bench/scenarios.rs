@@ -6,6 +6,7 @@ mod domains;
 mod http;
 mod idle;
 mod ingest;
+mod policies;
 mod real;
 mod scale;
 mod signatures;
@@ -41,6 +42,8 @@ pub(crate) enum Scenario {
     Cluster,
     /// 100,000 domains over 2,000 sets of exchangers, and one domain.
     Domains,
+    /// Domains without a TLS policy, with the lookups for DANE and MTA-STS and without.
+    Policies,
     /// 100,000 deferred jobs that come due within a minute.
     Burst,
     /// One message at a time, and nothing else to do.
@@ -78,6 +81,7 @@ impl Scenario {
             Self::Submission => submission::run(bench, table).await,
             Self::Cluster => throughput::run(bench, 3, table).await,
             Self::Domains => domains::run(bench, table).await,
+            Self::Policies => policies::run(bench, table).await,
             Self::Burst => burst::run(bench, table).await,
             Self::Idle => idle::run(bench, table).await,
             Self::Ingest => ingest::run(bench, table).await,

@@ -14,6 +14,7 @@ mod storage;
 mod submit;
 mod support;
 mod tenants;
+mod tls;
 mod webhooks;
 
 /// Built by cargo before these tests run.

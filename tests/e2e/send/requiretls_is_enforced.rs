@@ -63,6 +63,10 @@ async fn requiretls_mail_is_sent_securely_or_bounces() -> anyhow::Result<()> {
         };
         let operators = odd_provider("operators", Tls::Offered, "");
         config.mailsim.providers.push(operators);
+        // A domain that is its own exchanger needs neither DNSSEC nor MTA-STS to confirm that name.
+        for provider in &mut config.mailsim.providers {
+            provider.mx_hosts = provider.domains.clone();
+        }
     });
     let cluster = setup.start_with(1).await?;
     let mut expected: Vec<(SubmitRequest, &str)> = PROVIDERS

@@ -11,14 +11,19 @@ static INSTALLED: OnceCell<()> = OnceCell::const_new();
 /// Runs `deploy/tools.sh`, which does nothing where both servers are there.
 pub async fn install() -> anyhow::Result<()> {
     INSTALLED
-        .get_or_try_init(|| async { run_script() })
+        .get_or_try_init(|| async { run_script(&[]) })
         .await
         .copied()
 }
 
-fn run_script() -> anyhow::Result<()> {
+/// Installs unbound and the programs that sign zones.
+pub async fn install_dnssec() -> anyhow::Result<()> {
+    run_script(&["dnssec"])
+}
+
+fn run_script(args: &[&str]) -> anyhow::Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/tools.sh");
-    let ran = Command::new(&script).output();
+    let ran = Command::new(&script).args(args).output();
     let ran = ran.with_context(|| format!("run {}", script.display()))?;
     if !ran.status.success() {
         bail!(

@@ -1,0 +1,8 @@
+//! DANE and MTA-STS, against unbound with signed zones, an HTTPS server, and an attacker on the way.
+
+mod dane_is_obeyed;
+mod mta_sts_is_obeyed;
+
+mod dns;
+mod servers;
+mod world;

@@ -1,0 +1,443 @@
+//! Mail for an exchanger with TLSA records goes to the holder of the published key, or nowhere (RFC 7672).
+
+use delivery::config::{RawDomain, RawTls};
+
+use super::dns::{Attack, DAMAGED};
+use super::servers::{Authority, Identity};
+use super::world::{World, policy, requiring_tls};
+
+type Cases = Vec<(String, &'static str)>;
+
+const BY_DANE: &str = "Delivered [dane]";
+const UNPROTECTED: &str = "Delivered []";
+const MISMATCH: &str = "Deferred [dane] .. matches no TLSA record";
+const KEYLESS: &str = "Deferred [dane] the TLS handshake failed .. BadSignature";
+const NOT_VALIDATED: &str = "Deferred [dane] DNSSEC validation failed";
+const NO_ANSWER: &str = "Deferred [dane] DNS gave no answer .. (TLSA)";
+
+#[tokio::test]
+async fn dane_is_obeyed() -> anyhow::Result<()> {
+    let mut world = World::new().await?;
+    let private = Authority::new("private")?;
+    let mut cases = certificates(&mut world, &private).await?;
+    for zone in ["signed.example", "hashed.example"] {
+        cases.extend(aliases(&mut world, &private, zone).await?);
+        cases.extend(attacks(&mut world, &private, zone).await?);
+    }
+    cases.extend(zones(&mut world, &private).await?);
+    cases.extend(other_policies(&mut world, &private).await?);
+    world.start().await?;
+    let events = world.expect(&cases).await?;
+
+    let server_name = |domain| world.receiver(domain).and_then(|(_, name)| name);
+    assert_eq!(
+        server_name("expanded.signed.example").as_deref(),
+        Some("target.signed.example")
+    );
+    assert_eq!(
+        server_name("outward.signed.example").as_deref(),
+        Some("mx.outward.signed.example")
+    );
+    assert!(server_name("unusable.signed.example").is_some());
+    let backup = world
+        .receiver("backup.signed.example")
+        .map(|(host, _)| host);
+    assert_eq!(backup.as_deref(), Some("mx.ee.signed.example"));
+
+    // The first attempt has shown that this exchanger's certificate lacks its own name. It has the name of one domain.
+    let second = [
+        ("customer.signed.example", BY_DANE),
+        (
+            "neighbour.signed.example",
+            "Deferred [dane] .. not for this host",
+        ),
+    ];
+    world.expect(&second).await?;
+    let required = [
+        ("ee.signed.example", BY_DANE),
+        (
+            "plain.example",
+            "Bounced .. 5.7.10 .. neither DNSSEC nor MTA-STS",
+        ),
+    ];
+    let required =
+        required.map(|(domain, expected)| (requiring_tls(world.letter(domain)), expected));
+    world.expect_of(required.into()).await?;
+
+    let stripped = events
+        .iter()
+        .find(|event| event.recipient.ends_with("@stripped.signed.example"));
+    let id = stripped
+        .map(|event| event.job_id.clone())
+        .unwrap_or_default();
+    let why = world
+        .cluster
+        .administer(&format!("why {id} -o json"))
+        .await?;
+    assert!(
+        why.contains("forbids sending: the peer does not offer STARTTLS"),
+        "{why}"
+    );
+    assert!(
+        why.contains("postrider tls exempt stripped.signed.example"),
+        "{why}"
+    );
+    let status = world.cluster.verbs()?.run(&["status", &id]).await?.out;
+    assert!(status.contains("TLS policy: dane"), "{status}");
+
+    a_new_worker_cannot_be_talked_out_of_dane(&mut world).await?;
+    world.cluster.finish().await
+}
+
+async fn a_new_worker_cannot_be_talked_out_of_dane(world: &mut World) -> anyhow::Result<()> {
+    assert!(doctor(world).await?.contains("validates, so DANE is on"));
+    world.attacker.set("*", Attack::Strip);
+    world
+        .cluster
+        .administer("tls exempt other.signed.example")
+        .await?;
+    world.replace_worker().await?;
+    let cases = [
+        ("stripped.signed.example", NOT_VALIDATED),
+        ("other.signed.example", "Delivered [exempt]"),
+    ];
+    world.expect(&cases).await?;
+    assert!(doctor(world).await?.contains("does not validate"));
+    Ok(())
+}
+
+async fn doctor(world: &mut World) -> anyhow::Result<String> {
+    let config = world.cluster.stack()?.config_file().display().to_string();
+    let args = [
+        "doctor",
+        "--config",
+        &config,
+        "--to",
+        "plain.example",
+        "-o",
+        "json",
+    ];
+    Ok(world.cluster.verbs()?.run(&args).await?.out)
+}
+
+/// What each usage accepts, and what an attacker can show instead.
+async fn certificates(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
+    let own = |name: &str| private.issue(&format!("mx.{name}.signed.example"));
+    let (odd, old) = (
+        private.issue_until("nobody.example", 2020)?,
+        Identity::of_version_1()?,
+    );
+    let (authority, stolen) = (private.itself()?, odd.stolen()?);
+    let (by_key, by_issuer) = (odd.tlsa(3, 0), odd.tlsa(2, 1));
+    let unusable = odd.tlsa(1, 0);
+    let public = |name: &str| world.public.issue(&format!("mx.{name}.signed.example"));
+    let late = private.issue_until("mx.ta-expired.signed.example", 2020)?;
+    let table = [
+        ("ee", Some(odd.clone()), by_key.clone(), BY_DANE),
+        ("ee-tls12", Some(odd.by_tls_1_2()), by_key.clone(), BY_DANE),
+        ("ee-v1", Some(old.clone()), old.tlsa(3, 0), BY_DANE),
+        (
+            "ee-v1-tls12",
+            Some(old.by_tls_1_2()),
+            old.tlsa(3, 0),
+            BY_DANE,
+        ),
+        (
+            "ee-ca",
+            Some(authority.clone()),
+            authority.tlsa(3, 0),
+            BY_DANE,
+        ),
+        (
+            "stripped",
+            None,
+            by_key.clone(),
+            "Deferred [dane] the peer does not offer STARTTLS",
+        ),
+        ("other", Some(public("other")?), by_key.clone(), MISMATCH),
+        ("stolen", Some(stolen.clone()), by_key.clone(), KEYLESS),
+        ("stolen-tls12", Some(stolen.by_tls_1_2()), by_key, KEYLESS),
+        ("stolen-v1", Some(old.stolen()?), old.tlsa(3, 0), KEYLESS),
+        ("ta", Some(own("ta")?), by_issuer.clone(), BY_DANE),
+        (
+            "ta-domain",
+            Some(private.issue("ta-domain.signed.example")?),
+            by_issuer.clone(),
+            BY_DANE,
+        ),
+        (
+            "ta-name",
+            Some(own("ta")?),
+            by_issuer.clone(),
+            "Deferred [dane] .. not for this host",
+        ),
+        (
+            "ta-expired",
+            Some(late),
+            by_issuer.clone(),
+            "Deferred [dane] .. has expired",
+        ),
+        (
+            "ta-public",
+            Some(public("ta-public")?),
+            by_issuer.clone(),
+            MISMATCH,
+        ),
+        ("ta-itself", Some(odd.clone()), odd.tlsa(2, 0), MISMATCH),
+        (
+            "unusable",
+            Some(own("ta")?),
+            unusable.clone(),
+            "Delivered [dane-encryption]",
+        ),
+        (
+            "unusable-stripped",
+            None,
+            unusable.clone(),
+            "Deferred [dane-encryption] .. STARTTLS",
+        ),
+        (
+            "unusable-stolen",
+            Some(stolen),
+            unusable,
+            "Deferred [dane-encryption] .. BadSignature",
+        ),
+    ];
+    let mut cases = Cases::new();
+    for (name, identity, tlsa, expected) in table {
+        let domain = format!("{name}.signed.example");
+        let host = world.domain(&domain, identity.as_ref()).await?;
+        world.publish_tlsa(&host, &tlsa);
+        cases.push((domain, expected));
+    }
+    for (preference, host) in [(1, "other"), (2, "stolen"), (3, "stripped"), (4, "ee")] {
+        world.publish(
+            "backup.signed.example",
+            &format!("MX {preference} mx.{host}.signed.example."),
+        );
+    }
+    cases.push(("backup.signed.example".into(), BY_DANE));
+    world
+        .exchanger(
+            "hoster.signed.example",
+            Some(&private.issue("customer.signed.example")?),
+        )
+        .await?;
+    world.publish_tlsa("hoster.signed.example", &by_issuer);
+    world.publish("customer.signed.example", "MX 10 hoster.signed.example.");
+    world.publish("neighbour.signed.example", "MX 10 hoster.signed.example.");
+    cases.push((
+        "neighbour.signed.example".into(),
+        "Deferred [dane] .. not for this host",
+    ));
+    Ok(cases)
+}
+
+/// Where the TLSA records are, if names are aliases or wildcards.
+async fn aliases(world: &mut World, private: &Authority, zone: &str) -> anyhow::Result<Cases> {
+    let identity = private.issue("nobody.example")?;
+    let (right, wrong) = (identity.tlsa(3, 0), identity.tlsa(3, 1));
+    let (target, bare, outside) = (
+        format!("target.{zone}"),
+        format!("bare.{zone}"),
+        format!("{zone}.plain.example"),
+    );
+    for host in [
+        &target,
+        &bare,
+        &outside,
+        &format!("*.wild.{zone}"),
+        &format!("mx.shared.{zone}"),
+    ] {
+        world.exchanger(host, Some(&identity)).await?;
+    }
+    world.publish_tlsa(&target, &right);
+    // Like the name servers of some large providers.
+    world
+        .attacker
+        .set(&format!("{} TLSA", world.tlsa_name(&outside)), Attack::Fail);
+    world.attacker.set(&format!("{outside} DS"), Attack::Fail);
+    world
+        .attacker
+        .set(&format!("mx.outward.{zone} DS"), Attack::Fail);
+    for (name, alias_of, tlsa) in [
+        ("expanded", &target, &wrong),
+        ("original", &bare, &right),
+        ("outward", &outside, &right),
+    ] {
+        world.publish(&format!("mx.{name}.{zone}"), &format!("CNAME {alias_of}."));
+        world.publish_tlsa(&format!("mx.{name}.{zone}"), tlsa);
+    }
+    world.publish(
+        &world.tlsa_name(&format!("mx.shared.{zone}")),
+        &format!("CNAME {}.", world.tlsa_name(&target)),
+    );
+    world.publish(&format!("renamed.{zone}"), &format!("DNAME shared.{zone}."));
+    for name in ["expanded", "original", "outward", "shared", "renamed"] {
+        world.publish(
+            &format!("{name}.{zone}"),
+            &format!("MX 10 mx.{name}.{zone}."),
+        );
+    }
+    world.publish(
+        &format!("*.any.{zone}"),
+        &format!("MX 10 {}.", target.to_uppercase()),
+    );
+    world.publish(&format!("*.any.{zone}"), "MX 10 mx.ee.signed.example.");
+    world.publish(&format!("alias.{zone}"), &format!("CNAME shared.{zone}."));
+    for (name, host) in [
+        ("none", bare),
+        ("hosted", outside),
+        ("wildhost", format!("a.wild.{zone}")),
+    ] {
+        world.publish(&format!("{name}.{zone}"), &format!("MX 10 {host}."));
+    }
+    let protected = [
+        "expanded", "original", "outward", "shared", "renamed", "a.b.any", "alias", "target",
+    ];
+    let cases = protected.map(|name| (name, BY_DANE)).into_iter();
+    let cases = cases.chain(["none", "hosted", "wildhost"].map(|name| (name, UNPROTECTED)));
+    Ok(cases
+        .map(|(name, expected)| (format!("{name}.{zone}"), expected))
+        .collect())
+}
+
+/// The attacker has an exchanger with a valid certificate, and changes one answer for each domain.
+async fn attacks(world: &mut World, private: &Authority, zone: &str) -> anyhow::Result<Cases> {
+    let table = [
+        "fail", "drop", "strip", "forge", "deny", "unsigned", "damaged", "mx", "no-mx", "address",
+    ];
+    let hosts = table.map(|name| format!("mx.{name}.{zone}"));
+    let identity = world.public.issue(&hosts.join(" "))?;
+    let (real, thief) = (
+        private.issue("nobody.example")?.tlsa(3, 0),
+        format!("thief.{zone}"),
+    );
+    let address = world.exchanger(&thief, Some(&identity)).await?;
+    let mut cases = Cases::new();
+    for (name, host) in table.into_iter().zip(hosts) {
+        let (domain, tlsa) = (
+            format!("{name}.{zone}"),
+            format!("{} TLSA", world.tlsa_name(&host)),
+        );
+        world.publish(&domain, &format!("MX 10 {host}."));
+        world.publish(&domain, &format!("A {address}"));
+        world.publish(&host, &format!("A {address}"));
+        world.publish_tlsa(&host, &real);
+        world.announce(&domain, policy("enforce", &format!("*.{domain}")));
+        let (question, attack, expected) = match name {
+            "fail" => (tlsa, Attack::Fail, NO_ANSWER),
+            "drop" => (tlsa, Attack::Drop, NO_ANSWER),
+            "strip" => (tlsa, Attack::Strip, NOT_VALIDATED),
+            "forge" => (tlsa, Attack::Forge(identity.tlsa(3, 0)), NOT_VALIDATED),
+            "deny" => (tlsa, Attack::Replay(world.tlsa_name(&thief)), NOT_VALIDATED),
+            "unsigned" => (
+                tlsa,
+                Attack::Replay("nothing.plain.example".into()),
+                NOT_VALIDATED,
+            ),
+            "mx" => (
+                format!("{domain} MX"),
+                Attack::Forge(format!("10 {thief}.")),
+                NOT_VALIDATED,
+            ),
+            "no-mx" => (
+                format!("{domain} MX"),
+                Attack::Replay(thief.clone()),
+                NOT_VALIDATED,
+            ),
+            "address" => (format!("{host} A"), Attack::Strip, NOT_VALIDATED),
+            _ => {
+                // Here it is unbound that finds the broken signature.
+                world.publish_tlsa(&host, &format!("3 1 1 {DAMAGED}"));
+                (String::new(), Attack::Fail, NO_ANSWER)
+            }
+        };
+        world.attacker.set(&question, attack);
+        cases.push((domain, expected));
+    }
+    Ok(cases)
+}
+
+/// Which zones count as signed.
+async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
+    let identity = private.issue("nobody.example")?;
+    for domain in [
+        "sha1.example",
+        "plain.example",
+        "unsigned.test",
+        "expired.example",
+    ] {
+        let host = world.domain(domain, Some(&identity)).await?;
+        world.publish_tlsa(&host, &identity.tlsa(3, 0));
+    }
+    world.publish("hosted.test", "MX 10 mx.other.signed.example.");
+    // The parent's proof about an unsigned zone is replayed for a signed one.
+    let host = world.domain("disowned.example", None).await?;
+    world.publish_tlsa(&host, &identity.tlsa(3, 0));
+    world.attacker.set(
+        "disowned.example DS",
+        Attack::Replay("plain.example".into()),
+    );
+    world.attacker.set("disowned.example MX", Attack::Strip);
+    let cases = [
+        ("sha1.example", BY_DANE),
+        ("plain.example", UNPROTECTED),
+        ("unsigned.test", UNPROTECTED),
+        ("hosted.test", UNPROTECTED),
+        (
+            "expired.example",
+            "Deferred [dane] .. the signature has expired",
+        ),
+        ("disowned.example", NOT_VALIDATED),
+    ];
+    Ok(cases
+        .map(|(domain, expected)| (domain.to_owned(), expected))
+        .into())
+}
+
+/// DANE goes before MTA-STS, and neither weakens the operator's policy.
+async fn other_policies(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
+    let both = world.public.issue("mx.both.signed.example")?;
+    let host = world.domain("both.signed.example", Some(&both)).await?;
+    world.publish_tlsa(&host, &both.tlsa(3, 0));
+    let selfmade = private.issue("mx.selfmade.signed.example")?;
+    let host = world
+        .domain("selfmade.signed.example", Some(&selfmade))
+        .await?;
+    world.publish_tlsa(&host, &selfmade.tlsa(3, 0));
+    let mut cases = Cases::new();
+    for (name, host, expected) in [
+        ("a.sts", "selfmade", BY_DANE),
+        ("b.sts", "other", MISMATCH),
+        ("a.required", "both", "Delivered [required]"),
+        (
+            "b.required",
+            "selfmade",
+            "Deferred [required] .. not trusted",
+        ),
+        (
+            "c.required",
+            "other",
+            "Deferred [required] .. matches no TLSA record",
+        ),
+    ] {
+        let (domain, host) = (
+            format!("{name}.signed.example"),
+            format!("mx.{host}.signed.example"),
+        );
+        world.publish(&domain, &format!("MX 10 {host}."));
+        if name.ends_with("sts") {
+            world.announce(&domain, policy("enforce", &host));
+        }
+        cases.push((domain, expected));
+    }
+    world.cluster.reconfigure(|config| {
+        let name = ".required.signed.example".into();
+        config.delivery.domains = vec![RawDomain {
+            name,
+            tls: RawTls::Required,
+        }];
+    })?;
+    Ok(cases)
+}
