@@ -12,6 +12,7 @@
 #   cluster        Kubernetes, for `make chart-cluster`
 #   collector      the OpenTelemetry Collector, built with Go
 #   dkimpy         dkimpy, for `make tracking-test`
+#   dnssec         unbound and ldnsutils, for the tests of DANE and MTA-STS
 #   fuzz           cargo-fuzz
 #   image          buildah
 #   observe        Prometheus
@@ -184,8 +185,12 @@ bench)
     [ -x /usr/sbin/smtp-source ] || from_debian postfix
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
-browser | clients | cluster | collector | fuzz | webhooks) "$1" ;;
+browser |clients | cluster | collector | fuzz | webhooks) "$1" ;;
 dkimpy) python_environment dkimpy dkimpy==1.1.8 ;;
+dnssec)
+    [ -x /usr/sbin/unbound ] || from_debian unbound
+    has ldns-signzone || from_debian ldnsutils
+    ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;

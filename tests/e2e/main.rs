@@ -16,6 +16,7 @@ mod storage;
 mod submit;
 mod support;
 mod tenants;
+mod tls;
 mod tracking;
 mod webhooks;
 

@@ -9,6 +9,7 @@ pub(crate) mod operations;
 pub(crate) mod privacy;
 pub(crate) mod sources;
 pub(crate) mod suppressions;
+pub(crate) mod tls;
 pub(crate) mod tracking;
 pub(crate) mod warm_up;
 pub(crate) mod webhooks;

@@ -18,6 +18,7 @@ pub mod status;
 pub mod suppression;
 pub mod suspend;
 pub mod tenant;
+pub mod tls;
 pub mod top;
 pub mod tracking;
 pub mod webhook;

@@ -44,6 +44,7 @@ const ADMIN: &[&str] = &[
     "/postrider.v1.Contents/",
     "/postrider.v1.Limits/",
     "/postrider.v1.Log/",
+    "/postrider.v1.Tls/",
     "/postrider.v1.Messages/Get",
     "/postrider.v1.Messages/Watch",
     "/postrider.v1.Operations/",

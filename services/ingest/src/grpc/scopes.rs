@@ -60,6 +60,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
         "Tracking/BlockLinks" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
+        "Tls/ListTlsExemptions" | "Tls/SetTlsExemption" | "Tls/RemoveTlsExemption" => &[],
         "Sources/ListSources"
         | "Sources/SetSource"
         | "Sources/RemoveSource"

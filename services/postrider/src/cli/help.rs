@@ -24,7 +24,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Look at past mail", &["log", "stats", "usage"]),
     (
         "Watch and control the queue",
-        &["top", "why", "suspend", "resume", "retry", "limit"],
+        &["top", "why", "suspend", "resume", "retry", "limit", "tls"],
     ),
     (
         "Manage senders and recipients",

@@ -14,6 +14,7 @@ use super::Secret;
 use super::file::Installation;
 use super::limits::LimitStep;
 use super::sources::SourceStep;
+use super::tls::TlsStep;
 use super::tracking::{self, TrackingStep};
 use super::webhook::{self, WebhookStep};
 use crate::client::api_client::ApiClient;
@@ -43,6 +44,7 @@ pub(super) enum Step {
     RemoveDomain(RemoveDomainRequest),
     RemoveTenant(RemoveTenantRequest),
     Limits(LimitStep),
+    Tls(TlsStep),
     Sources(SourceStep),
     Tracking(TrackingStep),
     Webhook(WebhookStep),
@@ -198,6 +200,7 @@ impl Step {
     pub(super) fn removes(&self) -> bool {
         match self {
             Self::Limits(step) => matches!(step, LimitStep::Remove(_)),
+            Self::Tls(step) => matches!(step, TlsStep::Remove(_)),
             Self::Sources(step) => step.removes(),
             Self::RevokeKey(_) | Self::RemoveDomain(_) | Self::RemoveTenant(_) => true,
             Self::Webhook(step) => step.removes(),
@@ -227,6 +230,7 @@ impl Step {
     pub(super) fn text(&self) -> String {
         match self {
             Self::Limits(step) => step.text(),
+            Self::Tls(step) => step.text(),
             Self::Sources(step) => step.text(),
             Self::AddTenant(tenant) => {
                 let quotas = tenant.quotas.map(|quotas| shown(&quotas));
@@ -293,6 +297,7 @@ impl Step {
     pub(super) fn json(&self) -> Value {
         match self {
             Self::Limits(step) => step.json(),
+            Self::Tls(step) => step.json(),
             Self::Sources(step) => step.json(),
             Self::Tracking(step) => step.json(),
             Self::Webhook(step) => step.json(),
@@ -337,6 +342,7 @@ impl Step {
         let mut admin = client.admin();
         match self {
             Self::Limits(step) => step.make(client).await?,
+            Self::Tls(step) => step.make(client).await?,
             Self::Sources(step) => step.make(client).await?,
             Self::AddTenant(request) => admin.add_tenant(request).await.map(drop)?,
             Self::SetQuotas(request) => admin.set_quotas(request).await.map(drop)?,
