@@ -170,7 +170,8 @@ collector-test: tools ## Send metrics and traces through a real OpenTelemetry Co
 	@deploy/tools.sh collector
 	cargo test --locked --package tests --features observe --test observe -- --ignored --nocapture a_real_collector
 
-corpus: ## Measure bounce parsing on the real bounces in POSTRIDER_CORPUS
+corpus: ## Measure the parsers on the real bounces and DMARC reports in POSTRIDER_CORPUS
+	cargo test --locked --package reputation --test dmarc_parsing -- --ignored --nocapture
 	cargo test --locked --package reports --test corpus -- --ignored --nocapture
 
 # FUZZ_RUNS changes the number of inputs, which is 10 million for each parser.

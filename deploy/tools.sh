@@ -13,6 +13,7 @@
 #   fuzz           cargo-fuzz
 #   image          buildah
 #   observe        Prometheus
+#   rbldnsd        a server for DNS blocklists, for the tests
 #   schemathesis   schemathesis and openapi-spec-validator
 #   tokio-console  tokio-console
 #   webhooks       the Python and Node libraries of Standard Webhooks
@@ -171,6 +172,7 @@ bench)
 clients | cluster | collector | fuzz | webhooks) "$1" ;;
 image) has buildah || from_debian buildah ;;
 observe) has prometheus || from_debian prometheus ;;
+rbldnsd) [ -x /usr/sbin/rbldnsd ] || from_debian rbldnsd ;;
 schemathesis) python_environment schemathesis "schemathesis==$SCHEMATHESIS_VERSION" openapi-spec-validator ;;
 tokio-console) has tokio-console || [ -x "$tools/tokio-console" ] || cargo install --quiet --locked --root .tools tokio-console ;;
 *) fail "unknown tool \"$1\": the names are listed at the top of $0" ;;

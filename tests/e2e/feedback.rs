@@ -6,5 +6,7 @@ mod a_reader_unsubscribes_with_one_click;
 mod a_suppressed_address_gets_no_mail;
 mod a_suppressed_recipient_is_dropped;
 pub(crate) mod bounces_and_complaints_become_events;
+mod dmarc_reports_are_summed_up;
+mod listings_are_noticed;
 mod senders_learn_of_failures;
 mod stored_failures_are_not_lost;

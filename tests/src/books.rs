@@ -238,6 +238,8 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::Deferred
         | EventKind::Complained
         | EventKind::Unsubscribed
+        | EventKind::BlocklistListed
+        | EventKind::BlocklistDelisted
         | EventKind::DomainVerified
         | EventKind::DomainDegraded
         | EventKind::WarmUpChanged

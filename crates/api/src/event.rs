@@ -54,6 +54,8 @@ pub fn ends_job(event: &v1::Event) -> bool {
 pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
         v1::EventKind::Unspecified
+        | v1::EventKind::BlocklistListed
+        | v1::EventKind::BlocklistDelisted
         | v1::EventKind::DomainVerified
         | v1::EventKind::DomainDegraded
         | v1::EventKind::WarmUpChanged

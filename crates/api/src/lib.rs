@@ -9,6 +9,7 @@
     reason = "only the crate can say so for the generated code"
 )]
 
+mod blocklist;
 mod convert;
 mod directory;
 mod event;
@@ -23,6 +24,7 @@ mod suppression;
 mod tenant;
 mod webhook;
 
+pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS, read_blocklist_record};
 pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire,
 };

@@ -59,6 +59,7 @@ pub use stores::cancellations::{Cancellations, Canceller};
 pub use stores::cursor::Cursor;
 pub use stores::derived::Derived;
 pub use stores::directory::{ChangeError, Decode, Directory, Record};
+pub use stores::dmarc::DmarcStore;
 pub use stores::events::compression::decompress_events;
 pub use stores::events::{Encode, EventReader, EventRecorder, RecordedBatch, Since};
 pub use stores::failures::{Failures, PulledFailure, StoredFailure};

@@ -14,8 +14,9 @@ use tokio::time::Instant;
 use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
+use crate::stores::dmarc::DmarcStore;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
+use crate::stores::streams::{BLOCKLISTS, DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Outboxes, Peers,
@@ -234,6 +235,20 @@ impl Queue {
     /// Reports that came by mail.
     pub fn reports(&self) -> Reports {
         Reports::new(self.jetstream.clone(), self.publisher(), &self.settings)
+    }
+
+    /// What DMARC reports have said about each sending domain.
+    pub fn dmarc(&self) -> DmarcStore {
+        let jetstream = self.jetstream.clone();
+        DmarcStore { jetstream }
+    }
+
+    /// The results of blocklist checks, and the task that keeps them up to date.
+    pub fn blocklists<T: Send + Sync + 'static>(
+        &self,
+        decode: Decode<T>,
+    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
+        Directory::follow(self.jetstream.clone(), BLOCKLISTS, decode)
     }
 
     /// The failures that wait for a bounce mail.

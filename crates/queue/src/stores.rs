@@ -5,6 +5,7 @@ pub(crate) mod cancellations;
 pub(crate) mod cursor;
 pub(crate) mod derived;
 pub(crate) mod directory;
+pub(crate) mod dmarc;
 pub(crate) mod events;
 pub(crate) mod failures;
 pub(crate) mod large_bodies;

@@ -1,8 +1,12 @@
 //! Rules that protect a sender's reputation: when a share of bad results is too high ([`Line`]), and how much a new
 //! address may send each day ([`WarmUp`]).
 //!
+//! It also interprets what others say about a sender: the answers of a [`blocklist`], and [`dmarc`] reports.
+//!
 //! Invariant: no I/O and no clock. The same results in the same order always give the same state.
 
+pub mod blocklist;
+pub mod dmarc;
 mod line;
 mod warm_up;
 

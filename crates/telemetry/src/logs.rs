@@ -30,6 +30,9 @@ const SENSITIVE_TARGETS: [&str; 9] = [
     "tower",
 ];
 
+/// The DNS client logs the names of queries even in warnings, and the name of a blocklist can contain a paid key.
+const SILENCED_TARGETS: [&str; 3] = ["hickory_net", "hickory_proto", "hickory_resolver"];
+
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
@@ -106,7 +109,8 @@ fn sent<S>(sender: &SdkLoggerProvider) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
 {
-    let is_ours = |line: &Metadata<'_>| !SENSITIVE_TARGETS.contains(&library(line));
+    let is_ours =
+        |line: &Metadata<'_>| is_safe_to_log(line) && !SENSITIVE_TARGETS.contains(&library(line));
     OpenTelemetryTracingBridge::new(sender)
         .with_filter(FilterFn::new(is_ours))
         .boxed()
@@ -114,7 +118,8 @@ where
 
 /// Whether a line is certain to hold no secret, whatever `log.filter` allows.
 fn is_safe_to_log(line: &Metadata<'_>) -> bool {
-    *line.level() <= Level::INFO || !SENSITIVE_TARGETS.contains(&library(line))
+    let is_safe = *line.level() <= Level::INFO || !SENSITIVE_TARGETS.contains(&library(line));
+    is_safe && !SILENCED_TARGETS.contains(&library(line))
 }
 
 fn library<'a>(line: &Metadata<'a>) -> &'a str {

@@ -6,4 +6,8 @@ config:
     secret_file: /etc/postrider-secrets/postrider-domains/secret
     spf_include: spf.mail.example.com
     return_path_host: bounces.mail.example.com
-  feedback: { drain_deadline: 1min }
+  feedback:
+    drain_deadline: 1min
+    blocklists:
+      lists:
+        - { name: spamcop, zone: bl.spamcop.net, kind: ipv4 }

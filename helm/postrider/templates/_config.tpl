@@ -8,6 +8,7 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 -}}
 {{- if .Values.feedback.enabled -}}
 {{- $_ := set $config "feedback" (dict "listen" "0.0.0.0:2525" "unsubscribe_listen" "0.0.0.0:2580") -}}
+{{- $_ := set $config.feedback "worker_sources" (include "postrider.config.workerSources" . | fromJsonArray) -}}
 {{- end -}}
 {{- if .Values.nats.enabled -}}
 {{- $_ := set $config "nats" (include "postrider.config.nats" . | fromJson) -}}
@@ -35,6 +36,19 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
   "ready_bytes" (printf "%dMiB" (div (mul $half 4) 5))
   "event_bytes" (printf "%dMiB" (div $half 5))
   | toJson -}}
+{{- end -}}
+
+{{/* The own source of each group of workers. Feedback checks them against blocklists, and finds them in DMARC reports. */}}
+{{- define "postrider.config.workerSources" -}}
+{{- $delivery := .Values.config.delivery | default dict -}}
+{{- $sources := list -}}
+{{- range .Values.delivery.groups -}}
+{{- $sources = append $sources (dict
+  "name" (.name | default $delivery.source | default "default")
+  "address" (.sourceAddress | default $delivery.source_address | default "")
+  "ehlo_name" (.ehloName | default $delivery.ehlo_name | default "")) -}}
+{{- end -}}
+{{- toJson $sources -}}
 {{- end -}}
 
 {{/* A simulator beside each worker plays the recipients' mail servers and their DNS. */}}
@@ -69,6 +83,9 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- end -}}
 {{- if and .Values.feedback.enabled (not (.Values.config.domains | default dict).return_path_host) -}}
 {{- fail "feedback.enabled is true: set config.domains (return_path_host, spf_include, secret_file), because without it the service receives no mail" -}}
+{{- end -}}
+{{- if and ((.Values.config.feedback).blocklists).lists (not .Values.feedback.enabled) -}}
+{{- fail "config.feedback.blocklists names lists, but nothing would check them: set feedback.enabled=true" -}}
 {{- end -}}
 {{- if and (include "postrider.unsubscribe.routed" .) (not (and .Values.feedback.enabled (.Values.config.feedback).unsubscribe_url)) -}}
 {{- fail "unsubscribe has a route, but there is no page: set feedback.enabled=true and config.feedback.unsubscribe_url" -}}

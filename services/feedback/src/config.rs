@@ -9,6 +9,11 @@ use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use crate::blocklists::config::{
+    Blocklists, ListKind, RawBlocklist, RawBlocklists, RawWorkerSource, SourceAddress,
+};
+use crate::blocklists::config::{blocklists, worker_sources};
+
 /// The default address.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:2526";
 
@@ -31,6 +36,11 @@ pub struct RawConfig {
     pub unsubscribe_url: String,
     /// Address and port where the unsubscribe page is served over HTTP. Put a TLS proxy in front of it.
     pub unsubscribe_listen: String,
+    /// Checks of the sources and the sending domains against DNS blocklists.
+    pub blocklists: RawBlocklists,
+    /// The workers' own sources, for blocklist checks and DMARC reports. Empty: the one in `[delivery]`. Set it if
+    /// workers have other values there than the feedback service.
+    pub worker_sources: Vec<RawWorkerSource>,
     /// The maximum number of open connections. One client may have a tenth of them. At the limit, a
     /// new connection replaces one of the client that has the most.
     pub max_connections: usize,
@@ -47,6 +57,8 @@ impl Default for RawConfig {
             former_secret_files: Vec::new(),
             unsubscribe_url: String::new(),
             unsubscribe_listen: "127.0.0.1:2580".into(),
+            blocklists: RawBlocklists::default(),
+            worker_sources: Vec::new(),
             max_connections: 200,
             drain_deadline: "30s".into(),
         }
@@ -68,6 +80,10 @@ pub struct Config {
     pub unsubscribe_url: Option<String>,
     /// The address for that page.
     pub unsubscribe_listen: SocketAddr,
+    /// The blocklists, and how they are asked.
+    pub blocklists: Blocklists,
+    /// The workers' own sources. Empty: [`Deps::own_source`](crate::Deps::own_source).
+    pub worker_sources: Vec<SourceAddress>,
     /// The maximum number of open connections.
     pub max_connections: usize,
     /// How long work in progress may take at shutdown.
@@ -89,6 +105,8 @@ impl TryFrom<RawConfig> for Config {
             );
         }
         let feedback_loops = faults.parse_all("feedback_loops", &raw.feedback_loops);
+        let blocklists = blocklists(&mut faults, raw.blocklists);
+        let worker_sources = worker_sources(&mut faults, &raw.worker_sources);
         let day = Duration::from_secs(86_400);
         let max_age = faults.check("max_age", parse_duration(&raw.max_age));
         let max_age = faults.within(
@@ -115,6 +133,8 @@ impl TryFrom<RawConfig> for Config {
                 former_secret_files: raw.former_secret_files,
                 unsubscribe_url: Some(raw.unsubscribe_url).filter(|url| !url.is_empty()),
                 unsubscribe_listen: unsubscribe_listen?,
+                blocklists: blocklists?,
+                worker_sources,
                 max_connections: raw.max_connections,
                 drain_deadline: drain_deadline?,
             })

@@ -8,12 +8,16 @@
 //!
 //! If the sender wants bounce mail, `failures` records the bounce, and ingest writes the mail.
 //!
+//! It also sums up [`dmarc`] reports, and checks sources and domains against [`blocklists`].
+//!
 //! Invariants: it never relays and never sends mail. A forged return path is refused at RCPT,
 //! before anything is stored.
 
 mod addressees;
+mod blocklists;
 pub mod config;
 mod connections;
+mod dmarc;
 mod failures;
 mod inbox;
 mod judge;

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use crate::connections::{Admission, Connections};
+use crate::dmarc::{Collector, Transaction};
 use crate::inbox::Inbox;
 use crate::session::Session;
 
@@ -25,6 +26,7 @@ const REPLACED_GRACE: Duration = Duration::from_millis(500);
 pub(crate) struct Listener {
     pub(crate) settings: Settings,
     pub(crate) inbox: Arc<Inbox>,
+    pub(crate) dmarc: Arc<Collector>,
     pub(crate) connections: Connections,
     /// Counts [`DROPPED_CONNECTIONS`](crate::metrics::DROPPED_CONNECTIONS).
     pub(crate) dropped: Counter,
@@ -72,6 +74,7 @@ impl Listener {
                 inbox: Arc::clone(&self.inbox),
                 client,
                 connection,
+                dmarc: Transaction::new(Arc::clone(&self.dmarc), client),
             };
             let served = Arc::clone(&self).converse(stream, session, tasks.shutdown().clone());
             tasks.spawn("smtp session", async move {

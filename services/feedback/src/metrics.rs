@@ -4,7 +4,15 @@ use model::{EventKind, Tenant};
 use telemetry::{Counter, Kind, Metric, Metrics, Names, Unit};
 
 /// Every metric of feedback.
-pub const METRICS: &[&Metric] = &[&REPORTS, &TENANT_EVENTS, &DROPPED_CONNECTIONS];
+pub const METRICS: &[&Metric] = &[
+    &REPORTS,
+    &TENANT_EVENTS,
+    &DROPPED_CONNECTIONS,
+    &DMARC_REPORTS,
+    &BLOCKLIST_UP,
+    &LISTED_SOURCES,
+    &LISTED_DOMAINS,
+];
 
 /// Received reports, by result.
 pub const REPORTS: Metric = Metric {
@@ -34,6 +42,43 @@ pub const DROPPED_CONNECTIONS: Metric = Metric {
     about: "SMTP connections that were closed at a limit: port_full (replaced by a new one at feedback.max_connections), \
          or client_limit (refused, because its client has a tenth of them).",
     question: "Is the port for bounces and complaints full?",
+};
+/// DMARC reports, by result.
+pub const DMARC_REPORTS: Metric = Metric {
+    name: "postrider.feedback.dmarc.reports",
+    kind: Kind::Counter,
+    unit: Unit::Things("report"),
+    labels: &["outcome"],
+    about: "DMARC reports, by result: counted, repeated, unread (no report, damaged, too large, or about another domain), \
+         or deferred (its client sends too many, or memory is short).",
+    question: "Do DMARC reports arrive, and can Postrider read them?",
+};
+/// Whether each blocklist works.
+pub const BLOCKLIST_UP: Metric = Metric {
+    name: "postrider.blocklist.up",
+    kind: Kind::Gauge,
+    unit: Unit::Things("list"),
+    labels: &["list"],
+    about: "1 if the test entries of the blocklist were right in the last round, otherwise 0.",
+    question: "Would a listing be noticed?",
+};
+/// Listings of sources.
+pub const LISTED_SOURCES: Metric = Metric {
+    name: "postrider.blocklist.listed_addresses",
+    kind: Kind::Gauge,
+    unit: Unit::Things("address"),
+    labels: &["source", "list"],
+    about: "The addresses of the source that are on the blocklist. While the list does not work, its last value stays.",
+    question: "Is one of our addresses on a blocklist?",
+};
+/// Listings of sending domains.
+pub const LISTED_DOMAINS: Metric = Metric {
+    name: "postrider.blocklist.listed_domains",
+    kind: Kind::Gauge,
+    unit: Unit::Things("domain"),
+    labels: &["tenant", "list"],
+    about: "The tenant's sending domains that are on the blocklist. There is no series while there are none.",
+    question: "Is a sending domain on a blocklist?",
 };
 
 /// The counter of [`DROPPED_CONNECTIONS`], with every reason at zero.

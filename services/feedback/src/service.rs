@@ -8,7 +8,7 @@ use classify::Classifier;
 use history::History;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
-use routing::Providers;
+use routing::{Providers, Records};
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
 use smtp::server::{Extension, Extensions, Limits, Settings};
 use telemetry::{Metrics, Traces};
@@ -16,8 +16,11 @@ use tokio::net::TcpListener;
 use verp::Keys;
 
 use crate::addressees::Addressees;
-use crate::config::Config;
+use crate::blocklists::sources::Sources;
+use crate::blocklists::{self, Checker, List};
+use crate::config::{Config, SourceAddress};
 use crate::connections::Connections;
+use crate::dmarc::Collector;
 use crate::failures::FailureNotes;
 use crate::inbox::Inbox;
 use crate::judge::Judge;
@@ -49,6 +52,10 @@ pub struct Deps {
     pub keys: Keys,
     /// The host that the MX records of return paths name.
     pub host: Domain,
+    /// The source in `[delivery]`.
+    pub own_source: SourceAddress,
+    /// The resolvers of the workers. Empty: those of the system.
+    pub dns_servers: Vec<SocketAddr>,
     /// Reports whether the service accepts mail.
     pub health: ServiceHealth,
     /// The metrics registry.
@@ -116,9 +123,12 @@ impl Feedback {
             clock: Arc::clone(&deps.clock),
         });
         let reader = reader(&deps, addressees, Arc::clone(&tenants), &background)?;
+        let sources = Arc::new(sources(&config, &deps, &tenants)?);
+        check_blocklists(&config, &deps, Arc::clone(&sources), &background)?;
         let smtp = Listener {
             settings: settings(&deps.host)?,
             inbox: Arc::clone(&inbox),
+            dmarc: Arc::new(Collector::new(&deps, sources, tasks.clone())),
             connections: Connections::new(config.max_connections),
             dropped: dropped_connections(&deps.metrics),
         };
@@ -176,6 +186,66 @@ fn addressees(config: &Config, deps: &Deps, tenants: Arc<Tenants>) -> Addressees
         feedback_loops: config.feedback_loops.iter().map(RecipientKey::of).collect(),
         is_return_path: Box::new(move |name| tenants.has_return_path(name)),
     }
+}
+
+fn sources(config: &Config, deps: &Deps, tenants: &Tenants) -> anyhow::Result<Sources> {
+    let mut workers = config.worker_sources.clone();
+    workers.extend(
+        config
+            .worker_sources
+            .is_empty()
+            .then(|| deps.own_source.clone()),
+    );
+    Ok(Sources {
+        workers,
+        directory: tenants.directory.clone(),
+        dns: Records::new(deps.dns_servers.clone()).context("prepare DNS")?,
+    })
+}
+
+/// Starts the checks against blocklists in `background`.
+fn check_blocklists(
+    config: &Config,
+    deps: &Deps,
+    sources: Arc<Sources>,
+    background: &Tasks,
+) -> anyhow::Result<()> {
+    let lists = config
+        .blocklists
+        .lists
+        .iter()
+        .map(List::open)
+        .collect::<anyhow::Result<_>>()?;
+    let dns_servers = match &config.blocklists.dns_servers[..] {
+        [] => deps.dns_servers.clone(),
+        servers => servers.to_vec(),
+    };
+    let (records, follow) = deps.queue.blocklists(api::read_blocklist_record);
+    blocklists::gauges::observe(&deps.metrics, &records);
+    let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
+    let checker = Checker {
+        lists,
+        interval: config.blocklists.interval,
+        dns: Records::new(dns_servers).context("prepare DNS")?,
+        directory: sources.directory.clone(),
+        sources,
+        records,
+        reader: deps.queue.event_reader(),
+        events,
+        clock: Arc::clone(&deps.clock),
+    };
+    let until = || background.shutdown().token();
+    background.spawn(
+        "follow blocklists",
+        until().run_until_cancelled_owned(follow),
+    );
+    background.spawn(
+        "check blocklists",
+        until().run_until_cancelled_owned(checker.run()),
+    );
+    // Ends by itself, once the checker has.
+    background.spawn("record events of blocklists", record_events);
+    Ok(())
 }
 
 /// Creates the reader of reports. Its events are recorded in `background`.

@@ -6,11 +6,14 @@ use std::sync::Arc;
 use api::internal;
 use bytes::Bytes;
 use model::{Address, EnhancedCode, MessageId, Reply};
+use prost::Message as _;
 use queue::QueueError;
-use smtp::server::{Answer, Handler, Message, Recipient, Sender, Syntax};
+use reputation::dmarc::ReportError;
+use smtp::server::{Answer, Envelope, Handler, Message, Recipient, Sender, Syntax};
 use verp::Invalid;
 
 use crate::connections::Connection;
+use crate::dmarc::{Transaction, Verdict};
 use crate::inbox::Inbox;
 
 /// The bytes kept of each message. The report comes before the returned message (RFC 6522), so the
@@ -22,15 +25,57 @@ pub(crate) struct Session {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) client: IpAddr,
     pub(crate) connection: Connection,
+    pub(crate) dmarc: Transaction,
 }
 
 impl Session {
+    /// Stores the message for all its recipients, and returns the text of the answer. Durable once this returns.
+    async fn receive(
+        &self,
+        Message {
+            mut envelope,
+            content,
+        }: Message,
+    ) -> anyhow::Result<String> {
+        // Repair reports like submitted mail, because a refused report would be lost.
+        let mut start = content[..content.len().min(MAX_KEPT_BYTES)].to_vec();
+        start.retain(|byte| *byte != 0);
+        let start = Bytes::from(smtp::mime::with_crlf(&start).into_owned());
+        envelope
+            .recipients
+            .retain(|recipient| !self.dmarc.addresses().contains(&recipient.address));
+        self.store(&envelope, &start).await?;
+        let Some(address) = self.dmarc.addresses().first() else {
+            return Ok("stored".to_owned());
+        };
+        let Some(error) = self.dmarc.collect(content).await? else {
+            return Ok("stored".to_owned());
+        };
+        // Spammers read addresses from DNS, too. Only what may be a report is kept for a person.
+        if error != ReportError::NoReport {
+            let unread_reason = format!("a DMARC report that was not counted: {error}");
+            let report = internal::Report {
+                unread_reason,
+                ..self.report(address, start)
+            };
+            let kept = self.inbox.reports.keep_unread(
+                &report.id,
+                Some(self.client),
+                report.encode_to_vec().into(),
+            );
+            if let Err(error) = kept.await {
+                tracing::debug!(%error, "unread DMARC report not kept");
+            }
+        }
+        Ok(format!("not counted: {error}").replace(|c: char| !c.is_ascii(), "?"))
+    }
+
     /// Stores the message once for each addressee, however many of its addresses were named.
     /// Durable once this returns.
-    async fn store(&self, message: Message) -> Result<(), QueueError> {
-        let (content, now) = (Bytes::from(message.content), self.inbox.clock.now());
+    async fn store(&self, envelope: &Envelope, content: &Bytes) -> Result<(), QueueError> {
+        let now = self.inbox.clock.now();
         let mut addressees = Vec::new();
-        for recipient in &message.envelope.recipients {
+        for recipient in &envelope.recipients {
             let addressee = self.inbox.addressees.find(&recipient.address, now);
             if addressees.contains(&addressee) {
                 continue;
@@ -61,24 +106,40 @@ impl Handler for Session {
     }
 
     fn kept(&self) -> usize {
-        MAX_KEPT_BYTES
+        MAX_KEPT_BYTES.max(self.dmarc.kept())
     }
 
     async fn greet(&mut self) -> Answer {
         Reply::new(220, None, "ESMTP Postrider").into()
     }
 
-    async fn has_room(&mut self, _: usize) -> bool {
+    async fn has_room(&mut self, octets: usize) -> bool {
         // This is asked when content begins, and whenever it has doubled.
         self.connection.made_progress();
-        true
+        self.dmarc.has_room(octets)
     }
 
     async fn mail(&mut self, _: &Sender) -> Answer {
+        self.dmarc.reset();
         reply(250, (2, 1, 0), "sender ok").into()
     }
 
     async fn rcpt(&mut self, _: &Sender, recipient: &Recipient) -> Answer {
+        match self.dmarc.add(&recipient.address) {
+            Some(Verdict::Accepted) => {
+                self.connection.made_progress();
+                return reply(250, (2, 1, 5), "recipient ok").into();
+            }
+            Some(Verdict::Later) => {
+                return reply(
+                    450,
+                    (4, 7, 1),
+                    "too many reports from your address, try again later",
+                )
+                .into();
+            }
+            None => {}
+        }
         let now = self.inbox.clock.now();
         let found = self.inbox.addressees.find(&recipient.address, now);
         let refusal = match found {
@@ -94,17 +155,25 @@ impl Handler for Session {
         reply(550, (5, 7, 1), refusal).into()
     }
 
-    async fn message(&mut self, mut message: Message) -> Answer {
-        // Repair reports like submitted mail, because a refused report would be lost.
-        message.content.retain(|byte| *byte != 0);
-        message.content = smtp::mime::with_crlf(&message.content).into_owned();
-        match self.store(message).await {
-            Ok(()) => reply(250, (2, 0, 0), "stored").into(),
+    async fn message(&mut self, message: Message) -> Answer {
+        let received = self.receive(message).await;
+        self.dmarc.reset();
+        match received {
+            Ok(text) => reply(250, (2, 0, 0), &text).into(),
             Err(error) => {
-                tracing::warn!(%error, "report not stored, its sender will try again");
+                let error = format!("{error:#}");
+                tracing::warn!(error, "report not stored, its sender will try again");
                 reply(451, (4, 3, 0), "cannot store it now, try again later").into()
             }
         }
+    }
+
+    fn reset(&mut self) {
+        self.dmarc.reset();
+    }
+
+    fn refused(&mut self, _: &Envelope, _: &Reply) {
+        self.dmarc.reset();
     }
 }
 

@@ -11,7 +11,7 @@ use verp::{TenantTag, Token};
 
 /// The tenants and their sending domains.
 pub(crate) struct Tenants {
-    directory: Directory<DirectoryRecord>,
+    pub(crate) directory: Directory<DirectoryRecord>,
     changes: watch::Receiver<u64>,
     index: RwLock<Arc<Index>>,
 }

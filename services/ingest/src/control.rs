@@ -1,6 +1,8 @@
 //! The gRPC services that do not accept mail: limits, messages, operations, sources, suppressions, webhooks and administration.
 
 pub(crate) mod admin;
+pub(crate) mod blocklists;
+pub(crate) mod dmarc;
 pub(crate) mod limits;
 pub(crate) mod messages;
 pub(crate) mod operations;

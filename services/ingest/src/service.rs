@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
+use api::v1::blocklists_server::BlocklistsServer;
+use api::v1::dmarc_reports_server::DmarcReportsServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
@@ -40,6 +42,8 @@ use crate::access::memory::Memory;
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
+use crate::control::blocklists::BlocklistService;
+use crate::control::dmarc::DmarcService;
 use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
@@ -229,6 +233,11 @@ async fn start_services(
     tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let (queue, clock, metrics) = (&deps.queue, &deps.clock, &deps.metrics);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
+    let blocklists = BlocklistService::start(queue, clock, tasks).await;
+    let dmarc = DmarcService {
+        domains: Arc::clone(&domains),
+        store: queue.dmarc(),
+    };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
     let services = Routes::new(health)
         .add_service(reflection().build_v1().context("describe the API")?)
@@ -236,6 +245,8 @@ async fn start_services(
         .add_service(submission(agent.clone(), largest_call, tasks))
         .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
+        .add_service(BlocklistsServer::new(blocklists))
+        .add_service(DmarcReportsServer::new(dmarc))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, tasks).await?)
         .add_service(AdminServer::new(AdminService {

@@ -1,4 +1,4 @@
-//! `postrider classify`: shows how the rules classify SMTP replies and reports.
+//! `postrider classify`: shows how the rules classify SMTP replies and reports, and what a DMARC report says.
 
 use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use classify::{Classifier, Diagnosis, Refusal};
 use model::Provider;
 use reports::{Action, Kind, Recipient, Unread};
+use reputation::dmarc;
 use routing::Providers;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,6 +30,12 @@ enum Input {
     /// Classify bounces, complaints and automatic replies. Prints one JSON object for each file.
     Mails {
         /// Files with complete messages, including their headers.
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+    },
+    /// Read DMARC reports. Prints one JSON object for each report, and stores nothing.
+    Dmarc {
+        /// Whole mails, gzip or zip archives, or XML.
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
@@ -57,6 +64,10 @@ pub(crate) fn run(args: &ClassifyArgs) -> anyhow::Result<ExitCode> {
             show(numbered)
         }
         Input::Mails { files } => show(files.iter().map(|file| judge.mail(file))),
+        Input::Dmarc { files } => show(files.iter().flat_map(|file| match dmarc_reports(file) {
+            Ok(reports) => reports.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        })),
     }
 }
 
@@ -69,6 +80,28 @@ fn show(results: impl Iterator<Item = anyhow::Result<Value>>) -> anyhow::Result<
         }
     }
     Ok(code)
+}
+
+/// The figures of each DMARC report in `file`.
+fn dmarc_reports(file: &Path) -> anyhow::Result<Vec<Value>> {
+    let context = || format!("read {}", file.display());
+    let bytes = std::fs::read(file).with_context(context)?;
+    let reports = dmarc::read(&bytes).with_context(context)?;
+    let row = |row: &dmarc::Row| json!({ "address": row.address, "header_from": row.header_from, "messages": row.count, "passed": row.passed });
+    let shown = reports.iter().map(|report| {
+        json!({
+            "file": file.file_name().unwrap_or_default().to_string_lossy(),
+            "reporter": report.reporter,
+            "report_id": report.id,
+            "domain": report.domain,
+            "policy": report.policy,
+            "records": report.rows.len(),
+            "messages": report.counts().messages,
+            "passes": report.counts().passed,
+            "rows": report.rows.iter().map(row).collect::<Vec<_>>(),
+        })
+    });
+    Ok(shown.collect())
 }
 
 struct Judge {

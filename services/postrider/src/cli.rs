@@ -15,8 +15,8 @@ use telemetry::Telemetry;
 
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
-    Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
-    top, webhook, why,
+    Output, apply, blocklist, cancel, domain, events, key, limit, send, status, suppression,
+    suspend, tenant, top, webhook, why,
 };
 use crate::config::{Config, keys, reference};
 use crate::local::Playground;
@@ -149,6 +149,8 @@ enum Client {
     Source(Box<source::SourceArgs>),
     /// Manage IP pools, and the rules that choose them.
     Pool(Box<pool::PoolArgs>),
+    /// Show whether sources or sending domains are on blocklists.
+    Blocklist(blocklist::BlocklistArgs),
     /// Show how much mail waits, and what holds it back.
     Top(top::TopArgs),
     /// Show what a message waits for, and what would speed it up.
@@ -169,7 +171,7 @@ enum Client {
     Load(load::LoadArgs),
     /// Check that every accepted message has one outcome. Compare with the receiver's ledger if there is one.
     Verify(verify::VerifyArgs),
-    /// Explain SMTP replies, bounces and complaints.
+    /// Explain SMTP replies, bounces, complaints and DMARC reports.
     Classify(classify::ClassifyArgs),
     /// Print all configuration keys, as Markdown.
     ConfigReference,
@@ -298,6 +300,7 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Relay(args) => relay::run(args).await,
         Client::Source(args) => source::run(args).await,
         Client::Pool(args) => pool::run(args).await,
+        Client::Blocklist(args) => blocklist::run(args).await,
         Client::Top(args) => top::run(args).await,
         Client::Why(args) => why::run(args).await,
         Client::Suspend(args) => suspend::suspend(args).await,

@@ -4,6 +4,7 @@
 mod api_client;
 pub mod apply;
 mod args;
+pub mod blocklist;
 pub mod cancel;
 pub mod domain;
 pub mod events;

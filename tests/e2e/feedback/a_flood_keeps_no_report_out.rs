@@ -185,7 +185,7 @@ async fn reported(cluster: &Cluster, api: &Api) -> anyhow::Result<Vec<EventKind>
 }
 
 /// A session from 127.0.0.`client`.
-async fn connect(port: SocketAddr, client: u8) -> anyhow::Result<Dialogue> {
+pub(super) async fn connect(port: SocketAddr, client: u8) -> anyhow::Result<Dialogue> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((Ipv4Addr::new(127, 0, 0, client), 0).into())?;
     let mut dialogue = Dialogue::begin(socket.connect(port).await?).await?;
@@ -193,7 +193,7 @@ async fn connect(port: SocketAddr, client: u8) -> anyhow::Result<Dialogue> {
     Ok(dialogue)
 }
 
-async fn begin(client: &mut Dialogue, recipients: &[&str]) -> anyhow::Result<()> {
+pub(super) async fn begin(client: &mut Dialogue, recipients: &[&str]) -> anyhow::Result<()> {
     client.grant("MAIL FROM:<>\r\n").await?;
     for recipient in recipients {
         client.grant(format!("RCPT TO:<{recipient}>\r\n")).await?;

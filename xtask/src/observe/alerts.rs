@@ -1,5 +1,6 @@
 //! The alerts, with the text of their runbooks.
 
+mod blocklists;
 mod capacity;
 mod processes;
 mod sources;
@@ -34,6 +35,9 @@ pub(crate) fn alerts() -> Vec<Alert> {
         provider_defers(),
         sources::source_is_down(),
         source_is_blocked(),
+        blocklists::source_is_listed(),
+        blocklists::domain_is_listed(),
+        blocklists::list_is_down(),
         mail_bounces(),
         recipients_complain(),
         copies_are_missing(),

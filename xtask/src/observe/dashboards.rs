@@ -9,7 +9,10 @@ mod webhooks;
 use delivery::metrics::{
     ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
 };
-use feedback::metrics::{DROPPED_CONNECTIONS, REPORTS, TENANT_EVENTS};
+use feedback::metrics::{
+    BLOCKLIST_UP, DMARC_REPORTS, DROPPED_CONNECTIONS, LISTED_DOMAINS, LISTED_SOURCES, REPORTS,
+    TENANT_EVENTS,
+};
 use ingest::metrics::{TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED};
 
 use super::grafana::Dashboard;
@@ -286,6 +289,36 @@ fn feedback() -> Dashboard {
                  Tenants.",
             )
             .link("tenants"),
+            Panel::lines(
+                "DMARC reports per hour",
+                COUNT,
+                hourly(&DMARC_REPORTS).increase(&["outcome"]),
+                "{{outcome}}",
+                "`postrider domain reports` shows what they say, and why a mail was `unread`.",
+            ),
+            Panel::lines(
+                "Blocklists that work",
+                COUNT,
+                shown(&BLOCKLIST_UP).min(&["list"]),
+                "{{list}}",
+                "0: the list's test entries are wrong, so its answers are ignored. Empty without blocklists.",
+            ),
+            Panel::lines(
+                "Listed addresses",
+                COUNT,
+                nonzero(&shown(&LISTED_SOURCES).max(&["source", "list"])),
+                "{{source}} on {{list}}",
+                "`postrider blocklist list` says why. Empty while no source is listed.",
+            ),
+            Panel::lines(
+                "Listed sending domains",
+                COUNT,
+                shown(&LISTED_DOMAINS)
+                    .only("tenant", "$tenant")
+                    .max(&["tenant", "list"]),
+                "{{tenant}} on {{list}}",
+                "`postrider blocklist list` names them. Empty while no domain is listed.",
+            ),
         ],
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! After its disk was full, a nats-server needs a restart, so this must not happen. Ready jobs and events have
 //! limits, and these may use at most half of a server's storage. The other half is for deferred jobs and bodies,
-//! which have no limit, and for the smaller streams, whose limits add up to 17/32 of `nats.event_bytes`.
+//! which have no limit, and for the smaller streams, whose limits add up to 19/32 of `nats.event_bytes`.
 
 use model::ByteSize;
 

@@ -10,7 +10,7 @@ use async_nats::jetstream::{self, ErrorCode, kv, object_store};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{failures, large_bodies, reports, webhooks};
+use super::{dmarc, failures, large_bodies, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
 use crate::{Lane, LaneMap, Settings, SetupError, Stage};
 
@@ -24,6 +24,8 @@ pub(crate) const BODIES: &str = "bodies";
 pub(crate) const WAITING_BODIES: &str = "BODIES";
 /// The bucket of cancelled jobs.
 pub(crate) const CANCELLED: &str = "cancelled";
+/// The bucket with the results of blocklist checks.
+pub(crate) const BLOCKLISTS: &str = "blocklists";
 /// The bucket of the directory.
 pub(crate) const DIRECTORY: &str = "directory";
 /// The stream of the suppression list.
@@ -72,6 +74,8 @@ pub(crate) async fn set_up(
     }
     ensure_stream(jetstream, failures::stream(settings)).await?;
     ensure_stream(jetstream, webhooks::stream(settings)).await?;
+    ensure_stream(jetstream, dmarc::stream(settings)).await?;
+    ensure_bucket(jetstream, BLOCKLISTS, NO_MAX_AGE, settings).await?;
     let max_age = max_age_for(jetstream, WAITING_BODIES, settings).await?;
     ensure_stream(jetstream, waiting_bodies(max_age, settings)).await?;
     let max_age = max_age_for(jetstream, large_bodies::LARGE_BODIES, settings).await?;
@@ -281,6 +285,8 @@ pub(crate) async fn missing(
         reports::REPORTS.to_owned(),
         reports::UNREAD.to_owned(),
         failures::FAILURES.to_owned(),
+        dmarc::DMARC.to_owned(),
+        format!("KV_{BLOCKLISTS}"),
         WAITING_BODIES.to_owned(),
         large_bodies::LARGE_BODIES.to_owned(),
         format!("KV_{CANCELLED}"),

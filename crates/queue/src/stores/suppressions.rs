@@ -138,7 +138,7 @@ impl SuppressionStore {
 }
 
 /// A record that is stored only if the subject's revision is still `based_on`.
-fn entry(subject: &str, payload: Bytes, based_on: u64) -> Entry {
+pub(super) fn entry(subject: &str, payload: Bytes, based_on: u64) -> Entry {
     let mut headers = HeaderMap::new();
     headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, based_on.to_string());
     Entry {

@@ -364,7 +364,7 @@ fn label(field: &str, text: &str, domain: &Domain) -> Result<ReturnPathLabel, St
     Ok(violations.finish(label)?)
 }
 
-fn domain_name(text: &str) -> Result<Domain, Status> {
+pub(super) fn domain_name(text: &str) -> Result<Domain, Status> {
     let mut violations = Violations::default();
     let name = violations.check("name", text.trim_end_matches('.').parse::<Domain>());
     Ok(violations.finish(name)?)

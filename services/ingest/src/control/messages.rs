@@ -131,8 +131,7 @@ impl Messages for MessagesService {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
         let WatchRequest { kinds, tenant, .. } = request.get_ref();
         let caller = Caller::of(&request);
-        // Warm-ups belong to no tenant.
-        let tenant = match *kinds == [i32::from(api::v1::EventKind::WarmUpChanged)] {
+        let tenant = match is_about_sources(kinds, &caller, tenant) {
             true => caller.check_admin().map(|()| None)?,
             false => Some(caller.one_tenant(tenant)?),
         };
@@ -351,6 +350,19 @@ fn cancellable(job: JobId, timeline: &Timeline) -> Result<Option<(Class, Domain)
     };
     let has_ended = events.iter().any(model::Event::is_terminal);
     Ok((!has_ended).then(|| (first.class, first.recipient.domain().clone())))
+}
+
+/// Whether a watch is for the events of sources, which belong to no tenant. The listing of a domain has one.
+fn is_about_sources(kinds: &[i32], caller: &Caller, tenant: &str) -> bool {
+    use api::v1::EventKind::{BlocklistDelisted, BlocklistListed, WarmUpChanged};
+    let is_about_source = |kind: &i32| match api::v1::EventKind::try_from(*kind) {
+        Ok(WarmUpChanged) => true,
+        Ok(BlocklistListed | BlocklistDelisted) => {
+            tenant.is_empty() && caller.check_admin().is_ok()
+        }
+        _ => false,
+    };
+    !kinds.is_empty() && kinds.iter().all(is_about_source)
 }
 
 #[cfg(test)]

@@ -38,6 +38,8 @@ const PRIVATE: &str = "/postrider.";
 /// The services and methods that also accept the admin key.
 const ADMIN: &[&str] = &[
     "/postrider.v1.Admin/",
+    "/postrider.v1.Blocklists/",
+    "/postrider.v1.DmarcReports/",
     "/postrider.v1.Limits/",
     "/postrider.v1.Messages/Get",
     "/postrider.v1.Messages/Watch",

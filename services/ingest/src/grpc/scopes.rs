@@ -24,6 +24,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Operations/ListSuspensions"
         | "Suppressions/List"
         | "Suppressions/Why"
+        | "DmarcReports/GetDmarcSummary"
         | "Admin/GetDomain"
         | "Admin/ListDomains"
         | "Admin/ListTenants" => &[Scope::Read],
@@ -47,6 +48,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Admin/SetSubjects" => &[Scope::Webhooks],
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
+        "Blocklists/GetBlocklistStatus" | "Blocklists/CheckBlocklists" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
         "Sources/ListSources"
         | "Sources/SetSource"

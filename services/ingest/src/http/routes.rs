@@ -44,6 +44,8 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/pools",                       "Sources/SetPool",            "set_pool"),
     ("DELETE /v1/pools/{name}",              "Sources/RemovePool",         "remove_pool"),
     ("PUT /v1/pool-rules",                   "Sources/SetPoolRules",       "set_pool_rules"),
+    ("GET /v1/blocklists",                   "Blocklists/GetBlocklistStatus", "get_blocklist_status"),
+    ("POST /v1/blocklists/check",            "Blocklists/CheckBlocklists", "check_blocklists"),
 
     ("GET /v1/suppressions",                 "Suppressions/List",          "list_suppressions"),
     ("POST /v1/suppressions",                "Suppressions/Add",           "add_suppression"),
@@ -58,6 +60,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/domains/{name}/verify",       "Admin/VerifyDomain",         "verify_domain"),
     ("POST /v1/domains/{name}/rotate-dkim",  "Admin/RotateDkim",           "rotate_dkim"),
     ("PUT /v1/domains/{name}/return-path",   "Admin/SetReturnPath",        "set_return_path"),
+    ("GET /v1/domains/{name}/reports",       "DmarcReports/GetDmarcSummary", "get_dmarc_summary"),
 
     ("GET /v1/tenants",                      "Admin/ListTenants",          "list_tenants"),
     ("POST /v1/tenants",                     "Admin/AddTenant",            "add_tenant"),

@@ -29,7 +29,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Choose where mail leaves from",
-        &["relay", "source", "pool"],
+        &["relay", "source", "pool", "blocklist"],
     ),
     (
         "Set up",

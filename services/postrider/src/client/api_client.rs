@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_client::AdminClient;
+use api::v1::blocklists_client::BlocklistsClient;
+use api::v1::dmarc_reports_client::DmarcReportsClient;
 use api::v1::limits_client::LimitsClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
@@ -78,6 +80,16 @@ impl ApiClient {
     pub fn submission(&self) -> SubmissionClient<InterceptedService<Channel, WithKey>> {
         SubmissionClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.Blocklists`.
+    pub fn blocklists(&self) -> BlocklistsClient<InterceptedService<Channel, WithKey>> {
+        BlocklistsClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.DmarcReports`.
+    pub fn dmarc(&self) -> DmarcReportsClient<InterceptedService<Channel, WithKey>> {
+        DmarcReportsClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Admin`.

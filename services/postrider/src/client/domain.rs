@@ -1,6 +1,7 @@
 //! `postrider domain`: manages sending domains and their DNS records.
 
 mod print;
+mod reports;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -37,6 +38,8 @@ enum DomainCommand {
     Show(OneArgs),
     /// Check the DNS records of a domain, and say what to change. The exit code is 1 if the domain is not verified.
     Verify(OneArgs),
+    /// Show what DMARC reports say about a domain, and whether p=reject is safe yet.
+    Reports(reports::ReportsArgs),
     /// Create or import new DKIM keys, and print their DNS records. Postrider signs with the old keys until it finds the new
     /// records in DNS.
     RotateDkim(RotateArgs),
@@ -175,6 +178,7 @@ pub async fn run(args: &DomainArgs) -> anyhow::Result<ExitCode> {
             show(&one.list, client.admin().get_domain(request).await)
         }
         DomainCommand::Verify(one) => verify(one).await,
+        DomainCommand::Reports(args) => reports::run(args).await,
         DomainCommand::RotateDkim(args) => rotate(args).await,
         DomainCommand::SetReturnPath(args) => set_return_path(args).await,
         DomainCommand::List(list) => list_all(list).await,

@@ -18,7 +18,7 @@ use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
 pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
-    complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled";
+    complained, unsubscribed, domain_verified, domain_degraded, blocklist_listed, blocklist_delisted or webhook_disabled";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -31,8 +31,8 @@ pub struct EventsArgs {
     id: Option<String>,
 
     /// Only events of this kind: accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed,
-    /// complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled. Repeat it for more kinds.
-    /// With the admin key: warm_up_changed.
+    /// complained, unsubscribed, domain_verified, domain_degraded, blocklist_listed, blocklist_delisted or webhook_disabled.
+    /// Repeat it for more kinds. With the admin key and no tenant: warm_up_changed, and the listings of sources.
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,
 
@@ -119,6 +119,9 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
             let about = match (event.kind(), &event.hop) {
                 (EventKind::WarmUpChanged, Some(hop)) => {
                     format!("{} at {}", hop.source, hop.provider)
+                }
+                (EventKind::BlocklistListed | EventKind::BlocklistDelisted, Some(hop)) => {
+                    hop.source.clone()
                 }
                 // Only one of them is set.
                 _ => format!("{}{}{}", event.recipient, event.domain, event.webhook),

@@ -248,6 +248,12 @@ pub(crate) async fn feedback(
         clock: Arc::new(SystemClock),
         keys,
         host,
+        own_source: feedback::config::SourceAddress {
+            name: config.delivery.source.clone(),
+            address: config.delivery.source_address,
+            ehlo_name: config.delivery.ehlo_name.clone(),
+        },
+        dns_servers: config.delivery.dns_servers.clone(),
         health: observed.health.of("feedback"),
         metrics: observed.metrics.clone(),
         traces: observed.traces.clone(),

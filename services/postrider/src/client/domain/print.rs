@@ -76,8 +76,13 @@ fn is_to_publish(record: &DnsRecord, state: DomainState) -> bool {
 /// The case in which a record must not be published as it is printed.
 fn exception(record: &DnsRecord) -> Option<String> {
     let name = &record.name;
-    (record.purpose() == RecordPurpose::Dmarc)
-        .then(|| format!("If {name} or the domain above it has a DMARC policy already, keep that."))
+    let keep = format!("If {name} or the domain above it has a DMARC policy already, keep that.");
+    (record.purpose() == RecordPurpose::Dmarc).then(|| match record.value.split_once("rua=") {
+        Some((_, address)) => {
+            format!("{keep} To get reports, add this address to its rua tag: {address}")
+        }
+        None => keep,
+    })
 }
 
 fn headline(domain: &SendingDomain) -> Page {

@@ -60,7 +60,10 @@ pub(crate) fn records(domain: &SendingDomain, publishing: Option<&Publishing>) -
             ),
         ]);
     }
-    let policy = "v=DMARC1; p=none".to_owned();
+    let mut policy = "v=DMARC1; p=none".to_owned();
+    if publishing.is_some() {
+        policy += &format!("; rua=mailto:{}", reputation::dmarc::address(domain));
+    }
     records.push(txt(RecordPurpose::Dmarc, format!("_dmarc.{name}"), policy));
     records
 }

@@ -23,7 +23,7 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
         [] => {
             "receivers ignore a DMARC policy that does not begin with v=DMARC1; put this first, in capital letters"
         }
-        [policy] => return judge(policy, found.clone()),
+        [policy] => return judge(policy, found.clone(), expected),
         [..] => "there are several DMARC policies, and receivers then ignore all of them; keep one",
     };
     Finding::wrong(found, advice)
@@ -43,20 +43,44 @@ fn has_action(text: &str) -> bool {
         .any(|known| action.eq_ignore_ascii_case(known))
 }
 
-fn judge(policy: &str, found: Vec<String>) -> Finding {
+fn judge(policy: &str, found: Vec<String>, expected: &str) -> Finding {
     if !has_action(policy) {
         return Finding::wrong(
             found,
             "it has no valid p=; write p=none, p=quarantine or p=reject",
         );
     }
-    if tag(policy, "adkim").is_some_and(|mode| mode.eq_ignore_ascii_case("s")) {
-        return Finding::good(found).with_remark(
-            "adkim=s: mail from domains below this one does not align with its signature and fails DMARC; add those domains too, or \
-             remove adkim=s",
-        );
-    }
-    Finding::good(found)
+    let is_strict = tag(policy, "adkim").is_some_and(|mode| mode.eq_ignore_ascii_case("s"));
+    let strict = is_strict.then(|| {
+        "adkim=s: mail from domains below this one does not align with its signature and fails DMARC; add those domains too, or \
+         remove adkim=s"
+            .to_owned()
+    });
+    let remarks: Vec<String> = strict
+        .into_iter()
+        .chain(without_reports(policy, expected))
+        .collect();
+    Finding::good(found).with_remark(remarks.join(". "))
+}
+
+/// How to add our report address to `policy`, unless it has it. A policy works without it.
+fn without_reports(policy: &str, expected: &str) -> Option<String> {
+    let (ours, theirs) = (
+        tag(expected, "rua")?,
+        tag(policy, "rua").unwrap_or_default(),
+    );
+    // An address can end in a size limit: "!10m".
+    let is_ours = |uri: &str| {
+        uri.split('!')
+            .next()
+            .is_some_and(|uri| uri.trim().eq_ignore_ascii_case(&ours))
+    };
+    let wanted = match theirs.trim_end_matches(',') {
+        theirs if theirs.split(',').any(is_ours) => return None,
+        "" => format!("add rua={ours}"),
+        theirs => format!("change its rua to rua={theirs},{ours}"),
+    };
+    Some(format!("for Postrider to get DMARC reports, {wanted}"))
 }
 
 /// Checks the policy of the nearest parent domain, which applies if a domain has none.
@@ -71,7 +95,7 @@ async fn inherited(dns: &impl Dns, domain: &str, name: &str, expected: &str) -> 
         };
         if let Some(policy) = found.iter().find(|text| is_policy(text)) {
             let shown = vec![format!("{policy} (of {above})")];
-            return judge(policy, shown);
+            return judge(policy, shown, expected);
         }
     }
     missing(dns, domain, name, expected).await

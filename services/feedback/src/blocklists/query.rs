@@ -1,0 +1,121 @@
+//! Asks the lists. A list's answers count only if its test entries are right before and after them.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use reputation::blocklist::Standing;
+use routing::{Answer, Records};
+
+use super::list::{Family, List};
+use super::results::Target;
+
+/// The queries that one list gets at a time.
+const CONCURRENCY: usize = 16;
+/// How long one list may take for all entries. The rest are unknown.
+const LIST_TIME: Duration = Duration::from_secs(300);
+
+/// What one list has said about the entries of one family.
+pub(super) struct Answers<'a> {
+    pub(super) list: &'a List,
+    pub(super) family: Family,
+    /// Why none of its answers can be trusted.
+    pub(super) problem: Option<String>,
+    /// By entry, each with the list's explanation.
+    pub(super) found: HashMap<String, (Standing, String)>,
+}
+
+impl Answers<'_> {
+    /// The worst standing of `entries`, with the list's explanation.
+    pub(super) fn about(&self, entries: &[String]) -> (Standing, String) {
+        let unknown = |why: &str| (Standing::Unknown(why.to_owned()), String::new());
+        if let Some(problem) = &self.problem {
+            return unknown(problem);
+        }
+        let found = entries.iter().map(|entry| {
+            let found = self.found.get(entry).cloned();
+            found.unwrap_or_else(|| unknown("it answers too slowly for all entries"))
+        });
+        let worst = found.min_by_key(|(standing, _)| match standing {
+            Standing::Listed(_) => 0,
+            Standing::Unknown(_) => 1,
+            Standing::Clean => 2,
+        });
+        worst.unwrap_or((Standing::Clean, String::new()))
+    }
+}
+
+/// Asks all lists at once. The answers are in the order of the lists and their families.
+pub(super) async fn ask_all<'a>(
+    dns: &Records,
+    lists: &'a [List],
+    targets: &[Target],
+) -> Vec<Answers<'a>> {
+    let mut asking = Vec::new();
+    for list in lists {
+        for (index, &family) in list.families().iter().enumerate() {
+            let targets = targets
+                .iter()
+                .filter(|target| target.family == Some(family));
+            let entries: BTreeSet<String> =
+                targets.flat_map(|target| target.entries.clone()).collect();
+            if index == 0 || !entries.is_empty() {
+                asking.push(ask(dns, list, family, entries));
+            }
+        }
+    }
+    join_all(asking).await
+}
+
+async fn ask<'a>(
+    dns: &Records,
+    list: &'a List,
+    family: Family,
+    entries: BTreeSet<String>,
+) -> Answers<'a> {
+    let (mut problem, mut found) = (test(dns, list, family).await, HashMap::new());
+    if problem.is_none() && !entries.is_empty() {
+        let answers = stream::iter(entries).map(|entry| look_up(dns, list, entry));
+        let answers = answers.buffer_unordered(CONCURRENCY);
+        found = answers
+            .take_until(tokio::time::sleep(LIST_TIME))
+            .collect()
+            .await;
+        problem = test(dns, list, family).await;
+    }
+    Answers {
+        list,
+        family,
+        problem,
+        found,
+    }
+}
+
+async fn test(dns: &Records, list: &List, family: Family) -> Option<String> {
+    let entries = list.test_entries(family);
+    let (present, absent) = tokio::join!(
+        standing(dns, list, &entries.present),
+        standing(dns, list, &entries.absent)
+    );
+    entries.problem(present, absent)
+}
+
+async fn look_up(dns: &Records, list: &List, entry: String) -> (String, (Standing, String)) {
+    let standing = standing(dns, list, &entry).await;
+    let mut reason = String::new();
+    if matches!(standing, Standing::Listed(_))
+        && let Answer::Found(records) = dns.txt(&list.query(&entry)).await
+    {
+        reason = list.reason(&records);
+    }
+    (entry, (standing, reason))
+}
+
+async fn standing(dns: &Records, list: &List, entry: &str) -> Standing {
+    match dns.ipv4(&list.query(entry)).await {
+        Answer::Found(codes) => Standing::of(&codes),
+        Answer::Missing => Standing::Clean,
+        Answer::Silence => Standing::Unknown("DNS did not answer, or refused the query".to_owned()),
+    }
+}
