@@ -241,6 +241,8 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::Opened
         | EventKind::Clicked
         | EventKind::Audit
+        | EventKind::BlocklistListed
+        | EventKind::BlocklistDelisted
         | EventKind::DomainVerified
         | EventKind::DomainDegraded
         | EventKind::WarmUpChanged

@@ -55,6 +55,8 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
         v1::EventKind::Unspecified
         | v1::EventKind::Audit
+        | v1::EventKind::BlocklistListed
+        | v1::EventKind::BlocklistDelisted
         | v1::EventKind::DomainVerified
         | v1::EventKind::DomainDegraded
         | v1::EventKind::WarmUpChanged

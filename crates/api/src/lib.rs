@@ -9,6 +9,7 @@
     reason = "only the crate can say so for the generated code"
 )]
 
+mod blocklist;
 mod convert;
 mod directory;
 mod erasure;
@@ -27,6 +28,7 @@ mod tls;
 mod tracking;
 mod webhook;
 
+pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS, read_blocklist_record};
 pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire,
 };

@@ -60,6 +60,7 @@ pub use stores::contents::{AdmittedContent, ContentRoom, Contents, PulledContent
 pub use stores::cursor::Cursor;
 pub use stores::derived::Derived;
 pub use stores::directory::{ChangeError, Decode, Directory, Record};
+pub use stores::dmarc::DmarcStore;
 pub use stores::erasures::{Erasures, Retention};
 pub use stores::events::compression::decompress_events;
 pub use stores::events::{Encode, EventReader, EventRecorder, RecordedBatch, Since};

@@ -6,6 +6,7 @@ pub(crate) mod contents;
 pub(crate) mod cursor;
 pub(crate) mod derived;
 pub(crate) mod directory;
+pub(crate) mod dmarc;
 pub(crate) mod erasures;
 pub(crate) mod events;
 pub(crate) mod failures;

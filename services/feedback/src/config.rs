@@ -10,6 +10,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracking::BaseUrl;
 
+pub use crate::blocklists::config::{
+    Blocklists, ListKind, RawBlocklist, RawBlocklists, RawWorkerSource, SourceAddress,
+};
+use crate::blocklists::config::{blocklists, worker_sources};
+
 /// The default address.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:2526";
 
@@ -38,6 +43,11 @@ pub struct RawConfig {
     /// How long after a message was due its opens and clicks count. Redis keeps a counter for each opened message for
     /// this long. Links redirect for ever.
     pub tracking_max_age: String,
+    /// Checks of the sources and the sending domains against DNS blocklists.
+    pub blocklists: RawBlocklists,
+    /// The workers' own sources, for blocklist checks and DMARC reports. Empty: the one in `[delivery]`. Set it if
+    /// workers have other values there than the feedback service.
+    pub worker_sources: Vec<RawWorkerSource>,
     /// The maximum number of open connections. One client may have a tenth of them. At the limit, a
     /// new connection replaces one of the client that has the most.
     pub max_connections: usize,
@@ -56,6 +66,8 @@ impl Default for RawConfig {
             unsubscribe_listen: "127.0.0.1:2580".into(),
             tracking_url: String::new(),
             tracking_max_age: "30d".into(),
+            blocklists: RawBlocklists::default(),
+            worker_sources: Vec::new(),
             max_connections: 200,
             drain_deadline: "30s".into(),
         }
@@ -81,6 +93,10 @@ pub struct Config {
     pub tracking_url: Option<BaseUrl>,
     /// The maximum age of a message whose opens and clicks still count.
     pub tracking_max_age: Duration,
+    /// The blocklists, and how they are asked.
+    pub blocklists: Blocklists,
+    /// The workers' own sources. Empty: [`Deps::own_source`](crate::Deps::own_source).
+    pub worker_sources: Vec<SourceAddress>,
     /// The maximum number of open connections.
     pub max_connections: usize,
     /// How long work in progress may take at shutdown.
@@ -102,6 +118,8 @@ impl TryFrom<RawConfig> for Config {
             );
         }
         let feedback_loops = faults.parse_all("feedback_loops", &raw.feedback_loops);
+        let blocklists = blocklists(&mut faults, raw.blocklists);
+        let worker_sources = worker_sources(&mut faults, &raw.worker_sources);
         let day = Duration::from_secs(86_400);
         let max_age = faults.check("max_age", parse_duration(&raw.max_age));
         let max_age = faults.within(
@@ -140,6 +158,8 @@ impl TryFrom<RawConfig> for Config {
                 unsubscribe_listen: unsubscribe_listen?,
                 tracking_url: tracking_url?,
                 tracking_max_age: tracking_max_age?,
+                blocklists: blocklists?,
+                worker_sources,
                 max_connections: raw.max_connections,
                 drain_deadline: drain_deadline?,
             })

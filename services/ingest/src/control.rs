@@ -1,7 +1,9 @@
 //! The gRPC services that do not accept mail: limits, the log, messages, operations, sources, suppressions, webhooks and administration.
 
 pub(crate) mod admin;
+pub(crate) mod blocklists;
 pub(crate) mod contents;
+pub(crate) mod dmarc;
 pub(crate) mod limits;
 pub(crate) mod log;
 pub(crate) mod messages;

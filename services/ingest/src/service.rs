@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::admin_server::AdminServer;
+use api::v1::blocklists_server::BlocklistsServer;
+use api::v1::dmarc_reports_server::DmarcReportsServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
@@ -47,6 +49,8 @@ use crate::audit::{self, Trail};
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
+use crate::control::blocklists::BlocklistService;
+use crate::control::dmarc::DmarcService;
 use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
@@ -248,6 +252,11 @@ async fn start_services(
     tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let (queue, clock, metrics) = (&deps.queue, &deps.clock, &deps.metrics);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
+    let blocklists = BlocklistService::start(queue, clock, tasks).await;
+    let dmarc = DmarcService {
+        domains: Arc::clone(&domains),
+        store: queue.dmarc(),
+    };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
     let services = records::services(deps, &tenants, erasures, &suppressions.writer, memory)
         .add_service(health)
@@ -256,6 +265,8 @@ async fn start_services(
         .add_service(submission(agent.clone(), largest_call, tasks))
         .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
+        .add_service(BlocklistsServer::new(blocklists))
+        .add_service(DmarcReportsServer::new(dmarc))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(TlsServer::new(TlsService::new(&directory, clock)))
         .add_service(messages(memory, deps, directory, erasures, tasks).await?)

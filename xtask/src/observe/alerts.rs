@@ -1,5 +1,6 @@
 //! The alerts, with the text of their runbooks.
 
+mod blocklists;
 mod capacity;
 mod log;
 mod processes;
@@ -35,6 +36,9 @@ pub(crate) fn alerts() -> Vec<Alert> {
         provider_defers(),
         sources::source_is_down(),
         source_is_blocked(),
+        blocklists::source_is_listed(),
+        blocklists::domain_is_listed(),
+        blocklists::list_is_down(),
         mail_bounces(),
         recipients_complain(),
         copies_are_missing(),

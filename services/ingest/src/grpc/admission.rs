@@ -42,6 +42,8 @@ const ADMIN: &[&str] = &[
     "/postrider.v1.Erasure/",
     "/postrider.v1.Identity/",
     "/postrider.v1.Contents/",
+    "/postrider.v1.Blocklists/",
+    "/postrider.v1.DmarcReports/",
     "/postrider.v1.Limits/",
     "/postrider.v1.Log/",
     "/postrider.v1.Tls/",

@@ -27,6 +27,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Operations/ListSuspensions"
         | "Suppressions/List"
         | "Suppressions/Why"
+        | "DmarcReports/GetDmarcSummary"
         | "Admin/GetDomain"
         | "Admin/ListDomains"
         | "Admin/ListTenants" => &[Scope::Read],
@@ -59,6 +60,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
         "Tracking/BlockLinks" => &[],
+        "Blocklists/GetBlocklistStatus" | "Blocklists/CheckBlocklists" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
         "Tls/ListTlsExemptions" | "Tls/SetTlsExemption" | "Tls/RemoveTlsExemption" => &[],
         "Sources/ListSources"

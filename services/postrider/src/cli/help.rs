@@ -33,7 +33,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Protect data", &["erase", "audit", "whoami"]),
     (
         "Choose where mail leaves from",
-        &["relay", "source", "pool"],
+        &["relay", "source", "pool", "blocklist"],
     ),
     (
         "Set up",

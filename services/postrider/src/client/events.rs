@@ -19,7 +19,7 @@ use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
 pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
-    complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled or audit";
+    complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled, blocklist_listed, blocklist_delisted or audit";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -32,8 +32,8 @@ pub struct EventsArgs {
     id: Option<String>,
 
     /// Only events of this kind: accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed,
-    /// complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled or audit. Repeat it for more kinds.
-    /// With the admin key: warm_up_changed.
+    /// complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled, blocklist_listed, blocklist_delisted or audit.
+    /// Repeat it for more kinds. With the admin key and no tenant: warm_up_changed, and the listings of sources.
     #[arg(long, value_name = "KIND", value_parser = kind)]
     kind: Vec<EventKind>,
 
@@ -123,6 +123,9 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
                 }
                 _ if event.is_erased => "(erased)".to_owned(),
                 (EventKind::Audit, _) => event.audit.iter().map(audit::actor).collect(),
+                (EventKind::BlocklistListed | EventKind::BlocklistDelisted, Some(hop)) => {
+                    hop.source.clone()
+                }
                 // Only one of them is set.
                 _ => format!("{}{}{}", event.recipient, event.domain, event.webhook),
             };

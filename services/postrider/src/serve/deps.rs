@@ -309,6 +309,12 @@ pub(crate) async fn feedback(
         keys,
         link_keys: link_keys(config, &config.feedback.former_secret_files)?,
         host,
+        own_source: feedback::config::SourceAddress {
+            name: config.delivery.source.clone(),
+            address: config.delivery.source_address,
+            ehlo_name: config.delivery.ehlo_name.clone(),
+        },
+        dns_servers: config.delivery.dns_servers.clone(),
         health: observed.health.of("feedback"),
         metrics: observed.metrics.clone(),
         traces: observed.traces.clone(),
