@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin",
         "suppressions",
         "operations",
+        "reputation",
         "sources",
         "warm_up",
         "webhooks",
