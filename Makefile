@@ -107,6 +107,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_lost_reply_is_one_duplicate \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
+  feedback/a_bad_list_is_paused \
   feedback/a_long_suppression_list_loads_quickly \
   limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \

@@ -1,5 +1,6 @@
 //! Bounces, complaints, unsubscriptions and the suppression list.
 
+mod a_bad_list_is_paused;
 mod a_flood_keeps_no_report_out;
 mod a_long_suppression_list_loads_quickly;
 mod a_reader_unsubscribes_with_one_click;

@@ -240,6 +240,8 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::Unsubscribed
         | EventKind::DomainVerified
         | EventKind::DomainDegraded
+        | EventKind::GuardPaused
+        | EventKind::GuardWarned
         | EventKind::WarmUpChanged
         | EventKind::WebhookDisabled
         | EventKind::WebhookTest => false,

@@ -56,6 +56,8 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
         v1::EventKind::Unspecified
         | v1::EventKind::DomainVerified
         | v1::EventKind::DomainDegraded
+        | v1::EventKind::GuardPaused
+        | v1::EventKind::GuardWarned
         | v1::EventKind::WarmUpChanged
         | v1::EventKind::WebhookDisabled
         | v1::EventKind::WebhookTest => None,
@@ -120,6 +122,7 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
             .to_vec()
             .into(),
         report_id: String::new(),
+        delivered_at: None,
         sender: event
             .sender
             .as_ref()

@@ -15,7 +15,7 @@ use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, ORDERS, PATHS, WARM_UPS};
+use crate::stores::streams::{DIRECTORY, ENDPOINTS, EVENTS, GUARD, ORDERS, PATHS, WARM_UPS};
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, Outboxes, Peers,
@@ -276,6 +276,14 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), WARM_UPS, decode)
+    }
+
+    /// The guard's policies and counts, and the task that keeps them up to date.
+    pub fn guard<T: Send + Sync + 'static>(
+        &self,
+        decode: Decode<T>,
+    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
+        Directory::follow(self.jetstream.clone(), GUARD, decode)
     }
 
     /// The operators' orders, and the task that keeps them up to date.

@@ -1,8 +1,10 @@
-//! Rules that protect a sender's reputation: when a share of bad results is too high ([`Line`]), and how much a new
+//! Rules that protect a sender's reputation: when a share of bad results is too high ([`Line`]), which mail is
+//! then paused ([`guard`]), and how much a new
 //! address may send each day ([`WarmUp`]).
 //!
 //! Invariant: no I/O and no clock. The same results in the same order always give the same state.
 
+pub mod guard;
 mod line;
 mod warm_up;
 

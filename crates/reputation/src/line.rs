@@ -31,6 +31,11 @@ impl Line {
     /// Refusals because of the sender's reputation: 5 %.
     pub const BLOCKS: Self = Self(0.05);
 
+    /// A line at `percent` of the messages.
+    pub fn percent(percent: f64) -> Self {
+        Self(percent / 100.0)
+    }
+
     /// Judges `events` bad results among `messages`.
     pub fn judge(self, events: u64, messages: u64) -> Standing {
         let total = messages.max(events) as f64;

@@ -3,13 +3,16 @@
 //!
 //! Settling a job needs them, so they outlive all jobs. If one task fails, the worker stops.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use model::{DirectoryRecord, Order};
 use queue::{Cancellations, Directory, EventRecorder, JobLeases, Members, Queue};
 use reputation::WarmUp;
+use reputation::guard::GuardRecord;
 use runtime::{Shutdown, Tasks};
+use tokio::sync::watch;
 
 use crate::settle::QUEUE_FLUSH_TIMEOUT;
 
@@ -27,6 +30,10 @@ pub(crate) struct QueueState {
     pub(crate) cancellations: Cancellations,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) orders: Directory<Order>,
+    /// The guard's policies and counts.
+    pub(crate) guard: Directory<GuardRecord>,
+    /// The ids of the live workers.
+    pub(crate) workers: watch::Receiver<BTreeSet<String>>,
     /// The copies of what all workers have learned and counted.
     pub(crate) paths: Directory<throttle::State>,
     pub(crate) warm_ups: Directory<WarmUp>,
@@ -43,6 +50,7 @@ impl Background {
         let (cancellations, follow_cancellations) = queue.cancellations();
         let (directory, follow_directory) = queue.directory(api::read_record);
         let (orders, follow_orders) = queue.orders(api::read_order);
+        let (guard, follow_guard) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
         let (paths, follow_paths) = queue.paths(|_, bytes| throttle::State::read(bytes));
         let (warm_ups, follow_warm_ups) = queue.warm_ups(|_, bytes| WarmUp::decode(bytes));
         let members = Arc::new(queue.members());
@@ -55,6 +63,7 @@ impl Background {
         );
         tasks.spawn_vital("follow directory", until(end.clone(), follow_directory));
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
+        tasks.spawn_vital("follow the guard", until(end.clone(), follow_guard));
         tasks.spawn_vital("follow paths", until(end.clone(), follow_paths));
         tasks.spawn_vital("follow warm-ups", until(end.clone(), follow_warm_ups));
         let (membership, leave) = (Arc::clone(&members), shutdown.clone());
@@ -65,6 +74,8 @@ impl Background {
             cancellations,
             directory,
             orders,
+            guard,
+            workers: members.alive(),
             paths,
             warm_ups,
             events,
@@ -90,12 +101,12 @@ impl Background {
 }
 
 impl QueueState {
-    /// Waits until cancellations, the directory, orders, paths and warm-ups are loaded, or until `shutdown`.
+    /// Waits until cancellations, the directory and the other records are loaded, or until `shutdown`.
     pub(crate) async fn loaded(&self, shutdown: &Shutdown) {
         let loading = join5(
             self.cancellations.loaded(),
             self.directory.loaded(),
-            self.orders.loaded(),
+            join(self.orders.loaded(), self.guard.loaded()),
             self.paths.loaded(),
             self.warm_ups.loaded(),
         );

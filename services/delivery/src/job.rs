@@ -2,6 +2,7 @@
 
 pub(crate) mod custody;
 pub(crate) mod duplicates;
+pub(crate) mod first_portion;
 pub(crate) mod orders;
 pub(crate) mod poison;
 pub(crate) mod screen;

@@ -24,6 +24,7 @@ use crate::connect::setup::connector;
 use crate::inspect::runnable::Runnable;
 use crate::inspect::{Inspection, limits, site_counts};
 use crate::job::duplicates::Duplicates;
+use crate::job::first_portion::FirstPortions;
 use crate::job::orders::Orders;
 use crate::job::poison::PoisonGuard;
 use crate::job::screen::Screen;
@@ -258,6 +259,7 @@ async fn assemble(
         sites: Sites::new(config, sender, tasks.clone()),
         duplicates,
         screen,
+        first_portions: FirstPortions::new(queue_state.guard, queue_state.workers),
         clock,
         connections: queue.connections(),
         redis_is_down: AtomicBool::default(),

@@ -21,6 +21,9 @@ pub struct RawConfig {
     pub listen: String,
     /// Addresses that you registered for the feedback loops of mailbox providers: "fbl@bounces.mail.example.com".
     pub feedback_loops: Vec<String>,
+    /// Whether this process runs the guard, which pauses mail with too many dead addresses or complaints. Without it,
+    /// `postrider reputation` has no figures. To keep them, use `postrider guard set --action off` instead.
+    pub guard: bool,
     /// How long after a message was sent its bounces and complaints still count. Unsubscribe links do not expire.
     pub max_age: String,
     /// Files with earlier secrets of `domains.secret_file`. Mail that was sent with them can still bounce, and its
@@ -43,6 +46,7 @@ impl Default for RawConfig {
         Self {
             listen: DEFAULT_LISTEN.into(),
             feedback_loops: Vec::new(),
+            guard: true,
             max_age: "60d".into(),
             former_secret_files: Vec::new(),
             unsubscribe_url: String::new(),
@@ -60,6 +64,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The addresses of feedback loops.
     pub feedback_loops: Vec<Address>,
+    /// Whether this process runs the guard.
+    pub guard: bool,
     /// The maximum age of a message whose reports still count.
     pub max_age: Duration,
     /// Files with former secrets.
@@ -111,6 +117,7 @@ impl TryFrom<RawConfig> for Config {
             Some(Self {
                 listen: listen?,
                 feedback_loops,
+                guard: raw.guard,
                 max_age: max_age?,
                 former_secret_files: raw.former_secret_files,
                 unsubscribe_url: Some(raw.unsubscribe_url).filter(|url| !url.is_empty()),

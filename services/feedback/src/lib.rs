@@ -8,6 +8,8 @@
 //!
 //! If the sender wants bounce mail, `failures` records the bounce, and ingest writes the mail.
 //!
+//! The [`guard`] reads all events, and pauses mail that has too many dead addresses or complaints.
+//!
 //! Invariants: it never relays and never sends mail. A forged return path is refused at RCPT,
 //! before anything is stored.
 
@@ -15,6 +17,7 @@ mod addressees;
 pub mod config;
 mod connections;
 mod failures;
+mod guard;
 mod inbox;
 mod judge;
 mod listener;

@@ -254,6 +254,7 @@ fn event(
         bounce_class: bounce_class.unwrap_or_default().into(),
         detail: found.detail,
         hop: delivery.and_then(|delivery| delivery.hop.clone()),
+        delivered_at: delivery.and_then(|delivery| delivery.occurred_at),
         at_submission: false,
         message: None,
         is_dead_address: found.is_dead_address,

@@ -19,6 +19,7 @@ use crate::addressees::Addressees;
 use crate::config::Config;
 use crate::connections::Connections;
 use crate::failures::FailureNotes;
+use crate::guard;
 use crate::inbox::Inbox;
 use crate::judge::Judge;
 use crate::listener::Listener;
@@ -109,6 +110,9 @@ impl Feedback {
         let Some(tenants) = load_tenants(&deps.queue, &background).await else {
             return Ok(());
         };
+        if config.guard {
+            guard::start(&deps.queue, tenants.directory(), &deps.clock, &background);
+        }
         let addressees = Arc::new(addressees(&config, &deps, Arc::clone(&tenants)));
         let inbox = Arc::new(Inbox {
             addressees: Arc::clone(&addressees),

@@ -35,6 +35,10 @@ impl Tenants {
         }
     }
 
+    pub(crate) fn directory(&self) -> &Directory<DirectoryRecord> {
+        &self.directory
+    }
+
     /// The tenant whose mail had this token, or why that is not known.
     pub(crate) fn of(&self, token: &Token) -> Result<Tenant, &'static str> {
         match self.index().names.get(&token.tenant()) {

@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod limits;
 pub(crate) mod messages;
 pub(crate) mod operations;
+pub(crate) mod reputation;
 pub(crate) mod sources;
 pub(crate) mod suppressions;
 pub(crate) mod warm_up;

@@ -1,6 +1,7 @@
 //! The metrics of ingest. docs/metrics.md, the dashboards and the alerts are generated from this list.
 
 mod capacity;
+mod guard;
 mod waiting;
 
 use api::v1::{SubmitError, SubmitRequest, SubmitResponse};
@@ -13,6 +14,8 @@ pub use self::capacity::{
     CERTIFICATE_VALIDITY, DEGRADED_DOMAINS, EVENT_RETENTION, MISSING_COPIES, QUEUE_USAGE,
     READER_LAG, READER_LOSING, REDIS_MEMORY, REDIS_USAGE, STREAM_SIZE, STREAM_USAGE,
 };
+pub use self::guard::{GUARD_EXPIRY, GUARD_PAUSES, GUARD_WARNINGS};
+pub(crate) use self::guard::{PauseGauges, PauseSeries};
 pub use self::waiting::{WAITING, WAITING_ESTIMATED, WAITING_OLDEST};
 pub(crate) use self::waiting::{WaitingGauges, WaitingSeries};
 use crate::refusal::{Reason, Refusal};
@@ -25,6 +28,9 @@ pub const METRICS: &[&Metric] = &[
     &ACCEPT_DURATION,
     &WARM_UP_CAP,
     &WARM_UP_DELIVERED,
+    &GUARD_PAUSES,
+    &GUARD_EXPIRY,
+    &GUARD_WARNINGS,
     &WAITING,
     &WAITING_OLDEST,
     &WAITING_ESTIMATED,

@@ -10,6 +10,7 @@ use api::v1::admin_server::AdminServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
+use api::v1::reputation_server::ReputationServer;
 use api::v1::sources_server::SourcesServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
@@ -43,6 +44,7 @@ use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
+use crate::control::reputation::{GuardRecords, ReputationService};
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::warm_up::WarmUpService;
@@ -70,6 +72,8 @@ pub struct Deps {
     pub suppressions: SuppressionDeps,
     /// The addresses that the URL of a webhook may name.
     pub webhook_addresses: routing::Dialable,
+    /// Whether bulk mail gets a link for one-click unsubscribe.
+    pub has_unsubscribe_page: bool,
     /// Reports whether the service accepts messages.
     pub health: ServiceHealth,
     /// The registry for its metrics.
@@ -221,6 +225,7 @@ async fn start_services(
         webhooks: webhooks.clone(),
         tenants: tenants.clone(),
         orders: operations.orders.clone(),
+        guard: operations.jobs.guard.clone(),
         suppressions: Arc::clone(&suppressions.writer),
     };
     let largest_call = Memory::largest_call(config.memory);
@@ -236,6 +241,7 @@ async fn start_services(
         .add_service(submission(agent.clone(), largest_call, tasks))
         .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
+        .add_service(reputation(deps, &operations, &domains))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(messages(memory, deps, directory, tasks).await?)
         .add_service(AdminServer::new(AdminService {
@@ -366,6 +372,7 @@ async fn operations(
             clock: Arc::clone(&deps.clock),
             classifier,
             tenants,
+            guard: GuardRecords::follow(&deps.queue, &deps.metrics, tasks).await,
         },
     })
 }
@@ -376,19 +383,38 @@ fn sources(
     warm_ups: WarmUpService,
     limits: &Arc<LimitsService>,
 ) -> SourcesServer<SourcesService> {
-    let publishing = deps.domains.publishing.as_ref();
-    let checker = Checker {
-        queue: deps.queue.clone(),
-        dns: Arc::clone(&deps.domains.dns),
-        spf_include: publishing.map(|names| names.spf_include.clone()),
-    };
     SourcesServer::new(SourcesService {
-        checker,
+        checker: checker(deps),
         warm_ups,
         limits: Arc::clone(limits),
         directory,
         sealer: deps.domains.sealer.clone(),
         clock: Arc::clone(&deps.clock),
+    })
+}
+
+fn checker(deps: &Deps) -> Checker {
+    let publishing = deps.domains.publishing.as_ref();
+    Checker {
+        queue: deps.queue.clone(),
+        dns: Arc::clone(&deps.domains.dns),
+        spf_include: publishing.map(|names| names.spf_include.clone()),
+    }
+}
+
+fn reputation(
+    deps: &Deps,
+    operations: &OperationsService,
+    domains: &Arc<admin::Domains>,
+) -> ReputationServer<ReputationService> {
+    ReputationServer::new(ReputationService {
+        guard: operations.jobs.guard.clone(),
+        tenants: operations.jobs.tenants.clone(),
+        orders: operations.orders.clone(),
+        snapshots: operations.snapshots.clone(),
+        domains: Arc::clone(domains),
+        checker: checker(deps),
+        has_unsubscribe_page: deps.has_unsubscribe_page,
     })
 }
 

@@ -13,6 +13,7 @@ use clap::{Parser, Subcommand};
 use runtime::{Shutdown, Tasks};
 use telemetry::Telemetry;
 
+use crate::client::reputation::{self, guard};
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, cancel, domain, events, key, limit, send, status, suppression, suspend, tenant,
@@ -161,6 +162,10 @@ enum Client {
     Retry(suspend::ResumeArgs),
     /// Show and change how fast mail goes to each provider.
     Limit(Box<limit::LimitArgs>),
+    /// Show how sources, domains and tenants meet the providers' rules, and what the guard has paused.
+    Reputation(reputation::ReputationArgs),
+    /// Set when mail is paused for dead addresses or complaints.
+    Guard(Box<guard::GuardArgs>),
     /// Show past events, or new ones as they happen.
     Events(events::EventsArgs),
     /// Send 5,000 messages through a cluster on this machine. Starts the cluster, and compares all records at the end.
@@ -303,6 +308,8 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Suspend(args) => suspend::suspend(args).await,
         Client::Retry(args) => suspend::retry(args).await,
         Client::Limit(args) => limit::run(args).await,
+        Client::Reputation(args) => reputation::run(args).await,
+        Client::Guard(args) => guard::run(args).await,
         Client::Resume(args) => suspend::resume(args).await,
         Client::Events(args) => events::run(args).await,
         Client::Demo(args) => demo::run(args).await,

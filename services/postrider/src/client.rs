@@ -9,6 +9,7 @@ pub mod domain;
 pub mod events;
 pub mod key;
 pub mod limit;
+pub mod reputation;
 pub mod send;
 pub mod sources;
 pub mod status;

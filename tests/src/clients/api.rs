@@ -7,6 +7,7 @@ use api::v1::admin_client::AdminClient;
 use api::v1::limits_client::LimitsClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
+use api::v1::reputation_client::ReputationClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::watch_request::Start;
 use api::v1::{
@@ -84,6 +85,11 @@ impl Api {
     /// `postrider.v1.Operations`.
     pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, Key>> {
         OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
+    }
+
+    /// `postrider.v1.Reputation`.
+    pub fn reputation(&self) -> ReputationClient<InterceptedService<Channel, Key>> {
+        ReputationClient::with_interceptor(self.channel.clone(), self.key.clone())
     }
 
     /// `postrider.v1.Limits`.

@@ -12,6 +12,8 @@ pub fn world() -> RawConfig {
     config.delivery.ehlo_name = "mail.postrider.example".into();
     // Tests send at full speed from the first message on.
     config.delivery.limits.learning = false;
+    // Many tests send to dead addresses on purpose.
+    config.feedback.guard = false;
     config.mailsim.greylist = "1s".into();
     config.mailsim.providers = vec![
         provider("gmail"),

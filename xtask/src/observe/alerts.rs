@@ -1,6 +1,7 @@
 //! The alerts, with the text of their runbooks.
 
 mod capacity;
+mod guard;
 mod processes;
 mod sources;
 mod webhooks;
@@ -21,6 +22,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         processes::no_metrics(),
         nothing_delivered(),
         mail_is_stuck(),
+        guard::mail_is_paused(),
         capacity::events_are_lost(),
         storage_fills(),
         capacity::stream_fills(),
@@ -36,6 +38,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         source_is_blocked(),
         mail_bounces(),
         recipients_complain(),
+        guard::mail_is_above_a_line(),
         copies_are_missing(),
         limits_are_not_shared(),
         job_is_quarantined(),

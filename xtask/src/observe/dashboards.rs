@@ -10,7 +10,9 @@ use delivery::metrics::{
     ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
 };
 use feedback::metrics::{DROPPED_CONNECTIONS, REPORTS, TENANT_EVENTS};
-use ingest::metrics::{TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED};
+use ingest::metrics::{
+    GUARD_PAUSES, GUARD_WARNINGS, TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED,
+};
 
 use super::grafana::Dashboard;
 use super::panel::Panel;
@@ -238,6 +240,18 @@ fn tenants() -> Dashboard {
             )
             .thresholds(BOUNCE_RATE)
             .link("feedback"),
+            Panel::lines(
+                "Paused by the guard",
+                COUNT,
+                shown(&GUARD_PAUSES).only("tenant", "$tenant").max(by),
+                name,
+                "Campaigns and classes with too many dead addresses or complaints. `postrider \
+                 reputation` has the figures. Empty while there are none.",
+            )
+            .and(
+                shown(&GUARD_WARNINGS).only("tenant", "$tenant").max(by),
+                "{{tenant}}, only warned",
+            ),
         ],
     }
 }

@@ -30,6 +30,8 @@ pub(crate) const DIRECTORY: &str = "directory";
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 /// The bucket with the warm-up of each source.
 pub(crate) const WARM_UPS: &str = "warm-ups";
+/// The bucket of the guard: its policies, and what it has counted.
+pub(crate) const GUARD: &str = "guard";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
 /// The bucket of webhooks.
@@ -79,7 +81,7 @@ pub(crate) async fn set_up(
     let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
     ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
-    for bucket in [DIRECTORY, ORDERS, ENDPOINTS, WARM_UPS] {
+    for bucket in [DIRECTORY, GUARD, ORDERS, ENDPOINTS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
     ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
@@ -285,6 +287,7 @@ pub(crate) async fn missing(
         large_bodies::LARGE_BODIES.to_owned(),
         format!("KV_{CANCELLED}"),
         format!("KV_{DIRECTORY}"),
+        format!("KV_{GUARD}"),
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),
         format!("KV_{ORDERS}"),

@@ -100,9 +100,16 @@ impl BySelection {
                 campaign,
                 domain,
                 provider,
+                class,
             } = selection;
             let (campaign, domain) = (campaign.is_some(), domain.is_some());
-            [tenant.is_some(), campaign, domain, provider.is_some()]
+            [
+                tenant.is_some(),
+                campaign,
+                domain,
+                provider.is_some(),
+                class.is_some(),
+            ]
         };
         let kinds = orders.iter().map(|order| &order.selection);
         let kinds: HashMap<_, _> = kinds.map(|one| (parts(one), one.clone())).collect();

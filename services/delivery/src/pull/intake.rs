@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::job::custody::Custody;
 use crate::job::duplicates::Duplicates;
+use crate::job::first_portion::FirstPortions;
 use crate::job::screen::Screen;
 use crate::job::window::Occupancy;
 use crate::job::{ActiveJob, Times};
@@ -57,6 +58,7 @@ pub(crate) struct Intake {
     pub(crate) sites: Sites,
     pub(crate) duplicates: Duplicates,
     pub(crate) screen: Screen,
+    pub(crate) first_portions: FirstPortions,
     pub(crate) clock: Arc<dyn Clock>,
     /// When the connection to the queue was made.
     pub(crate) connections: watch::Receiver<Timestamp>,
@@ -72,7 +74,7 @@ enum Next {
     Settle(Box<Judgement>),
     /// An earlier run of it had ended with this event.
     Ended(Bytes),
-    /// It is not due yet, or it is suspended.
+    /// It is not due yet, it is suspended, or it waits for the first portion of its campaign.
     Postpone(Duration),
 }
 
@@ -137,7 +139,9 @@ impl Intake {
         {
             Ok(placement) => {
                 let orders = self.screen.orders.current();
-                match orders.suspended_for(&active.job, placement.route.provider()) {
+                let suspended = orders.suspended_for(&active.job, placement.route.provider());
+                match suspended.or_else(|| self.first_portions.delay(&active.job, self.clock.now()))
+                {
                     Some(time) => Next::Postpone(time),
                     None => Next::Send(placement),
                 }

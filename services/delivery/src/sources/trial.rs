@@ -56,12 +56,16 @@ impl Sources {
             None if trial.source == DEFAULT_NAME => self.configured.clone(),
             None => return Err("the worker does not know this source yet".to_owned()),
         };
+        let own_address = connector.source_address.filter(|_| record.is_none());
         let (relay, probe) = (connector.relay().cloned(), Probe::of(connector));
         let text = |address: Option<std::net::IpAddr>| {
             address.map(|ip| ip.to_string()).unwrap_or_default()
         };
         result.ehlo_name = probe.ehlo_name();
-        result.address = text(record.and_then(|record| record.address()));
+        result.address = text(record.and_then(|record| record.address()).or(own_address));
+        if trial.names_only && (record.is_some() || own_address.is_some()) {
+            return Ok(String::new());
+        }
         let to = trial.to.parse::<Domain>().map_err(|why| why.to_string())?;
         let route = match relay {
             Some(relay) => relay,
@@ -69,6 +73,9 @@ impl Sources {
         };
         if record.is_none() {
             result.address = text(probe.source(&route).await);
+        }
+        if trial.names_only {
+            return Ok(String::new());
         }
         probe.greet(&route).await.map_err(|(_, detail)| detail)
     }

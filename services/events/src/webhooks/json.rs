@@ -85,6 +85,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
         id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list, accepted_at,
         next_attempt_at, reply, bounce_class, detail, hop, domain, is_dead_address, recipient_key, report_id, sender,
         traceparent, at_submission, from_domain, message, webhook,
+        delivered_at,
     } = event;
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
@@ -95,6 +96,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     fields!(object: id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list);
     fields!(object: accepted_at, next_attempt_at, bounce_class, detail, domain, is_dead_address, recipient_key);
     fields!(object: report_id, sender, traceparent, at_submission, from_domain, webhook);
+    object.field("delivered_at", &delivered_at.map(|time| time.to_string()));
     object.object("message", message.as_ref(), write_message);
     object.object("reply", reply.as_ref(), write_reply);
     object.object("hop", hop.as_ref(), write_hop);

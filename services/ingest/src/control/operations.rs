@@ -7,6 +7,7 @@ mod explain;
 mod forecast;
 mod jobs;
 mod orders;
+mod paused;
 mod problems;
 mod retry;
 mod selection;
@@ -29,6 +30,7 @@ use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::jobs::Jobs;
 pub(crate) use self::orders::Orders;
+pub(crate) use self::paused::Paused;
 use self::problems::problems;
 use self::selection::{SuspendOrder, cancelled, check_provider, selection, suspension, visible};
 use self::snapshots::NO_MAIL;
@@ -157,6 +159,7 @@ impl Operations for OperationsService {
         let caller = Caller::of(&request);
         let selected = request.into_inner().selection.unwrap_or_default();
         let selection = selection(&caller, selected)?;
+        let selection = self.orders.with_suspended_class(selection)?;
         let found = self.snapshots.next().await;
         let found = found.map_err(|error| not_counted(&error))?;
         let (plan, _) = self

@@ -42,6 +42,7 @@ const ADMIN: &[&str] = &[
     "/postrider.v1.Messages/Get",
     "/postrider.v1.Messages/Watch",
     "/postrider.v1.Operations/",
+    "/postrider.v1.Reputation/",
     "/postrider.v1.Sources/",
     "/postrider.v1.Suppressions/",
     "/postrider.v1.WarmUps/",

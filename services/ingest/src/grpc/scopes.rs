@@ -22,6 +22,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Operations/Top"
         | "Operations/Explain"
         | "Operations/ListSuspensions"
+        | "Reputation/GetReputation"
         | "Suppressions/List"
         | "Suppressions/Why"
         | "Admin/GetDomain"
@@ -48,6 +49,9 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         // These need the admin key, which the service checks itself.
         "Admin/AddTenant" | "Admin/SetQuotas" | "Admin/SetBounceMail" | "Admin/RemoveTenant" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
+        "Reputation/ListGuardPolicies"
+        | "Reputation/SetGuardPolicy"
+        | "Reputation/RemoveGuardPolicy" => &[],
         "Sources/ListSources"
         | "Sources/SetSource"
         | "Sources/RemoveSource"

@@ -29,6 +29,11 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/suspensions",                 "Operations/Suspend",         "suspend"),
     ("POST /v1/suspensions/resume",          "Operations/Resume",          "resume"),
 
+    ("GET /v1/reputation",                   "Reputation/GetReputation",   "get_reputation"),
+    ("GET /v1/guard-policies",               "Reputation/ListGuardPolicies", "list_guard_policies"),
+    ("POST /v1/guard-policies",              "Reputation/SetGuardPolicy",  "set_guard_policy"),
+    ("DELETE /v1/guard-policies",            "Reputation/RemoveGuardPolicy", "remove_guard_policy"),
+
     ("GET /v1/limits",                       "Limits/ListLimits",          "list_limits"),
     ("POST /v1/limits",                      "Limits/SetLimits",           "set_limits"),
     ("DELETE /v1/limits/{provider}",         "Limits/RemoveLimits",        "remove_limits"),

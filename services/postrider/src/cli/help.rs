@@ -23,6 +23,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Watch and control the queue",
         &["top", "why", "suspend", "resume", "retry", "limit"],
     ),
+    ("Protect the reputation", &["reputation", "guard"]),
     (
         "Manage senders and recipients",
         &["domain", "suppression", "tenant", "key", "apply"],

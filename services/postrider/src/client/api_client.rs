@@ -8,6 +8,7 @@ use api::v1::admin_client::AdminClient;
 use api::v1::limits_client::LimitsClient;
 use api::v1::messages_client::MessagesClient;
 use api::v1::operations_client::OperationsClient;
+use api::v1::reputation_client::ReputationClient;
 use api::v1::sources_client::SourcesClient;
 use api::v1::submission_client::SubmissionClient;
 use api::v1::suppressions_client::SuppressionsClient;
@@ -95,6 +96,12 @@ impl ApiClient {
     /// `postrider.v1.Operations`.
     pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, WithKey>> {
         OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
+            .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    /// `postrider.v1.Reputation`.
+    pub fn reputation(&self) -> ReputationClient<InterceptedService<Channel, WithKey>> {
+        ReputationClient::with_interceptor(self.channel.clone(), self.key.clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES)
     }
 

@@ -2,6 +2,7 @@
 
 mod domain;
 mod file;
+mod guard;
 mod limits;
 mod sources;
 mod step;
@@ -19,6 +20,7 @@ use tonic::Status;
 use tonic_types::StatusExt as _;
 
 use self::file::{Installation, read};
+use self::guard::WantedGuard;
 use self::limits::WantedLimits;
 use self::sources::WantedSources;
 use self::step::{Known, Step, difference};
@@ -33,7 +35,7 @@ pub struct ApplyArgs {
     server: ServerArgs,
 
     /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas` and `webhooks`. It can also have
-    /// [[limits]], [[sources]], [[warm_ups]], [[pools]] and [[pool_rules]].
+    /// [[limits]], [[guard]], [[sources]], [[warm_ups]], [[pools]] and [[pool_rules]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 
@@ -42,7 +44,7 @@ pub struct ApplyArgs {
     dry_run: bool,
 
     /// Also remove tenants, domains, API keys and webhooks that are not in the file. Those in the configuration stay. Limits,
-    /// sources and pools are removed only if the file has their key.
+    /// guard policies, sources and pools are removed only if the file has their key.
     #[arg(long)]
     prune: bool,
 
@@ -57,21 +59,26 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         (Ok(wanted), Ok(sources)) => (wanted, sources),
         (Err(error), _) | (_, Err(error)) => return Ok(refuse_flags(&error)),
     };
-    let limits = match WantedLimits::read(&args.file) {
-        Ok(limits) => limits,
-        Err(error) => return Ok(refuse_flags(&error)),
+    let (limits, guard) = match (
+        WantedLimits::read(&args.file),
+        WantedGuard::read(&args.file),
+    ) {
+        (Ok(limits), Ok(guard)) => (limits, guard),
+        (Err(error), _) | (_, Err(error)) => return Ok(refuse_flags(&error)),
     };
-    let is_about_tenants = !wanted.is_empty() || sources.is_empty() && limits.is_empty();
+    let is_about_tenants =
+        !wanted.is_empty() || sources.is_empty() && limits.is_empty() && guard.is_empty();
     if args.prune && wanted.is_empty() && is_about_tenants {
         let problem = "the file has no [[tenants]], and --prune would remove every tenant; correct the file, or remove tenants with: \
                        postrider tenant remove";
         return Ok(refuse_flags(&anyhow!(problem)));
     }
     let client = ApiClient::new(&args.server)?;
-    let (known, source_steps, limit_steps) = match tokio::try_join!(
+    let (known, source_steps, limit_steps, guard_steps) = match tokio::try_join!(
         ask(&client, &wanted),
         sources.difference(&client),
-        limits.difference(&client)
+        limits.difference(&client),
+        guard.difference(&client)
     ) {
         Ok(all) => all,
         Err(status) => return Ok(report(&args.server.server, &status)),
@@ -83,6 +90,8 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     // Pools come first, so that a new tenant's first message has its pool.
     let steps = source_steps.into_iter().map(Step::Sources).chain(steps);
     let steps = limit_steps.into_iter().map(Step::Limits).chain(steps);
+    // A policy needs its tenant.
+    let steps = steps.chain(guard_steps.into_iter().map(Step::Guard));
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
     let (removed, mut changes): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(Step::removes);

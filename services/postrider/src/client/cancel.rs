@@ -19,8 +19,8 @@ pub struct CancelArgs {
 
     /// Message id or job id, as `send` printed it.
     #[arg(
-        required_unless_present_any = ["campaign", "tenant", "domain"],
-        conflicts_with_all = ["campaign", "tenant", "domain"]
+        required_unless_present_any = ["campaign", "tenant", "domain", "class"],
+        conflicts_with_all = ["campaign", "tenant", "domain", "class"]
     )]
     id: Option<String>,
 

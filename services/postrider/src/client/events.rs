@@ -6,19 +6,20 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use api::json::to_json;
 use api::v1::watch_request::Start;
-use api::v1::{EventKind, WatchRequest, WatchResponse};
+use api::v1::{EventKind, Selection, WatchRequest, WatchResponse};
 use clap::Args;
 use jiff::tz::TimeZone;
 use model::escape_line;
 
 use super::api_client::{ApiClient, report};
+use super::args::selection::words;
 use super::args::time::time_or_age;
 use super::args::{Output, ServerArgs};
 use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
 pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
-    complained, unsubscribed, domain_verified, domain_degraded or webhook_disabled";
+    complained, unsubscribed, domain_verified, domain_degraded, guard_paused, guard_warned or webhook_disabled";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -120,6 +121,11 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
                 (EventKind::WarmUpChanged, Some(hop)) => {
                     format!("{} at {}", hop.source, hop.provider)
                 }
+                (EventKind::GuardPaused | EventKind::GuardWarned, _) => words(&Selection {
+                    campaign: event.campaign.clone(),
+                    class: event.class,
+                    ..Selection::default()
+                }),
                 // Only one of them is set.
                 _ => format!("{}{}{}", event.recipient, event.domain, event.webhook),
             };

@@ -21,7 +21,7 @@ use super::args::{Output, ServerArgs};
 use crate::print::print;
 
 #[derive(Debug, Args)]
-struct CommonArgs {
+pub(super) struct CommonArgs {
     #[command(flatten)]
     server: ServerArgs,
 
@@ -32,7 +32,7 @@ struct CommonArgs {
 
 impl CommonArgs {
     /// Makes calls, and shows their result. Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-    async fn run<T>(
+    pub(super) async fn run<T>(
         &self,
         call: impl AsyncFnOnce(&ApiClient) -> Result<T, Status>,
         show: impl FnOnce(T, Output) -> anyhow::Result<()>,

@@ -162,6 +162,7 @@ pub(crate) async fn ingest(
             rules: config.suppression,
         },
         webhook_addresses: config.events.webhooks.dialable(),
+        has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),
         health: observed.health.of("ingest"),
         metrics: observed.metrics.clone(),
         traces: observed.traces.clone(),

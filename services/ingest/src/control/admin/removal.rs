@@ -1,6 +1,6 @@
 //! Removes a tenant, so that a later tenant with the same name inherits nothing.
 //!
-//! Permanent data is erased: keys, domains, webhooks, orders, suppressions and pool rules. Events, timelines and counters
+//! Permanent data is erased: keys, domains, webhooks, orders, suppressions, pool rules and the guard's records. Events, timelines and counters
 //! expire by themselves. Until then, a [`Removal`] in the directory hides them.
 //!
 //! Invariant: the tenant's own record is removed last, so an interrupted removal can be repeated.
@@ -17,6 +17,7 @@ use tonic::Status;
 use super::Tenants;
 use super::change::not_changed;
 use crate::control::operations::Orders;
+use crate::control::reputation::GuardRecords;
 use crate::control::sources::forget_tenant;
 use crate::control::suppressions::Writer;
 use crate::control::webhooks::Endpoints;
@@ -28,6 +29,7 @@ const REVOCATION_DELAY: Duration = Duration::from_secs(3);
 pub(crate) struct Remover {
     pub(crate) tenants: Tenants,
     pub(crate) orders: Orders,
+    pub(crate) guard: GuardRecords,
     pub(crate) suppressions: Arc<Writer>,
     pub(crate) webhooks: Endpoints,
 }
@@ -48,6 +50,7 @@ impl Remover {
         let removal = self.record_removal(name, Duration::ZERO).await?;
         self.webhooks.remove_all(name).await?;
         self.orders.close(&removal).await?;
+        self.guard.erase(name).await?;
         self.suppressions.erase(name).await?;
         forget_tenant(&self.tenants.directory, name).await?;
         self.remove_records(name).await?;

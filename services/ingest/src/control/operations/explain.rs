@@ -175,6 +175,11 @@ impl Case<'_> {
                 ),
                 format!("postrider resume{}", flags(&order.selection)),
             ),
+            false if order.is_by_guard() => (
+                format!("The end of a pause by the guard: {}.", order.reason),
+                "Correct the list of recipients, and ask the operator to resume the mail."
+                    .to_owned(),
+            ),
             false => (
                 "The end of a suspension by the operator of this installation.".to_owned(),
                 "Ask the operator.".to_owned(),
@@ -417,6 +422,7 @@ pub(super) fn flags(selection: &Selection) -> String {
         flag("domain", selection.domain.as_ref().map(ToString::to_string)),
         flag("tenant", selection.tenant.as_ref().map(ToString::to_string)),
         flag("campaign", selection.campaign.clone()),
+        flag("class", selection.class.map(|class| class.to_string())),
     ]
     .concat()
 }

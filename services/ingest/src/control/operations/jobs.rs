@@ -19,6 +19,7 @@ use crate::access::caller::Caller;
 use crate::control::admin::Tenants;
 use crate::control::messages;
 use crate::control::messages::look_up::{MessageJobs, look_up, unknown_id};
+use crate::control::reputation::GuardRecords;
 use crate::refusal::violations::status;
 
 /// The maximum number of jobs that one response explains.
@@ -33,6 +34,7 @@ pub(crate) struct Jobs {
     pub(crate) classifier: Classifier,
     /// The tenants to search if a request names none.
     pub(crate) tenants: Tenants,
+    pub(crate) guard: GuardRecords,
 }
 
 impl Jobs {
@@ -188,6 +190,16 @@ impl Jobs {
                 let sentence = forecast.sentence(case.expires_at, case.now);
                 explanation.waits_for += &format!(" {sentence}");
             }
+        }
+        if explanation.cause() == Cause::Turn
+            && let Some(due_at) = case.due_at
+            && self.guard.holds_back(&last, due_at, case.now)
+        {
+            "The results of the first portion of its campaign."
+                .clone_into(&mut explanation.waits_for);
+            "None is needed. It goes on by itself if the results are good."
+                .clone_into(&mut explanation.remedy);
+            explanation.expected_at = Some(api::timestamp_to_wire(due_at));
         }
         Ok(Some(explanation))
     }

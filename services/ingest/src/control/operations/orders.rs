@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{
-    Action, Clock, Domain, Issuer, Order, Provider, Removal, Selectable, Selection, SourcePlan,
-    Timestamp, Way, order_key,
+    Action, Class, Clock, Domain, Issuer, Order, Provider, Removal, Selectable, Selection,
+    SourcePlan, Timestamp, Way, order_key,
 };
 use queue::{ChangeError, Directory, Publisher, QueueError, Record};
 use runtime::Tasks;
@@ -73,6 +73,33 @@ impl Orders {
         let searching = self.publisher.has_selected(&is_wanted);
         let found = tokio::time::timeout(SEARCH_TIMEOUT, searching).await;
         matches!(found, Ok(Ok(false)))
+    }
+
+    /// Whether exactly this mail has a suspension in force.
+    pub(crate) fn is_suspended(&self, selection: &Selection) -> bool {
+        let record = self.known.get(&order_key(Action::Suspend, selection));
+        let order = record.and_then(|record| record.value.ok());
+        order.is_some_and(|order| order.is_in_force(self.clock.now()))
+    }
+
+    /// Adds the class to a selection that is suspended only for one class, as the guard does it.
+    pub(super) fn with_suspended_class(&self, selection: Selection) -> Result<Selection, Status> {
+        if selection.class.is_some() || self.is_suspended(&selection) {
+            return Ok(selection);
+        }
+        let [first, second] = Class::ALL.map(|class| {
+            let class = Some(class);
+            Some(Selection {
+                class,
+                ..selection.clone()
+            })
+            .filter(|one| self.is_suspended(one))
+        });
+        if first.is_some() && second.is_some() {
+            let problem = "selection.class: bulk and transactional mail have a suspension each; name the class";
+            return Err(status(Code::InvalidArgument, "CLASS_NEEDED", problem));
+        }
+        Ok(first.or(second).unwrap_or(selection))
     }
 
     /// Ends a suspension. Returns it, or `None` if there is no such suspension.

@@ -121,16 +121,24 @@ pub(super) fn selection(caller: &Caller, wire: v1::Selection) -> Result<Selectio
     let is_empty = [&wire.tenant, &wire.campaign, &wire.domain, &wire.provider]
         .iter()
         .all(|part| part.is_empty());
-    if is_empty {
-        let problem = "selects nothing; set tenant, campaign, domain or provider";
+    if is_empty && wire.class == 0 {
+        let problem = "selects nothing; set tenant, campaign, domain, provider or class";
         violations.add("selection", problem);
     }
     let domain = match wire.domain.as_str() {
         "" => None,
         name => violations.check("selection.domain", name.parse::<Domain>()),
     };
+    let class = match wire.class {
+        0 => None,
+        number => {
+            let class = api::class_from_wire(number).ok_or("must be bulk or transactional");
+            violations.check("selection.class", class)
+        }
+    };
     let selection = Selection {
         tenant,
+        class,
         campaign: Some(wire.campaign).filter(|campaign| !campaign.is_empty()),
         domain,
         provider: Some(wire.provider)
@@ -141,7 +149,7 @@ pub(super) fn selection(caller: &Caller, wire: v1::Selection) -> Result<Selectio
 }
 
 /// An order as `caller` may see it. A tenant sees the orders that may concern its mail, but not the administrator's name
-/// and reason.
+/// and reason. The guard's reason is about the tenant's own mail, so it sees that.
 pub(super) fn visible(order: Arc<Order>, caller: &Caller) -> Option<Arc<Order>> {
     let own = match caller {
         Caller::Admin => return Some(order),
@@ -153,6 +161,7 @@ pub(super) fn visible(order: Arc<Order>, caller: &Caller) -> Option<Arc<Order>> 
     }
     Some(match order.issuer {
         Issuer::Tenant => order,
+        Issuer::Administrator if order.is_by_guard() => order,
         Issuer::Administrator => Arc::new(Order {
             by: String::new(),
             reason: String::new(),

@@ -17,8 +17,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::orders::{Orders, Providers};
+use super::paused::{self, Paused, paused};
 use super::waiting::{Count, Group, Waiting, summarise};
-use crate::metrics::WaitingGauges;
+use crate::metrics::{PauseGauges, WaitingGauges};
 
 /// The minimum time for which a snapshot is fresh.
 const MIN_FRESH_TIME: Duration = Duration::from_secs(1);
@@ -37,6 +38,7 @@ pub(super) const NO_MAIL: &str = "no waiting mail matches at the moment; check t
 type Taken = Result<Arc<Snapshot>, Arc<QueueError>>;
 
 /// Provides the latest snapshot.
+#[derive(Clone)]
 pub(crate) struct Snapshots {
     last: watch::Receiver<Option<Taken>>,
     /// Notified when a caller needs a new snapshot.
@@ -51,6 +53,7 @@ struct Collector {
     scope: Scope,
     orders: Orders,
     gauges: WaitingGauges,
+    pause_gauges: PauseGauges,
 }
 
 /// The waiting mail and the state of the workers at one moment.
@@ -114,6 +117,7 @@ impl Snapshots {
             scope: Scope::Unpulled,
             orders: orders.clone(),
             gauges: WaitingGauges::new(metrics),
+            pause_gauges: PauseGauges::new(metrics),
         };
         let taking = take_snapshots(collector, Arc::clone(&wanted), snapshots);
         (Self { last, wanted }, taking)
@@ -139,6 +143,13 @@ impl Snapshots {
             )))
         };
         new.or(last.map(Ok)).unwrap_or_else(ending)
+    }
+
+    /// The mail that each of the guard's pauses holds back. Empty if it cannot be counted.
+    pub(crate) async fn paused(&self, orders: &Orders) -> HashMap<Selection, Paused> {
+        let snapshot = self.current().await;
+        let paused = snapshot.map(|found| paused(&orders.suspensions(), &found.count.waiting));
+        paused.unwrap_or_default()
     }
 
     /// Returns a snapshot that was begun after this call.
@@ -248,6 +259,9 @@ impl Collector {
         let suspensions = self.orders.suspensions();
         let count = |found: &Snapshot| (found.series(&suspensions), found.count.is_estimated);
         self.gauges.set(snapshot.map(count));
+        let waiting = snapshot.map_or(&[][..], |found| &found.count.waiting);
+        self.pause_gauges
+            .set(&paused::series(&paused(&suspensions, waiting)));
     }
 }
 

@@ -285,12 +285,16 @@ fn domain_limit(
     Some((Limit::SendingDomain, domain.to_owned()))
 }
 
-/// The reason for a suspension. Names its campaign, because a row can include other campaigns.
+/// The reason for a suspension. Names its campaign or class, because a row can include other mail.
 fn reason(order: &Order) -> String {
-    match &order.selection.campaign {
-        Some(campaign) if order.reason.is_empty() => format!("campaign {campaign}"),
-        Some(campaign) => format!("campaign {campaign}: {}", order.reason),
-        None => order.reason.clone(),
+    let mail = match (&order.selection.campaign, order.selection.class) {
+        (Some(campaign), _) => format!("campaign {campaign}"),
+        (None, Some(class)) => format!("{class} mail"),
+        (None, None) => return order.reason.clone(),
+    };
+    match order.reason.is_empty() {
+        true => mail,
+        false => format!("{mail}: {}", order.reason),
     }
 }
 

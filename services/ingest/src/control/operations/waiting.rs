@@ -28,6 +28,8 @@ pub(super) struct Waiting {
     pub(super) jobs: u64,
     /// When the oldest was accepted, or its `send_at` if that has passed.
     pub(super) oldest: Timestamp,
+    /// When the first expires. [`Timestamp::MAX`] for jobs in a worker.
+    pub(super) expires_at: Timestamp,
 }
 
 /// What operators select mail by.
@@ -59,6 +61,7 @@ pub(super) struct Group {
     send_at: Option<Timestamp>,
     jobs: u32,
     accepted_at: Timestamp,
+    expires_at: Timestamp,
 }
 
 /// Groups the encoded jobs of one message. Also counts a job that only a newer build can send.
@@ -70,6 +73,7 @@ pub(super) fn summarise(jobs: Vec<Bytes>) -> Vec<Group> {
             send_at: time(job.send_at),
             jobs: 1,
             accepted_at: time(job.accepted_at).unwrap_or(Timestamp::MAX),
+            expires_at: time(job.expires_at).unwrap_or(Timestamp::MAX),
             mail: Mail {
                 class: class(job.class),
                 tenant: job.tenant,
@@ -81,6 +85,7 @@ pub(super) fn summarise(jobs: Vec<Bytes>) -> Vec<Group> {
             Some(group) => {
                 group.jobs += 1;
                 group.accepted_at = group.accepted_at.min(new.accepted_at);
+                group.expires_at = group.expires_at.min(new.expires_at);
             }
             None => groups.push(new),
         }
@@ -113,11 +118,13 @@ impl Group {
 impl Count {
     /// The jobs in `census`.
     pub(super) fn of(census: &Census<Group>, now: Timestamp) -> Self {
-        let mut sums: HashMap<(&Mail, State), (f64, Timestamp)> = HashMap::new();
+        let mut sums: HashMap<(&Mail, State), (f64, Timestamp, Timestamp)> = HashMap::new();
         let (mut runnable, mut is_estimated) = (0.0, census.is_estimated());
         for (group, place, weight) in census.groups() {
             let (jobs, (state, since)) = (f64::from(group.jobs) * weight, group.state(now));
-            let (sum, oldest) = sums.entry((&group.mail, state)).or_insert((0.0, since));
+            let new = (0.0, since, group.expires_at);
+            let (sum, oldest, expires_at) = sums.entry((&group.mail, state)).or_insert(new);
+            *expires_at = group.expires_at.min(*expires_at);
             (*sum, *oldest) = (*sum + jobs, since.min(*oldest));
             match place {
                 Place::SharedLane => runnable += jobs,
@@ -128,11 +135,12 @@ impl Count {
         }
         let waiting = sums
             .into_iter()
-            .map(|((mail, state), (jobs, oldest))| Waiting {
+            .map(|((mail, state), (jobs, oldest, expires_at))| Waiting {
                 mail: mail.clone(),
                 state,
                 jobs: jobs.round() as u64,
                 oldest,
+                expires_at,
             });
         Self {
             waiting: waiting.collect(),
@@ -158,15 +166,16 @@ impl Count {
                 },
                 jobs: held.jobs,
                 oldest: time(held.oldest).unwrap_or(now),
+                expires_at: Timestamp::MAX,
             }));
         }
     }
 }
 
-/// Suspensions by tenant, campaign, domain and provider. An empty part selects all mail.
+/// Suspensions by tenant, campaign, domain, provider and class. An empty part selects all mail.
 ///
 /// Each tenant may have a thousand, so mail is looked up and not compared with each.
-pub(super) struct Suspensions<'a>(HashMap<[&'a str; 4], &'a Arc<Order>>);
+pub(super) struct Suspensions<'a>(HashMap<[&'a str; 5], &'a Arc<Order>>);
 
 impl<'a> Suspensions<'a> {
     pub(super) fn new(orders: &'a [Arc<Order>]) -> Self {
@@ -177,6 +186,7 @@ impl<'a> Suspensions<'a> {
                 of.campaign.as_deref(),
                 of.domain.as_ref().map(|domain| domain.as_str()),
                 of.provider.as_ref().map(|provider| provider.as_str()),
+                of.class.map(Class::as_str),
             ];
             (parts.map(Option::unwrap_or_default), order)
         });
@@ -185,8 +195,14 @@ impl<'a> Suspensions<'a> {
 
     /// The suspension that holds `mail` back longest. `provider` is empty if it is not known.
     pub(super) fn of(&self, mail: &'a Mail, provider: &'a str) -> Option<&'a Arc<Order>> {
-        let parts = [&*mail.tenant, &*mail.campaign, &*mail.domain, provider];
-        let subsets = (1..16).map(|set: u8| {
+        let parts = [
+            &*mail.tenant,
+            &*mail.campaign,
+            &*mail.domain,
+            provider,
+            mail.class.as_str(),
+        ];
+        let subsets = (1..32).map(|set: u8| {
             std::array::from_fn(|part| {
                 if set >> part & 1 == 1 {
                     parts[part]
@@ -195,7 +211,7 @@ impl<'a> Suspensions<'a> {
                 }
             })
         });
-        let selecting = subsets.filter_map(|parts: [&str; 4]| self.0.get(&parts).copied());
+        let selecting = subsets.filter_map(|parts: [&str; 5]| self.0.get(&parts).copied());
         selecting.max_by_key(|order| order.until)
     }
 }

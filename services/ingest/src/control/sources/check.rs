@@ -21,6 +21,7 @@ use crate::refusal::violations::status;
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Checks sources.
+#[derive(Clone)]
 pub(crate) struct Checker {
     pub(crate) queue: Queue,
     pub(crate) dns: Arc<Records>,
@@ -44,7 +45,12 @@ impl Checker {
         record: Option<&SourceRecord>,
         to: &Domain,
     ) -> Result<CheckSourceResponse, Status> {
-        let trial = self.ask_worker(name, to).await?;
+        let trial = SourceTrial {
+            source: name.to_string(),
+            to: to.to_string(),
+            names_only: false,
+        };
+        let trial = self.ask_worker(trial).await?;
         let way = record.map(|record| &record.way);
         let mut findings = vec![connection(&trial, way)];
         if !matches!(way, Some(Way::Relay { .. })) {
@@ -58,9 +64,23 @@ impl Checker {
         })
     }
 
-    async fn ask_worker(&self, source: &Source, to: &Domain) -> Result<SourceTrialResult, Status> {
-        let (source, to) = (source.to_string(), to.to_string());
-        let trial = SourceTrial { source, to }.encode_to_vec().into();
+    /// Checks only the DNS records of the source `name`. Returns its address with the findings.
+    pub(crate) async fn check_names(
+        &self,
+        name: &str,
+    ) -> Result<(String, Vec<SourceFinding>), Status> {
+        let trial = SourceTrial {
+            source: name.to_owned(),
+            to: super::DEFAULT_CHECK_DOMAIN.to_owned(),
+            names_only: true,
+        };
+        let trial = self.ask_worker(trial).await?;
+        let findings = self.check_dns(&trial).await;
+        Ok((trial.address, findings))
+    }
+
+    async fn ask_worker(&self, trial: SourceTrial) -> Result<SourceTrialResult, Status> {
+        let trial = trial.encode_to_vec().into();
         let answer = self.queue.request_trial(trial, TRIAL_TIMEOUT).await;
         let answer = answer.ok().flatten().map(SourceTrialResult::decode);
         answer.and_then(Result::ok).ok_or_else(|| {

@@ -18,7 +18,9 @@ use crate::client::args::time::parse_time;
 struct RawInstallation {
     #[serde(default)]
     tenants: Vec<RawTenant>,
-    // The modules `limits` and `sources` read these.
+    // The modules `guard`, `limits` and `sources` read these.
+    #[serde(default, rename = "guard")]
+    _guard: IgnoredAny,
     #[serde(default, rename = "limits")]
     _limits: IgnoredAny,
     #[serde(default, rename = "sources")]

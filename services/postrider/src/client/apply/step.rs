@@ -11,6 +11,7 @@ use tonic::Status;
 
 use super::Secret;
 use super::file::Installation;
+use super::guard::GuardStep;
 use super::limits::LimitStep;
 use super::sources::SourceStep;
 use super::webhook::{self, WebhookStep};
@@ -39,6 +40,7 @@ pub(super) enum Step {
     RevokeKey(RevokeKeyRequest),
     RemoveDomain(RemoveDomainRequest),
     RemoveTenant(RemoveTenantRequest),
+    Guard(GuardStep),
     Limits(LimitStep),
     Sources(SourceStep),
     Webhook(WebhookStep),
@@ -181,6 +183,7 @@ impl Step {
     /// Whether the step removes something.
     pub(super) fn removes(&self) -> bool {
         match self {
+            Self::Guard(step) => matches!(step, GuardStep::Remove(_)),
             Self::Limits(step) => matches!(step, LimitStep::Remove(_)),
             Self::Sources(step) => step.removes(),
             Self::RevokeKey(_) | Self::RemoveDomain(_) | Self::RemoveTenant(_) => true,
@@ -208,6 +211,7 @@ impl Step {
     /// The step in a line, for people.
     pub(super) fn text(&self) -> String {
         match self {
+            Self::Guard(step) => step.text(),
             Self::Limits(step) => step.text(),
             Self::Sources(step) => step.text(),
             Self::AddTenant(tenant) => {
@@ -269,6 +273,7 @@ impl Step {
     /// The step for programs.
     pub(super) fn json(&self) -> Value {
         match self {
+            Self::Guard(step) => step.json(),
             Self::Limits(step) => step.json(),
             Self::Sources(step) => step.json(),
             Self::Webhook(step) => step.json(),
@@ -309,6 +314,7 @@ impl Step {
     pub(super) async fn make(self, client: &ApiClient) -> Result<Option<Secret>, Status> {
         let mut admin = client.admin();
         match self {
+            Self::Guard(step) => step.make(client).await?,
             Self::Limits(step) => step.make(client).await?,
             Self::Sources(step) => step.make(client).await?,
             Self::AddTenant(request) => admin.add_tenant(request).await.map(drop)?,

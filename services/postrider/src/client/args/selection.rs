@@ -1,10 +1,11 @@
 //! The flags that select mail, and their description in words.
 
-use api::v1::{Selection, Suspension};
+use api::v1::{Class, Selection, Suspension};
 use clap::Args;
 use jiff::tz::TimeZone;
 use model::escape_line;
 
+use super::ClassArg;
 use crate::print::time_in;
 
 /// Flags that select mail. If there are several, mail must match all of them.
@@ -21,6 +22,10 @@ pub(crate) struct SelectionArgs {
     /// Mail to this domain.
     #[arg(long, default_value = "", value_name = "NAME")]
     domain: String,
+
+    /// Mail of this class.
+    #[arg(long, value_enum)]
+    class: Option<ClassArg>,
 }
 
 impl SelectionArgs {
@@ -31,18 +36,24 @@ impl SelectionArgs {
             campaign: self.campaign.clone(),
             domain: self.domain.clone(),
             provider: provider.to_owned(),
+            class: self.class.map(Class::from).unwrap_or_default().into(),
         }
     }
 }
 
 /// The selection in words: "mail of campaign spring of tenant acme".
-fn words(selection: &Selection) -> String {
+pub(crate) fn words(selection: &Selection) -> String {
     let part = |name: &str, value: &str| match value.is_empty() {
         true => String::new(),
         false => format!(" {name} {value}"),
     };
+    let mail = match selection.class() {
+        Class::Unspecified => "mail",
+        Class::Transactional => "transactional mail",
+        Class::Bulk => "bulk mail",
+    };
     [
-        "mail".to_owned(),
+        mail.to_owned(),
         part("for provider", &selection.provider),
         part("to domain", &selection.domain),
         part("of campaign", &selection.campaign),

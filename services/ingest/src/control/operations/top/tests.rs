@@ -28,6 +28,7 @@ fn waiting(tenant: &str, domain: &str, campaign: &str, state: State, jobs: u64) 
         state,
         jobs,
         oldest: Timestamp::from_second(-(jobs as i64)).unwrap(),
+        expires_at: Timestamp::MAX,
     }
 }
 

@@ -1,0 +1,165 @@
+//! The results of the last 7 days, in periods.
+//!
+//! A good week must not hide a bad hour, so the newest messages have short periods of their own. A bounce or a
+//! complaint counts in the period in which its message was sent, however late it comes. Otherwise the complaints about
+//! a large campaign would be blamed on the few messages that follow it.
+
+use std::collections::BTreeMap;
+
+use model::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::Counts;
+
+/// Today and the days before it, in UTC.
+const DAYS: i64 = 7;
+/// The messages of a short period. Fewer are judged only if there are no earlier ones.
+const PERIOD_MESSAGES: u64 = 2000;
+/// The newest periods that are kept apart. Older ones are merged into one for each day.
+const SHORT_PERIODS: usize = 2;
+
+/// Recent results of some mail.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Window {
+    /// Mail that was sent earlier does not count.
+    since: Timestamp,
+    /// When the last message was sent, or `since`.
+    last: Timestamp,
+    /// The oldest first.
+    periods: Vec<(Timestamp, Counts)>,
+}
+
+impl Window {
+    /// An empty window for the mail that is sent from `since` on.
+    pub(super) fn since(since: Timestamp) -> Self {
+        Self {
+            since,
+            last: since,
+            periods: Vec::new(),
+        }
+    }
+
+    /// The results of the 7 days up to `now`.
+    pub fn total(&self, now: Timestamp) -> Counts {
+        self.spans(0, now).last().unwrap_or_default()
+    }
+
+    pub(super) fn covers(&self, sent_at: Timestamp) -> bool {
+        sent_at >= self.since
+    }
+
+    pub(super) fn last(&self) -> Timestamp {
+        self.last
+    }
+
+    /// Whether nothing was sent in the 7 days up to `now`.
+    pub(super) fn is_over(&self, now: Timestamp) -> bool {
+        !is_recent(self.last, now)
+    }
+
+    /// Counts a result of a message that was sent at `sent_at`.
+    pub(super) fn count(&mut self, sent_at: Timestamp, counts: &Counts) {
+        if !self.covers(sent_at) {
+            return;
+        }
+        if counts.messages() > 0 {
+            self.make_room(sent_at);
+        }
+        let mut periods = self.periods.iter_mut();
+        if let Some((_, sum)) = periods.rfind(|(start, _)| *start <= sent_at) {
+            *sum += counts;
+        }
+    }
+
+    /// The sums of the newest period, of the newest two, and so on. Leaves out short ones, except for the sum of all
+    /// periods if that has `min_messages`.
+    pub(super) fn spans(&self, min_messages: u64, now: Timestamp) -> impl Iterator<Item = Counts> {
+        let over = self
+            .periods
+            .partition_point(|(start, _)| !is_recent(*start, now));
+        let periods = self.periods[over..].iter().enumerate().rev();
+        let sums = periods.scan(Counts::default(), |sum, (index, (_, counts))| {
+            *sum += counts;
+            Some((index, *sum))
+        });
+        sums.filter_map(move |(index, sum)| {
+            let enough = if index == 0 {
+                min_messages
+            } else {
+                PERIOD_MESSAGES
+            };
+            (sum.messages() >= enough).then_some(sum)
+        })
+    }
+
+    /// Makes sure that a period covers `sent_at`, and begins a new one if it is time.
+    fn make_room(&mut self, sent_at: Timestamp) {
+        self.last = self.last.max(sent_at);
+        // The events of several workers come slightly out of order.
+        if let Some((first, _)) = self.periods.first_mut() {
+            *first = sent_at.min(*first);
+        }
+        let has_ended = |(start, counts): &(Timestamp, Counts)| {
+            day(sent_at) > day(*start) || sent_at > *start && counts.messages() >= PERIOD_MESSAGES
+        };
+        if !self.periods.last().is_none_or(has_ended) {
+            return;
+        }
+        self.periods.retain(|(start, _)| is_recent(*start, sent_at));
+        self.periods.push((sent_at, Counts::default()));
+        let long = self.periods.len().saturating_sub(SHORT_PERIODS);
+        if let [.., (earlier, sum), (later, counts)] = &mut self.periods[..long]
+            && day(*earlier) == day(*later)
+        {
+            *sum += &*counts;
+            self.periods.remove(long - 1);
+        }
+    }
+}
+
+/// Counts a result in the window of `name`. Beyond `max` names, the one that has not sent for longest is forgotten.
+pub(super) fn count_in(
+    windows: &mut BTreeMap<String, Window>,
+    max: usize,
+    name: &str,
+    sent_at: Timestamp,
+    counts: &Counts,
+) {
+    if counts.messages() > 0 {
+        admit(windows, max, name, |window| Some(window.last));
+    }
+    if let Some(window) = windows.get_mut(name) {
+        window.count(sent_at, counts);
+    }
+}
+
+/// Adds `name` if it is missing. At `max` entries, it replaces the one with the earliest `last_use`. Entries without
+/// one stay, so `name` may find no room.
+pub(super) fn admit<T: Default>(
+    entries: &mut BTreeMap<String, T>,
+    max: usize,
+    name: &str,
+    last_use: impl Fn(&T) -> Option<Timestamp>,
+) {
+    if entries.contains_key(name) {
+        return;
+    }
+    if entries.len() >= max {
+        let used = entries
+            .iter()
+            .filter_map(|(name, entry)| Some((last_use(entry)?, name)));
+        let Some(idlest) = used.min().map(|(_, name)| name.clone()) else {
+            return;
+        };
+        entries.remove(&idlest);
+    }
+    entries.insert(name.to_owned(), T::default());
+}
+
+fn day(time: Timestamp) -> i64 {
+    time.as_second().div_euclid(86_400)
+}
+
+fn is_recent(time: Timestamp, now: Timestamp) -> bool {
+    day(time) > day(now) - DAYS
+}

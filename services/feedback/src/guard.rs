@@ -1,0 +1,291 @@
+//! The guard: counts the results of all mail, and pauses what is above a line (ADR 61). The rule is in
+//! [`reputation::guard`].
+//!
+//! One feedback process leads: it follows the events, and stores the position every few seconds. Another takes over
+//! when that stops, and a new process takes over at once.
+//!
+//! Invariant: each batch of events counts once, wherever a process is killed. A tenant's record has the cursor that its
+//! counts reach to, and is replaced only at the revision that was read. The position is stored after all of them.
+
+mod outcome;
+mod pause;
+mod tally;
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant, Timestamp};
+use queue::{ChangeError, Cursor, Directory, EventReader, Queue, RecordedBatch, Since};
+use reputation::guard::{
+    GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
+};
+use runtime::Tasks;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::outcome::Counted;
+use self::pause::Pauses;
+use self::tally::Tally;
+
+/// The time between two reviews of the counts.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two stores of the counts.
+const STORE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the position must stay the same before another process takes over.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(15);
+/// The time between two searches for the records of tenants that no longer send.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
+/// How many records are stored at once.
+const CONCURRENCY: usize = 16;
+
+/// Starts the guard in `tasks`, until their shutdown.
+pub(crate) fn start(
+    queue: &Queue,
+    directory: &Directory<DirectoryRecord>,
+    clock: &Arc<dyn Clock>,
+    tasks: &Tasks,
+) {
+    let until = || tasks.shutdown().token();
+    let (records, follow) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
+    tasks.spawn(
+        "follow the guard",
+        until().run_until_cancelled_owned(follow),
+    );
+    let (orders, follow) = queue.orders(api::read_order);
+    tasks.spawn("follow orders", until().run_until_cancelled_owned(follow));
+    let (events, record_events) = queue.event_recorder(api::encode_batch);
+    tasks.spawn("record events of the guard", record_events);
+    let guard = Guard {
+        records,
+        directory: directory.clone(),
+        reader: queue.event_reader(),
+        pauses: Pauses { orders, events },
+        clock: Arc::clone(clock),
+        own_revision: None,
+    };
+    tasks.spawn("guard", until().run_until_cancelled_owned(guard.run()));
+}
+
+struct Guard {
+    records: Directory<GuardRecord>,
+    directory: Directory<DirectoryRecord>,
+    reader: EventReader,
+    pauses: Pauses,
+    clock: Arc<dyn Clock>,
+    /// The revision of the position that this process has stored last, or has begun from.
+    own_revision: Option<u64>,
+}
+
+/// What the leader has counted.
+struct Lead {
+    position: Position,
+    /// The last batch that is counted.
+    reached: Cursor,
+    /// The tenants that have a finding, or have had mail since the last store.
+    tallies: HashMap<String, Tally>,
+}
+
+impl Guard {
+    async fn run(mut self) {
+        tokio::join!(self.records.loaded(), self.pauses.orders.loaded());
+        loop {
+            if let Err(error) = self.lead().await {
+                match error.downcast_ref::<ChangeError>() {
+                    Some(ChangeError::Outdated) => {
+                        tracing::debug!("another process has changed the guard's records")
+                    }
+                    _ => tracing::warn!(
+                        error = format!("{error:#}"),
+                        "guard interrupted, trying again"
+                    ),
+                }
+            }
+            self.wait_for_turn().await;
+        }
+    }
+
+    /// Waits for as long as another process leads.
+    async fn wait_for_turn(&self) {
+        let (mut seen, mut seen_at) = (self.revision(), Instant::now());
+        loop {
+            sleep(REVIEW_INTERVAL).await;
+            let revision = self.revision();
+            if revision != seen {
+                (seen, seen_at) = (revision, Instant::now());
+            }
+            if revision == self.own_revision || seen_at.elapsed() >= TAKEOVER_DELAY {
+                return;
+            }
+        }
+    }
+
+    fn revision(&self) -> Option<u64> {
+        self.records.get(POSITION_KEY).map(|record| record.revision)
+    }
+
+    /// Counts and reviews until another process takes over.
+    async fn lead(&mut self) -> anyhow::Result<()> {
+        let mut lead = self.take_over().await?;
+        tracing::info!("guard leading");
+        let since = match self
+            .reader
+            .reaches_back_to(Since::Cursor(lead.reached))
+            .await?
+        {
+            true => Since::Cursor(lead.reached),
+            false => Since::Time(Timestamp::UNIX_EPOCH),
+        };
+        let mut batches = Box::pin(self.reader.tail(since).await.context("follow events")?);
+        let (mut store_at, mut sweep_at) = (Instant::now() + STORE_INTERVAL, Instant::now());
+        loop {
+            let mut review = pin!(sleep_until(Instant::now() + REVIEW_INTERVAL));
+            loop {
+                tokio::select! {
+                    biased;
+                    () = &mut review => break,
+                    batch = batches.try_next() => self.count(&mut lead, batch?.context("read events")?),
+                }
+            }
+            if self.revision() != self.own_revision {
+                tracing::info!("guard handed over to another process");
+                return Ok(());
+            }
+            if Instant::now() >= sweep_at {
+                self.sweep(&mut lead).await?;
+                sweep_at = Instant::now() + SWEEP_INTERVAL;
+            }
+            self.review(&mut lead).await?;
+            if Instant::now() >= store_at {
+                self.store(&mut lead).await?;
+                store_at = Instant::now() + STORE_INTERVAL;
+            }
+        }
+    }
+
+    /// Goes on from the stored position, and claims it. The very first leader judges no mail from before its time.
+    async fn take_over(&mut self) -> anyhow::Result<Lead> {
+        let record = self.records.get(POSITION_KEY);
+        self.own_revision = record.as_ref().map(|record| record.revision);
+        let stored = record.and_then(|record| record.value.ok()?.position().cloned());
+        let position = stored.unwrap_or_default();
+        let reached = match position.cursor.parse() {
+            Ok(cursor) => cursor,
+            Err(_) => self.reader.end().await.context("find the last event")?,
+        };
+        let mut lead = Lead {
+            position,
+            reached,
+            tallies: HashMap::new(),
+        };
+        self.store(&mut lead).await?;
+        Ok(lead)
+    }
+
+    fn count(&self, lead: &mut Lead, batch: RecordedBatch) {
+        let (now, (plan, _)) = (
+            self.clock.now(),
+            self.directory.source_plan().unwrap_or_default(),
+        );
+        lead.reached = batch.cursor;
+        // Ingest logs a batch that cannot be read.
+        for event in &api::decode_batch(batch.payload).unwrap_or_default() {
+            let Some(counted) = Counted::of(event, now) else {
+                continue;
+            };
+            if let Some(hop) = &event.hop {
+                // Events name the default source by `delivery.source`.
+                let source = Some(hop.source.as_str()).filter(|name| plan.has_source(name));
+                let (source, sent_at) = (source.unwrap_or(DEFAULT_NAME), counted.mail.sent_at);
+                lead.position.count(source, sent_at, &counted.counts);
+            }
+            if let Some(tally) = self.open(&mut lead.tallies, &event.tenant) {
+                tally.count(&counted, batch.cursor);
+            }
+        }
+    }
+
+    /// The tally of the tenant `name`, which is read from its record if necessary.
+    fn open<'a>(
+        &self,
+        tallies: &'a mut HashMap<String, Tally>,
+        name: &str,
+    ) -> Option<&'a mut Tally> {
+        if !tallies.contains_key(name) {
+            let tally = Tally::open(name.parse().ok()?, &self.records, &self.directory);
+            tallies.insert(name.to_owned(), tally);
+        }
+        tallies.get_mut(name)
+    }
+
+    /// Judges the counts, and carries out new findings.
+    async fn review(&self, lead: &mut Lead) -> anyhow::Result<()> {
+        let records = self.records.list(POLICY_PREFIX).into_iter();
+        let policies =
+            Policies::among(records.filter_map(|(key, record)| Some((key, record.value.ok()?))));
+        lead.tallies
+            .retain(|_, tally| !tally.is_of_removed_tenant(&self.directory));
+        for (name, tally) in &mut lead.tallies {
+            let now = self.clock.now();
+            let new = tally.review(&policies.of(name), now, |mail| {
+                self.pauses.is_suspended(mail, now)
+            });
+            if new.is_empty() {
+                continue;
+            }
+            // Store first: a process that has lost the lead fails here, and one that is killed leaves the work to the next.
+            tally.store(&self.records, lead.reached).await?;
+            for (mail, finding) in &new {
+                self.pauses.carry_out(mail, finding).await?;
+            }
+            tally.mark_carried_out();
+            tally.store(&self.records, lead.reached).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores the tenants' records, and then the position.
+    async fn store(&mut self, lead: &mut Lead) -> Result<(), ChangeError> {
+        let mut storing = Vec::new();
+        for tally in lead.tallies.values_mut() {
+            storing.push(tally.store(&self.records, lead.reached));
+        }
+        stream::iter(storing)
+            .buffer_unordered(CONCURRENCY)
+            .try_collect::<()>()
+            .await?;
+        lead.tallies.retain(|_, tally| tally.has_findings());
+        lead.position.cursor = lead.reached.to_string();
+        lead.position.stored_at = self.clock.now();
+        let bytes = GuardRecord::Position(lead.position.clone()).encode();
+        self.own_revision = Some(
+            self.records
+                .put(POSITION_KEY, bytes, self.own_revision)
+                .await?,
+        );
+        Ok(())
+    }
+
+    /// Opens the tallies that have findings, and removes the records of tenants that no longer send.
+    async fn sweep(&self, lead: &mut Lead) -> Result<(), ChangeError> {
+        for (key, record) in self.records.list(RESULTS_PREFIX) {
+            let name = key.trim_start_matches(RESULTS_PREFIX);
+            let results = record
+                .value
+                .as_ref()
+                .ok()
+                .and_then(|record| record.results());
+            let (Ok(tenant), Some(results)) = (name.parse::<Tenant>(), results) else {
+                continue;
+            };
+            if !results.findings(&tenant).is_empty() {
+                self.open(&mut lead.tallies, name);
+            } else if results.is_over(self.clock.now()) && !lead.tallies.contains_key(name) {
+                self.records.remove(&key, record.revision).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! Carries out a finding: suspends its mail, and records an event. Both are safe to repeat.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::v1::{Event, EventKind};
+use model::{Action, Issuer, Order, Selection, Timestamp, order_key};
+use prost::Message as _;
+use queue::{Directory, EventRecorder};
+use reputation::guard::Finding;
+
+/// A pause is as long as a suspension can be. It is for a person to end it.
+const PAUSE: Duration = Duration::from_secs(30 * 24 * 3600);
+
+pub(super) struct Pauses {
+    pub(super) orders: Directory<Order>,
+    pub(super) events: EventRecorder,
+}
+
+impl Pauses {
+    /// Whether exactly this mail is suspended. An operator may have replaced the guard's order.
+    pub(super) fn is_suspended(&self, mail: &Selection, now: Timestamp) -> bool {
+        let record = self.orders.get(&order_key(Action::Suspend, mail));
+        let order = record.and_then(|record| record.value.ok());
+        order.is_some_and(|order| order.is_in_force(now))
+    }
+
+    pub(super) async fn carry_out(
+        &self,
+        mail: &Selection,
+        finding: &Finding,
+    ) -> anyhow::Result<()> {
+        if finding.is_pause {
+            let order = order(mail, finding);
+            let stored = self
+                .orders
+                .force_put(&order.key(), api::encode_order(&order))
+                .await;
+            stored.context("suspend mail")?;
+        }
+        let event = event(mail, finding);
+        let recorded = self.events.record(event.encode_to_vec()).await?;
+        recorded.await.context("record an event")?;
+        let Event {
+            tenant,
+            campaign,
+            detail,
+            ..
+        } = event;
+        let class = mail.class.map(model::Class::as_str);
+        match finding.is_pause {
+            true => tracing::warn!(tenant, class, campaign, detail, "mail paused by the guard"),
+            false => tracing::warn!(
+                tenant,
+                class,
+                campaign,
+                detail,
+                "mail is above a line of the guard"
+            ),
+        }
+        Ok(())
+    }
+}
+
+fn order(mail: &Selection, finding: &Finding) -> Order {
+    Order {
+        action: Action::Suspend,
+        selection: mail.clone(),
+        at: finding.at,
+        until: finding.at.saturating_add(PAUSE).unwrap_or(Timestamp::MAX),
+        issuer: Issuer::Administrator,
+        by: Order::GUARD.to_owned(),
+        reason: finding.reason.clone(),
+    }
+}
+
+fn event(mail: &Selection, finding: &Finding) -> Event {
+    let (kind, name) = match finding.is_pause {
+        true => (EventKind::GuardPaused, "guard_paused"),
+        false => (EventKind::GuardWarned, "guard_warned"),
+    };
+    let wire = api::selection_to_wire(mail);
+    Event {
+        id: format!("{}:{}:{name}", mail.id(), finding.at.as_millisecond()),
+        kind: kind.into(),
+        occurred_at: Some(api::timestamp_to_wire(finding.at)),
+        tenant: wire.tenant,
+        class: wire.class,
+        campaign: wire.campaign,
+        detail: finding.reason.clone(),
+        ..Event::default()
+    }
+}

@@ -1,0 +1,68 @@
+//! The mail that the guard's pauses hold back. Has no I/O.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use model::{Class, Order, Selection, Timestamp};
+
+use super::waiting::Waiting;
+use crate::metrics::PauseSeries;
+
+/// The waiting mail of one pause.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Paused {
+    pub(crate) jobs: u64,
+    /// When the first of them expires.
+    pub(crate) expires_at: Option<Timestamp>,
+}
+
+/// The mail of each of the guard's pauses among `suspensions`.
+pub(super) fn paused(
+    suspensions: &[Arc<Order>],
+    waiting: &[Waiting],
+) -> HashMap<Selection, Paused> {
+    let mut pauses: HashMap<(&str, Class, &str), (&Selection, Paused)> = HashMap::new();
+    for order in suspensions.iter().filter(|order| order.is_by_guard()) {
+        let of = &order.selection;
+        if let (Some(tenant), Some(class)) = (&of.tenant, of.class) {
+            let campaign = of.campaign.as_deref().unwrap_or_default();
+            pauses.insert((tenant.as_str(), class, campaign), (of, Paused::default()));
+        }
+    }
+    for Waiting {
+        mail,
+        jobs,
+        expires_at,
+        ..
+    } in waiting
+    {
+        let own = Some(mail.campaign.as_str()).filter(|name| !name.is_empty());
+        for campaign in own.into_iter().chain([""]) {
+            if let Some((_, paused)) = pauses.get_mut(&(mail.tenant.as_str(), mail.class, campaign))
+            {
+                paused.jobs += jobs;
+                let expires_at = Some(*expires_at).filter(|time| *time != Timestamp::MAX);
+                paused.expires_at = earlier(paused.expires_at, expires_at);
+            }
+        }
+    }
+    pauses
+        .into_values()
+        .map(|(of, paused)| (of.clone(), paused))
+        .collect()
+}
+
+/// Sums pauses up by tenant.
+pub(super) fn series(pauses: &HashMap<Selection, Paused>) -> PauseSeries {
+    let mut series = PauseSeries::new();
+    for (of, paused) in pauses {
+        let tenant = of.tenant.as_ref().map(ToString::to_string);
+        let (count, expires_at) = series.entry(tenant.unwrap_or_default()).or_default();
+        (*count, *expires_at) = (*count + 1, earlier(*expires_at, paused.expires_at));
+    }
+    series
+}
+
+fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
+    one.into_iter().chain(other).min()
+}

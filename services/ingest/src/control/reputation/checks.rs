@@ -1,0 +1,210 @@
+//! Checks what is known of a sender against the rules of Gmail, Yahoo and Microsoft for bulk senders. Has no I/O.
+//!
+//! Invariant: a check without evidence is unknown, and never passed.
+
+use api::v1::{CheckResult, ReputationCheck, SendingResults};
+use model::{DomainState, SendingDomain};
+use reputation::guard::{Counts, Share};
+use reputation::{Line, Standing};
+
+const NOTHING_DELIVERED: &str = "no mail was delivered in the last 7 days";
+
+pub(super) fn passed(check: &str, found: impl ToString) -> ReputationCheck {
+    graded(check, CheckResult::Passed, found, "")
+}
+
+pub(super) fn failed(check: &str, found: impl ToString, remedy: &str) -> ReputationCheck {
+    graded(check, CheckResult::Failed, found, remedy)
+}
+
+pub(super) fn unknown(check: &str, found: impl ToString, remedy: &str) -> ReputationCheck {
+    graded(check, CheckResult::Unknown, found, remedy)
+}
+
+fn graded(check: &str, result: CheckResult, found: impl ToString, remedy: &str) -> ReputationCheck {
+    ReputationCheck {
+        check: check.to_owned(),
+        result: result.into(),
+        found: found.to_string(),
+        remedy: remedy.to_owned(),
+    }
+}
+
+pub(super) fn results(counts: &Counts) -> SendingResults {
+    SendingResults {
+        tried: counts.tried,
+        delivered: counts.delivered,
+        dead_addresses: counts.dead_addresses,
+        complaints: counts.complaints,
+        delivered_with_feedback: counts.complaint_share().messages,
+        delivered_without_tls: counts.without_tls,
+    }
+}
+
+/// The checks that follow from the results of some mail.
+pub(super) fn of_results(counts: &Counts) -> [ReputationCheck; 3] {
+    [tls(counts), complaints(counts), dead_addresses(counts)]
+}
+
+fn tls(counts: &Counts) -> ReputationCheck {
+    let (delivered, encrypted) = (counts.delivered, counts.delivered - counts.without_tls);
+    let found = format!("{encrypted} of {delivered} deliveries used TLS");
+    match counts.without_required_tls {
+        0 if delivered == 0 => unknown("tls", NOTHING_DELIVERED, ""),
+        0 if encrypted == 0 => unknown("tls", found, ""),
+        0 => passed("tls", found),
+        plain => failed(
+            "tls",
+            format!("{found}, but {plain} to Gmail, Yahoo or Microsoft did not"),
+            "Check whether a firewall removes STARTTLS, and the TLS settings of these providers.",
+        ),
+    }
+}
+
+fn complaints(counts: &Counts) -> ReputationCheck {
+    match (counts.delivered, counts.complaints) {
+        (0, _) => unknown("complaints", NOTHING_DELIVERED, ""),
+        (_, 0) => unknown(
+            "complaints",
+            "none has arrived, but only feedback loops report them",
+            "Register with the loops of Yahoo and Microsoft. Gmail shows its rate only in Postmaster Tools.",
+        ),
+        _ => against(
+            "complaints",
+            counts.complaint_share(),
+            (Line::COMPLAINTS, "0.3 %"),
+            "Send only to people who have asked for the mail, and make it easy to unsubscribe.",
+        ),
+    }
+}
+
+fn dead_addresses(counts: &Counts) -> ReputationCheck {
+    match counts.messages() {
+        0 => unknown("dead addresses", "no mail was sent in the last 7 days", ""),
+        _ => against(
+            "dead addresses",
+            counts.dead_share(),
+            (Line::DEAD_ADDRESSES, "5 %"),
+            "Remove old and bought addresses, and confirm new ones.",
+        ),
+    }
+}
+
+fn against(
+    check: &str,
+    share: Share,
+    (line, limit): (Line, &str),
+    remedy: &str,
+) -> ReputationCheck {
+    match share.against(line) {
+        Standing::Below => passed(check, share),
+        Standing::Unclear => unknown(
+            check,
+            format!("{share}: above {limit}, but that may be chance"),
+            remedy,
+        ),
+        Standing::Above => failed(check, format!("{share}: above {limit}"), remedy),
+    }
+}
+
+/// SPF, DKIM and DMARC, as of the last check of the domain's DNS records.
+pub(super) fn of_records(domain: &SendingDomain) -> [ReputationCheck; 3] {
+    let name = &domain.name;
+    let remedy = format!("See: postrider domain verify {name}");
+    let is_checked = domain.state != DomainState::Pending || !domain.faults.is_empty();
+    let faults = |part: &str| {
+        let faults = domain.faults.iter().filter(|fault| fault.contains(part));
+        faults.map(String::as_str).collect::<Vec<_>>().join("; ")
+    };
+    let check = |check, is_published: bool, faults: String, found: String| match faults.is_empty() {
+        false => failed(check, faults, &remedy),
+        true if is_published => passed(check, found),
+        true => unknown(check, "its DNS records are not checked yet", &remedy),
+    };
+    let return_path = domain.return_path();
+    [
+        check(
+            "spf",
+            domain.return_path_is_published,
+            faults(&format!(" {return_path} ")),
+            format!("{return_path} has its SPF record"),
+        ),
+        check(
+            "dkim",
+            domain.key_is_published,
+            faults(&format!("._domainkey.{name} ")),
+            "its key is published".to_owned(),
+        ),
+        check(
+            "dmarc",
+            is_checked,
+            faults(&format!(" _dmarc.{name} ")),
+            "it has a policy".to_owned(),
+        ),
+    ]
+}
+
+/// RFC 8058. Messages may bring their own header fields, which events do not show.
+pub(super) fn one_click(domain: &SendingDomain, has_page: bool) -> ReputationCheck {
+    const CHECK: &str = "one-click unsubscribe";
+    const OWN_LINK: &str = "bulk mail has it only if the sender adds it";
+    match (has_page, domain.is_proven()) {
+        (true, true) => passed(CHECK, "bulk mail gets a link, unless it has its own"),
+        (true, false) => unknown(CHECK, OWN_LINK, "Publish the domain's DNS records."),
+        (false, _) => unknown(CHECK, OWN_LINK, "Set feedback.unsubscribe_url."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use CheckResult::{Failed, Passed, Unknown};
+    use model::Timestamp;
+    use reputation::guard::Outcome;
+
+    use super::*;
+
+    #[test]
+    fn results_without_evidence_are_unknown() {
+        let mut counts = Counts::default();
+        let mut grades = |outcome, provider, times| {
+            (0..times).for_each(|_| counts += &Counts::of(outcome, 0, provider));
+            of_results(&counts).map(|check| check.result())
+        };
+        assert_eq!(grades(Outcome::Delivered, "yahoo", 0), [Unknown; 3]);
+        assert_eq!(
+            grades(Outcome::Delivered, "yahoo", 1000),
+            [Passed, Unknown, Passed]
+        );
+        assert_eq!(
+            grades(Outcome::DeliveredWithoutTls, "mx.example", 9),
+            [Passed, Unknown, Passed]
+        );
+        assert_eq!(grades(Outcome::Complaint, "yahoo", 2), [Passed; 3]);
+        assert_eq!(
+            grades(Outcome::Complaint, "yahoo", 2),
+            [Passed, Unknown, Passed]
+        );
+        assert_eq!(
+            grades(Outcome::Complaint, "yahoo", 9),
+            [Passed, Failed, Passed]
+        );
+        assert_eq!(
+            grades(Outcome::DeadAddress, "yahoo", 200),
+            [Passed, Failed, Failed]
+        );
+        assert_eq!(
+            grades(Outcome::DeliveredWithoutTls, "google", 1),
+            [Failed; 3]
+        );
+    }
+
+    #[test]
+    fn a_domain_that_was_never_checked_is_unknown() {
+        let (tenant, name) = ("acme".parse().unwrap(), "shop.example".parse().unwrap());
+        let domain = SendingDomain::new(tenant, name, Timestamp::UNIX_EPOCH);
+        assert_eq!(
+            of_records(&domain).map(|check| check.result()),
+            [Unknown; 3]
+        );
+    }
+}

@@ -1,0 +1,231 @@
+//! `postrider guard`: shows and sets the policies of the guard.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use api::json::{short, to_json};
+use api::v1::{
+    GuardAction, GuardPolicy, ListGuardPoliciesRequest, ListGuardPoliciesResponse,
+    RemoveGuardPolicyRequest, SetGuardPolicyRequest,
+};
+use clap::{Args, Subcommand, ValueEnum};
+use serde::Deserialize;
+use serde_json::json;
+use tonic::Status;
+
+use crate::client::sources::CommonArgs;
+use crate::client::{ApiClient, Output};
+use crate::print::{Cell, Column, Page, Table, print};
+
+/// Flags of `guard`.
+#[derive(Debug, Args)]
+pub struct GuardArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Show the default policy, and what is set for tenants.
+    List(CommonArgs),
+    /// Change the default policy, or a tenant's. What no flag names stays as it is.
+    Set(SetArgs),
+    /// Remove a tenant's policy, or reset the default.
+    Remove(OwnerArgs),
+}
+
+#[derive(Debug, Args)]
+struct OwnerArgs {
+    /// The tenant. Without it: the default for all tenants.
+    #[arg(long, default_value = "", value_name = "NAME")]
+    tenant: String,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct SetArgs {
+    /// What happens to mail above a line.
+    #[arg(long, value_enum)]
+    action: Option<ActionArg>,
+
+    /// The line for dead addresses in bulk mail: 5. That of transactional mail is twice as high.
+    #[arg(long, value_name = "PERCENT")]
+    dead_address_percent: Option<f64>,
+
+    /// The line for complaints about bulk mail: 0.3. That of transactional mail is twice as high.
+    #[arg(long, value_name = "PERCENT")]
+    complaint_percent: Option<f64>,
+
+    /// Send this many messages of a new campaign, and let the rest wait for their results. 0: do not wait.
+    #[arg(long, value_name = "NUMBER")]
+    first_portion: Option<u32>,
+
+    /// How long the rest waits at most: 60s, 5m.
+    #[arg(long, value_name = "TIME", value_parser = model::parse_nonzero_duration)]
+    first_portion_wait: Option<Duration>,
+
+    #[command(flatten)]
+    owner: OwnerArgs,
+}
+
+/// What the guard does with mail above a line.
+#[derive(Debug, Clone, Copy, ValueEnum, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::client) enum ActionArg {
+    /// Suspend it until an administrator resumes it.
+    Pause,
+    /// Only record an event, and raise an alert.
+    Warn,
+    /// Nothing.
+    Off,
+}
+
+impl From<ActionArg> for i32 {
+    fn from(action: ActionArg) -> Self {
+        Self::from(match action {
+            ActionArg::Pause => GuardAction::Pause,
+            ActionArg::Warn => GuardAction::Warn,
+            ActionArg::Off => GuardAction::Off,
+        })
+    }
+}
+
+/// Exit codes: 0 done, 2 refused, 75 try again later.
+pub async fn run(args: &GuardArgs) -> anyhow::Result<ExitCode> {
+    match &args.verb {
+        Verb::List(common) => common.run(list, show_all).await,
+        Verb::Set(args) => {
+            let show = |policy: GuardPolicy, output| match output {
+                Output::Json => print(to_json(&policy)?),
+                Output::Text => Page::new().table(&table(&[policy])).print(),
+            };
+            args.owner
+                .common
+                .run(async |client| args.set(client).await, show)
+                .await
+        }
+        Verb::Remove(OwnerArgs { tenant, common }) => {
+            let show = |(), output| match output {
+                Output::Json => print(json!({ "removed": tenant })),
+                Output::Text => print(format!("removed the {}", name(tenant))),
+            };
+            common
+                .run(async |client| remove(client, tenant.clone()).await, show)
+                .await
+        }
+    }
+}
+
+impl SetArgs {
+    /// Returns the policy that is then in force.
+    async fn set(&self, client: &ApiClient) -> Result<GuardPolicy, Status> {
+        let (tenant, mut all) = (
+            self.owner.tenant.clone(),
+            list(client).await?.policies.into_iter(),
+        );
+        let known = all
+            .find(|policy| policy.tenant == tenant)
+            .unwrap_or_default();
+        let wait = self
+            .first_portion_wait
+            .and_then(|wait| wait.try_into().ok());
+        let policy = GuardPolicy {
+            tenant,
+            action: self.action.map_or(known.action, i32::from),
+            dead_address_percent: self.dead_address_percent.or(known.dead_address_percent),
+            complaint_percent: self.complaint_percent.or(known.complaint_percent),
+            first_portion: self.first_portion.or(known.first_portion),
+            first_portion_wait: wait.or(known.first_portion_wait),
+        };
+        set(client, policy).await
+    }
+}
+
+pub(in crate::client) async fn list(
+    client: &ApiClient,
+) -> Result<ListGuardPoliciesResponse, Status> {
+    let request = ListGuardPoliciesRequest {};
+    Ok(client
+        .reputation()
+        .list_guard_policies(request)
+        .await?
+        .into_inner())
+}
+
+/// Replaces a policy. Returns the one that is then in force.
+pub(in crate::client) async fn set(
+    client: &ApiClient,
+    policy: GuardPolicy,
+) -> Result<GuardPolicy, Status> {
+    let request = SetGuardPolicyRequest {
+        policy: Some(policy),
+    };
+    let set = client.reputation().set_guard_policy(request).await?;
+    Ok(set.into_inner().in_force.unwrap_or_default())
+}
+
+pub(in crate::client) async fn remove(client: &ApiClient, tenant: String) -> Result<(), Status> {
+    let request = RemoveGuardPolicyRequest { tenant };
+    client
+        .reputation()
+        .remove_guard_policy(request)
+        .await
+        .map(drop)
+}
+
+/// "guard policy of tenant acme".
+pub(in crate::client) fn name(tenant: &str) -> String {
+    match tenant {
+        "" => "default guard policy".to_owned(),
+        tenant => format!("guard policy of tenant {tenant}"),
+    }
+}
+
+fn show_all(listed: ListGuardPoliciesResponse, output: Output) -> anyhow::Result<()> {
+    let own = listed
+        .policies
+        .into_iter()
+        .filter(|policy| !policy.tenant.is_empty());
+    let policies: Vec<GuardPolicy> = listed.default_in_force.into_iter().chain(own).collect();
+    match output {
+        Output::Json => policies
+            .iter()
+            .try_for_each(|policy| print(to_json(policy)?)),
+        Output::Text => Page::new().table(&table(&policies)).print(),
+    }
+}
+
+fn table(policies: &[GuardPolicy]) -> Table {
+    use Column::{Number, Text};
+    let mut table = Table::new([
+        Text("TENANT"),
+        Text("ACTION"),
+        Number("DEAD ADDRESSES"),
+        Number("COMPLAINTS"),
+        Number("FIRST PORTION"),
+        Number("WAIT"),
+    ]);
+    let cell = |value: Option<String>| Cell::new(value.as_deref().unwrap_or("-"));
+    let percent = |percent: Option<f64>| cell(percent.map(|percent| format!("{percent} %")));
+    for policy in policies {
+        let action = Some(policy.action()).filter(|action| *action != GuardAction::Unspecified);
+        table.row([
+            Cell::new(if policy.tenant.is_empty() {
+                "(all)"
+            } else {
+                &policy.tenant
+            }),
+            cell(action.map(|action| short(action.as_str_name(), "GUARD_ACTION_"))),
+            percent(policy.dead_address_percent),
+            percent(policy.complaint_percent),
+            cell(policy.first_portion.map(|portion| match portion {
+                0 => "none".to_owned(),
+                portion => portion.to_string(),
+            })),
+            cell(policy.first_portion_wait.map(|wait| wait.to_string())),
+        ]);
+    }
+    table
+}

@@ -1,0 +1,398 @@
+//! The guard pauses mail to a bad list, with or without a campaign, and other mail goes on. Its figures are those of
+//! the ledger, although feedback is killed and runs twice.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::v1::submit_request::Content;
+use api::v1::{
+    Cause, CheckResult, Class, EventKind, ExplainRequest, Explanation, GetReputationRequest,
+    GetReputationResponse, GuardFinding, SubmitRequest,
+};
+use futures_util::{TryStreamExt as _, future};
+use mailsim::ledger::Entry;
+use model::{Clock as _, SystemClock};
+use postrider::local::{Service, free_port};
+use tests::{ADMIN_KEY, Api, Cluster, PATIENCE, Setup, eventually, letter, sized, submit_all};
+use tokio::time::timeout;
+use tonic::Code;
+
+use crate::PROGRAM;
+
+const TENANTS: [&str; 2] = ["acme", "globex"];
+const ACME: usize = 0;
+const GLOBEX: usize = 1;
+
+fn list_size() -> usize {
+    sized(500, 20_000)
+}
+
+fn portion() -> usize {
+    sized(200, 1000)
+}
+
+#[tokio::test]
+async fn a_bad_list_is_paused() -> anyhow::Result<()> {
+    let setup = Setup::new(PROGRAM).tenant("globex").administered();
+    let setup = setup.configured(|config| config.feedback.guard = true);
+    let setup = setup
+        .allowing("mail paused by the guard")
+        .allowing("mail is above a line of the guard");
+    let mut cluster = setup.start_with(2).await?;
+    let problems = reputation(&cluster.admin()?).await?.problems;
+    assert!(
+        problems.concat().contains("The guard does not run"),
+        "{problems:?}"
+    );
+    cluster.stack()?.start_feedback().await?;
+    for (number, tenant) in TENANTS.iter().enumerate() {
+        cluster
+            .stack()?
+            .add_domain(number, &format!("{tenant}.example"))
+            .await?;
+    }
+    cluster.logged("feedback", "guard leading").await?;
+
+    policies_are_set(&cluster).await?;
+    a_campaign_stops_after_its_first_portion(&cluster).await?;
+    other_mail_goes_on(&cluster).await?;
+    mail_without_labels_is_paused(&mut cluster).await?;
+    resumed_mail_is_counted_anew(&cluster).await?;
+    the_figures_are_those_of_the_ledger(&cluster).await?;
+    a_tenant_sees_only_its_own(&cluster).await?;
+
+    let tried = offered(&cluster, "+spring-")?.len();
+    println!("campaign: {tried} of {} were tried", list_size());
+    assert!(tried <= portion(), "{tried}");
+    cluster.finish().await
+}
+
+async fn policies_are_set(cluster: &Cluster) -> anyhow::Result<()> {
+    let (file, portion, wait) = (cluster.file("guard.toml"), portion(), sized("10m", "60s"));
+    let policies = format!(
+        "[[guard]]\nfirst_portion = {portion}\nfirst_portion_wait = '{wait}'\n\
+         [[guard]]\ntenant = 'globex'\nfirst_portion_wait = '5s'\n"
+    );
+    std::fs::write(&file, policies)?;
+    let apply = format!("apply -f {}", file.display());
+    let applied = cluster.administer(&apply).await?;
+    assert_eq!(
+        applied,
+        "~ default guard policy\n~ guard policy of tenant globex\n"
+    );
+    assert_eq!(cluster.administer(&apply).await?, "nothing to change\n");
+    let refused = cluster.administer("guard set --complaint-percent 0").await;
+    assert!(refused.is_err_and(|error| error.to_string().contains("complaint_percent: must be")));
+    let by_tenant = cluster.verbs()?.run(&["guard", "remove"]).await?;
+    assert!(
+        by_tenant.err.contains("needs the admin key"),
+        "{by_tenant:?}"
+    );
+    Ok(())
+}
+
+async fn a_campaign_stops_after_its_first_portion(cluster: &Cluster) -> anyhow::Result<()> {
+    let api = cluster.api(ACME)?;
+    let list = bad_list("spring").map(|to| campaign(ACME, "spring", &to));
+    submit_all(&api, list, drop).await?;
+    let finding = eventually("the rest of the campaign is paused", PATIENCE, async || {
+        let rest = (list_size() - offered(cluster, "+spring-")?.len()) as u64;
+        Ok(findings(&api)
+            .await?
+            .pop()
+            .filter(|finding| finding.waiting == rest))
+    })
+    .await?;
+    let selection = finding.selection.clone().unwrap_or_default();
+    assert_eq!(
+        (&*selection.campaign, selection.class()),
+        ("spring", Class::Bulk)
+    );
+    assert!(
+        finding.is_paused && finding.reason.ends_with("the line is 5 %"),
+        "{finding:?}"
+    );
+
+    let paused = api.events().await?;
+    let mut paused =
+        paused.try_filter(|event| future::ready(event.kind() == EventKind::GuardPaused));
+    let event = timeout(PATIENCE, paused.try_next())
+        .await??
+        .context("an event")?;
+    assert_eq!(
+        (&*event.campaign, &event.detail),
+        ("spring", &finding.reason)
+    );
+    let expiry = finding.expires_at.context("an expiry")?.seconds as f64;
+    assert!(expiry > (SystemClock.now() + Duration::from_secs(3600)).as_second() as f64);
+    eventually(
+        "the alert can say when the mail expires",
+        PATIENCE,
+        async || {
+            let metric = "postrider_ingest_guard_expiry_seconds";
+            let seconds = cluster
+                .metric("ingest", metric, &["tenant=\"acme\""])
+                .await?;
+            Ok(seconds.filter(|seconds| *seconds == expiry))
+        },
+    )
+    .await?;
+    let refused = cluster
+        .verbs()?
+        .run(&["resume", "--campaign", "spring"])
+        .await?;
+    assert!(
+        refused.err.contains("only the admin key can end"),
+        "{refused:?}"
+    );
+    Ok(())
+}
+
+async fn other_mail_goes_on(cluster: &Cluster) -> anyhow::Result<()> {
+    let (acme, globex) = (cluster.api(ACME)?, cluster.api(GLOBEX)?);
+    let good = |name: &'static str| {
+        (0..portion() + 20).map(move |number| format!("ann+{name}-{number}@gmail.example"))
+    };
+    submit_all(
+        &globex,
+        good("news").map(|to| campaign(GLOBEX, "news", &to)),
+        drop,
+    )
+    .await?;
+    let receipt = SubmitRequest {
+        campaign: "spring".into(),
+        ..mail(ACME, "complaint@gmail.example")
+    };
+    let receipt = acme.submit(receipt).await?.message_id;
+    acme.has_event(&receipt, EventKind::Complained).await?;
+
+    submit_all(
+        &acme,
+        good("summer").map(|to| campaign(ACME, "summer", &to)),
+        drop,
+    )
+    .await?;
+    let last = acme
+        .submit(campaign(ACME, "summer", "ann+last@gmail.example"))
+        .await?;
+    waits_for(&acme, &last.message_id, "the first portion of its campaign").await?;
+    eventually(
+        "a good campaign is sent after its wait",
+        PATIENCE,
+        async || Ok((offered(cluster, "+news-")?.len() == portion() + 20).then_some(())),
+    )
+    .await
+}
+
+async fn mail_without_labels_is_paused(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let api = cluster.api(GLOBEX)?;
+    cluster
+        .administer("guard set --tenant globex --action warn")
+        .await?;
+    let mut list = bad_list("plain").map(|to| mail(GLOBEX, &to));
+    submit_all(&api, list.by_ref().take(200), drop).await?;
+    let warning = eventually("a warning", PATIENCE, async || {
+        Ok(findings(&api).await?.pop())
+    })
+    .await?;
+    assert!(
+        !warning.is_paused && warning.reason.ends_with("the line is 10 %"),
+        "{warning:?}"
+    );
+
+    // A second process takes over, and is killed with counts that it has not stored.
+    let listen = free_port()?.to_string();
+    cluster.start_service(&Service {
+        environment: &[("POSTRIDER__FEEDBACK__LISTEN", listen.as_str())],
+        ..Service::new("feedback-2", "feedback")
+    })?;
+    cluster.logged("feedback-2", "guard leading").await?;
+    submit_all(&api, list.by_ref().take(100), drop).await?;
+    cluster.kill("feedback-2").await?;
+    cluster.start_service(&Service {
+        environment: &[("POSTRIDER__FEEDBACK__LISTEN", listen.as_str())],
+        ..Service::new("feedback-3", "feedback")
+    })?;
+    cluster.administer("guard remove --tenant globex").await?;
+    submit_all(&api, list, drop).await?;
+    let finding = eventually("the rest of the list is paused", PATIENCE, async || {
+        let rest = (list_size() - offered(cluster, "+plain-")?.len()) as u64;
+        Ok(findings(&api)
+            .await?
+            .pop()
+            .filter(|finding| finding.is_paused && finding.waiting == rest))
+    })
+    .await?;
+    println!(
+        "without labels: {} of {} wait",
+        finding.waiting,
+        list_size()
+    );
+    assert!(finding.waiting >= sized(0, 10_000), "{finding:?}");
+    Ok(())
+}
+
+async fn resumed_mail_is_counted_anew(cluster: &Cluster) -> anyhow::Result<()> {
+    let api = cluster.api(GLOBEX)?;
+    cluster
+        .administer("cancel --tenant globex --class transactional")
+        .await?;
+    let held = api
+        .submit(mail(GLOBEX, "ann+held@gmail.example"))
+        .await?
+        .message_id;
+    let explained = waits_for(&api, &held, "addresses are dead").await?;
+    assert_eq!(explained.cause(), Cause::Suspended);
+    let news = api
+        .submit(campaign(GLOBEX, "", "ann+bulk@gmail.example"))
+        .await?;
+    api.has_event(&news.message_id, EventKind::Delivered)
+        .await?;
+    assert_eq!(offered(cluster, "+held")?.len(), 0);
+
+    cluster.administer("resume --tenant globex").await?;
+    api.has_event(&held, EventKind::Delivered).await
+}
+
+async fn the_figures_are_those_of_the_ledger(cluster: &Cluster) -> anyhow::Result<()> {
+    let admin = cluster.admin()?;
+    let found = eventually("all mail is counted once", PATIENCE, async || {
+        let (found, ledger) = (reputation(&admin).await?, cluster.ledger()?);
+        let truth = |sender: &str| {
+            let own = ledger.iter().filter(|entry| entry.sender.ends_with(sender));
+            let dead = own.clone().filter(|entry| entry.code == Some(550));
+            Some((own.count() as u64, dead.count() as u64))
+        };
+        let mut shown = vec![(found.sources[0].results, truth(""))];
+        for tenant in &found.tenants {
+            let domain = &tenant.domains[0];
+            shown.extend(
+                [tenant.results, domain.results].map(|results| (results, truth(&domain.name))),
+            );
+        }
+        let is_true = shown
+            .iter()
+            .all(|(results, truth)| results.map(|all| (all.tried, all.dead_addresses)) == *truth);
+        Ok(is_true.then_some(found))
+    })
+    .await?;
+    assert_eq!(found.problems, [""; 0]);
+    assert_eq!(
+        found.tenants[ACME].results.map(|all| all.complaints),
+        Some(1)
+    );
+    assert_eq!(
+        found.tenants[GLOBEX].findings,
+        [],
+        "paused again for the old mail"
+    );
+    let checks = &found.tenants[ACME].domains[0].checks;
+    for (name, expected) in [
+        ("spf", CheckResult::Passed),
+        ("dkim", CheckResult::Passed),
+        ("dmarc", CheckResult::Passed),
+        ("tls", CheckResult::Passed),
+        ("one-click unsubscribe", CheckResult::Unknown),
+        ("dead addresses", CheckResult::Failed),
+    ] {
+        let check = checks.iter().find(|check| check.check == name);
+        assert_eq!(
+            check.map(|check| check.result()),
+            Some(expected),
+            "{name}: {checks:?}"
+        );
+    }
+    let shown = cluster
+        .verbs_with(ADMIN_KEY)?
+        .run(&["reputation"])
+        .await?
+        .out;
+    println!("{shown}");
+    let command = "postrider resume --tenant acme --campaign spring --class bulk";
+    assert!(
+        shown.contains(command) && shown.contains("source default"),
+        "{shown}"
+    );
+    Ok(())
+}
+
+async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
+    let api = cluster.api(GLOBEX)?;
+    let own = reputation(&api).await?;
+    assert_eq!(
+        (own.sources.len(), own.tenants.len(), &*own.tenants[0].name),
+        (0, 1, "globex")
+    );
+    let request = GetReputationRequest {
+        tenant: "acme".into(),
+        ..GetReputationRequest::default()
+    };
+    let refused = api.reputation().get_reputation(request).await.err();
+    assert_eq!(
+        refused.map(|status| status.code()),
+        Some(Code::PermissionDenied)
+    );
+    Ok(())
+}
+
+/// Addresses of which 30 % are dead.
+fn bad_list(name: &'static str) -> impl Iterator<Item = String> {
+    (0..list_size()).map(move |number| {
+        let user = if number % 10 < 3 { "bounce" } else { "ann" };
+        format!("{user}+{name}-{number}@gmail.example")
+    })
+}
+
+/// A message without class or campaign.
+fn mail(tenant: usize, to: &str) -> SubmitRequest {
+    let mut request = letter(to);
+    request.set_class(Class::Unspecified);
+    if let Some(Content::Parts(parts)) = &mut request.content {
+        parts.from = format!("news@{}.example", TENANTS[tenant]);
+    }
+    request
+}
+
+fn campaign(tenant: usize, name: &str, to: &str) -> SubmitRequest {
+    SubmitRequest {
+        class: Class::Bulk.into(),
+        campaign: name.into(),
+        ..mail(tenant, to)
+    }
+}
+
+/// The ledger's entries for the recipients that contain `part`.
+fn offered(cluster: &Cluster, part: &str) -> anyhow::Result<Vec<Entry>> {
+    let mut ledger = cluster.ledger()?;
+    ledger.retain(|entry| entry.recipient.contains(part));
+    Ok(ledger)
+}
+
+async fn reputation(api: &Api) -> anyhow::Result<GetReputationResponse> {
+    let request = GetReputationRequest::default();
+    Ok(api.reputation().get_reputation(request).await?.into_inner())
+}
+
+async fn findings(api: &Api) -> anyhow::Result<Vec<GuardFinding>> {
+    Ok(reputation(api).await?.tenants.remove(0).findings)
+}
+
+/// Waits until `why` says that a message waits for `text`.
+async fn waits_for(api: &Api, id: &str, text: &str) -> anyhow::Result<Explanation> {
+    eventually(text, PATIENCE, async || {
+        let request = ExplainRequest {
+            id: id.to_owned(),
+            tenant: String::new(),
+        };
+        let jobs = api
+            .operations()
+            .explain(request)
+            .await
+            .map(|answer| answer.into_inner().jobs);
+        Ok(jobs
+            .into_iter()
+            .flatten()
+            .find(|job| job.waits_for.contains(text)))
+    })
+    .await
+}
