@@ -201,11 +201,10 @@ async fn assemble(
         metrics,
         traces,
     } = deps;
-    let publisher = queue.publisher();
     let blobs = queue.blobs().await.context("open the stores of bodies")?;
     let judge = Arc::new(judge(config)?);
     let settler = Arc::new(Settler {
-        publisher: publisher.clone(),
+        publisher: queue.publisher(),
         blobs: blobs.clone(),
         events: queue_state.events,
         failures: FailureRecorder::new(&queue, &blobs, &connector.options.hello),
@@ -253,7 +252,7 @@ async fn assemble(
         routing: connector.routing,
         sources,
         history,
-        publisher,
+        publisher: queue.publisher(),
         settler,
         judge,
         sites: Sites::new(config, sender, tasks.clone()),

@@ -22,8 +22,11 @@ pub(crate) struct FirstPortions {
     records: Directory<GuardRecord>,
     policies: Derived<GuardRecord, Policies>,
     workers: watch::Receiver<BTreeSet<String>>,
-    campaigns: Mutex<HashMap<Tenant, HashMap<(Class, String), Campaign>>>,
+    campaigns: Mutex<HashMap<Tenant, Campaigns>>,
 }
+
+/// The campaigns of a tenant, by class and name.
+type Campaigns = HashMap<(Class, String), Campaign>;
 
 /// How far a campaign has come in this worker.
 struct Campaign {
