@@ -108,6 +108,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   message_log/the_log_equals_the_ledger \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
+  feedback/a_bad_list_is_paused \
   feedback/a_long_suppression_list_loads_quickly \
   limits/a_busy_worker_keeps_sending \
   limits/a_campaign_delays_no_other_tenant \

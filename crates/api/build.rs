@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dmarc",
         "suppressions",
         "operations",
+        "reputation",
         "sources",
         "warm_up",
         "webhooks",

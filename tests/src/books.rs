@@ -245,6 +245,8 @@ fn is_terminal(kind: EventKind) -> bool {
         | EventKind::BlocklistDelisted
         | EventKind::DomainVerified
         | EventKind::DomainDegraded
+        | EventKind::GuardPaused
+        | EventKind::GuardWarned
         | EventKind::WarmUpChanged
         | EventKind::WebhookDisabled
         | EventKind::WebhookTest => false,

@@ -1,4 +1,5 @@
-//! Rules that protect a sender's reputation: when a share of bad results is too high ([`Line`]), and how much a new
+//! Rules that protect a sender's reputation: when a share of bad results is too high ([`Line`]), which mail is
+//! then paused ([`guard`]), and how much a new
 //! address may send each day ([`WarmUp`]).
 //!
 //! It also interprets what others say about a sender: the answers of a [`blocklist`], and [`dmarc`] reports.
@@ -7,6 +8,7 @@
 
 pub mod blocklist;
 pub mod dmarc;
+pub mod guard;
 mod line;
 mod warm_up;
 

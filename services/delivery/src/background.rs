@@ -3,13 +3,16 @@
 //!
 //! Settling a job needs them, so they outlive all jobs. If one task fails, the worker stops.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::{join, join5};
 use model::{DirectoryRecord, Order};
 use queue::{Cancellations, Directory, Erasures, EventRecorder, JobLeases, Members, Queue};
 use reputation::WarmUp;
+use reputation::guard::GuardRecord;
 use runtime::{Shutdown, Tasks};
+use tokio::sync::watch;
 
 use crate::policy::store::Stored;
 use crate::settle::QUEUE_FLUSH_TIMEOUT;
@@ -29,6 +32,10 @@ pub(crate) struct QueueState {
     pub(crate) erasures: Erasures,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) orders: Directory<Order>,
+    /// The guard's policies and counts.
+    pub(crate) guard: Directory<GuardRecord>,
+    /// The ids of the live workers.
+    pub(crate) workers: watch::Receiver<BTreeSet<String>>,
     /// The copies of what all workers have learned and counted.
     pub(crate) paths: Directory<throttle::State>,
     pub(crate) warm_ups: Directory<WarmUp>,
@@ -47,6 +54,7 @@ impl Background {
         let (erasures, follow_erasures) = queue.erasures();
         let (directory, follow_directory) = queue.directory(api::read_record);
         let (orders, follow_orders) = queue.orders(api::read_order);
+        let (guard, follow_guard) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
         let (paths, follow_paths) = queue.paths(|_, bytes| throttle::State::read(bytes));
         let (warm_ups, follow_warm_ups) = queue.warm_ups(|_, bytes| WarmUp::decode(bytes));
         let (tls_policies, follow_tls_policies) = queue.tls_policies(Stored::read);
@@ -61,6 +69,7 @@ impl Background {
         tasks.spawn_vital("follow erasures", until(end.clone(), follow_erasures));
         tasks.spawn_vital("follow directory", until(end.clone(), follow_directory));
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
+        tasks.spawn_vital("follow the guard", until(end.clone(), follow_guard));
         tasks.spawn_vital("follow paths", until(end.clone(), follow_paths));
         tasks.spawn_vital("follow warm-ups", until(end.clone(), follow_warm_ups));
         tasks.spawn_vital(
@@ -76,6 +85,8 @@ impl Background {
             erasures,
             directory,
             orders,
+            guard,
+            workers: members.alive(),
             paths,
             warm_ups,
             tls_policies,
@@ -102,12 +113,12 @@ impl Background {
 }
 
 impl QueueState {
-    /// Waits until cancellations, erasures, the directory, orders, paths, warm-ups and TLS policies are loaded, or until `shutdown`.
+    /// Waits until cancellations, erasures, the directory, the other records and TLS policies are loaded, or until `shutdown`.
     pub(crate) async fn loaded(&self, shutdown: &Shutdown) {
         let loading = join5(
             join(self.cancellations.loaded(), self.erasures.loaded()),
             self.directory.loaded(),
-            self.orders.loaded(),
+            join(self.orders.loaded(), self.guard.loaded()),
             self.paths.loaded(),
             self.warm_ups.loaded(),
         );

@@ -24,6 +24,7 @@ use crate::connect::setup::connector;
 use crate::inspect::runnable::Runnable;
 use crate::inspect::{Inspection, limits, site_counts};
 use crate::job::duplicates::Duplicates;
+use crate::job::first_portion::FirstPortions;
 use crate::job::orders::Orders;
 use crate::job::poison::PoisonGuard;
 use crate::job::screen::Screen;
@@ -202,11 +203,10 @@ async fn assemble(
         metrics,
         traces,
     } = deps;
-    let publisher = queue.publisher();
     let blobs = queue.blobs().await.context("open the stores of bodies")?;
     let judge = Arc::new(judge(config)?);
     let settler = Arc::new(Settler {
-        publisher: publisher.clone(),
+        publisher: queue.publisher(),
         blobs: blobs.clone(),
         events: queue_state.events,
         failures: FailureRecorder::new(&queue, &blobs, &connector.options.hello),
@@ -256,12 +256,13 @@ async fn assemble(
         policies,
         sources,
         history,
-        publisher,
+        publisher: queue.publisher(),
         settler,
         judge,
         sites: Sites::new(config, sender, tasks.clone()),
         duplicates,
         screen,
+        first_portions: FirstPortions::new(queue_state.guard, queue_state.workers),
         clock,
         connections: queue.connections(),
         redis_is_down: AtomicBool::default(),

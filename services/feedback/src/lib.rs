@@ -11,6 +11,8 @@
 //!
 //! It also sums up [`dmarc`] reports, and checks sources and domains against [`blocklists`].
 //!
+//! The [`guard`] reads all events, and pauses mail that has too many dead addresses or complaints.
+//!
 //! Invariants: it never relays and never sends mail. A forged return path is refused at RCPT,
 //! before anything is stored.
 
@@ -20,6 +22,7 @@ pub mod config;
 mod connections;
 mod dmarc;
 mod failures;
+mod guard;
 mod inbox;
 mod judge;
 mod links;

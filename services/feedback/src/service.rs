@@ -25,6 +25,7 @@ use crate::config::{Config, SourceAddress};
 use crate::connections::Connections;
 use crate::dmarc::Collector;
 use crate::failures::FailureNotes;
+use crate::guard;
 use crate::inbox::Inbox;
 use crate::judge::Judge;
 use crate::links::{self, Recorder};
@@ -126,6 +127,9 @@ impl Feedback {
         let Some(tenants) = load_tenants(&deps.queue, &background).await else {
             return Ok(());
         };
+        if config.guard {
+            guard::start(&deps.queue, tenants.directory(), &deps.clock, &background);
+        }
         let addressees = Arc::new(addressees(&config, &deps, Arc::clone(&tenants)));
         let inbox = Arc::new(Inbox {
             addressees: Arc::clone(&addressees),

@@ -9,6 +9,7 @@ pub(crate) mod log;
 pub(crate) mod messages;
 pub(crate) mod operations;
 pub(crate) mod privacy;
+pub(crate) mod reputation;
 pub(crate) mod sources;
 pub(crate) mod suppressions;
 pub(crate) mod tls;

@@ -14,6 +14,7 @@ use api::v1::dmarc_reports_server::DmarcReportsServer;
 use api::v1::limits_server::LimitsServer;
 use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
+use api::v1::reputation_server::ReputationServer;
 use api::v1::sources_server::SourcesServer;
 use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
@@ -55,6 +56,7 @@ use crate::control::limits::LimitsService;
 use crate::control::messages::{MessagesService, projection};
 use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::control::privacy::follow_erasures;
+use crate::control::reputation::{GuardRecords, ReputationService};
 use crate::control::sources::{Checker, SourcesService};
 use crate::control::suppressions::SuppressionDeps;
 use crate::control::tls::TlsService;
@@ -88,6 +90,8 @@ pub struct Deps {
     pub suppressions: SuppressionDeps,
     /// The addresses that the URL of a webhook may name.
     pub webhook_addresses: routing::Dialable,
+    /// Whether bulk mail gets a link for one-click unsubscribe.
+    pub has_unsubscribe_page: bool,
     /// Reports whether the service accepts messages.
     pub health: ServiceHealth,
     /// The registry for its metrics.
@@ -243,6 +247,7 @@ async fn start_services(
         webhooks: webhooks.clone(),
         tenants: tenants.clone(),
         orders: operations.orders.clone(),
+        guard: operations.jobs.guard.clone(),
         suppressions: Arc::clone(&suppressions.writer),
         opt_outs: deps.queue.opt_outs(),
     };
@@ -267,6 +272,7 @@ async fn start_services(
         .add_service(WarmUpsServer::new(warm_ups))
         .add_service(BlocklistsServer::new(blocklists))
         .add_service(DmarcReportsServer::new(dmarc))
+        .add_service(reputation(deps, &operations, &domains))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(TlsServer::new(TlsService::new(&directory, clock)))
         .add_service(messages(memory, deps, directory, erasures, tasks).await?)
@@ -404,6 +410,7 @@ async fn operations(
             clock: Arc::clone(&deps.clock),
             classifier,
             tenants,
+            guard: GuardRecords::follow(&deps.queue, &deps.metrics, tasks).await,
         },
     })
 }
@@ -414,19 +421,38 @@ fn sources(
     warm_ups: WarmUpService,
     limits: &Arc<LimitsService>,
 ) -> SourcesServer<SourcesService> {
-    let publishing = deps.domains.publishing.as_ref();
-    let checker = Checker {
-        queue: deps.queue.clone(),
-        dns: Arc::clone(&deps.domains.dns),
-        spf_include: publishing.map(|names| names.spf_include.clone()),
-    };
     SourcesServer::new(SourcesService {
-        checker,
+        checker: checker(deps),
         warm_ups,
         limits: Arc::clone(limits),
         directory,
         sealer: deps.domains.sealer.clone(),
         clock: Arc::clone(&deps.clock),
+    })
+}
+
+fn checker(deps: &Deps) -> Checker {
+    let publishing = deps.domains.publishing.as_ref();
+    Checker {
+        queue: deps.queue.clone(),
+        dns: Arc::clone(&deps.domains.dns),
+        spf_include: publishing.map(|names| names.spf_include.clone()),
+    }
+}
+
+fn reputation(
+    deps: &Deps,
+    operations: &OperationsService,
+    domains: &Arc<admin::Domains>,
+) -> ReputationServer<ReputationService> {
+    ReputationServer::new(ReputationService {
+        guard: operations.jobs.guard.clone(),
+        tenants: operations.jobs.tenants.clone(),
+        orders: operations.orders.clone(),
+        snapshots: operations.snapshots.clone(),
+        domains: Arc::clone(domains),
+        checker: checker(deps),
+        has_unsubscribe_page: deps.has_unsubscribe_page,
     })
 }
 

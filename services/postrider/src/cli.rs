@@ -15,6 +15,7 @@ use telemetry::Telemetry;
 
 use crate::client::log::{self, stats, usage};
 use crate::client::privacy::{audit, erase, whoami};
+use crate::client::reputation::{self, guard};
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
     Output, apply, blocklist, cancel, content, domain, events, key, limit, send, status,
@@ -183,6 +184,10 @@ enum Client {
     Limit(Box<limit::LimitArgs>),
     /// Exempt recipients' domains from their own DANE records and MTA-STS policies.
     Tls(Box<tls::TlsArgs>),
+    /// Show how sources, domains and tenants meet the providers' rules, and what the guard has paused.
+    Reputation(reputation::ReputationArgs),
+    /// Set when mail is paused for dead addresses or complaints.
+    Guard(Box<guard::GuardArgs>),
     /// Show past events, or new ones as they happen.
     Events(events::EventsArgs),
     /// Send 5,000 messages through a cluster on this machine. Starts the cluster, and compares all records at the end.
@@ -335,6 +340,8 @@ async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
         Client::Retry(args) => suspend::retry(args).await,
         Client::Limit(args) => limit::run(args).await,
         Client::Tls(args) => tls::run(args).await,
+        Client::Reputation(args) => reputation::run(args).await,
+        Client::Guard(args) => guard::run(args).await,
         Client::Resume(args) => suspend::resume(args).await,
         Client::Events(args) => events::run(args).await,
         Client::Demo(args) => demo::run(args).await,

@@ -13,6 +13,7 @@ pub mod key;
 pub mod limit;
 pub mod log;
 pub mod privacy;
+pub mod reputation;
 pub mod send;
 pub mod sources;
 pub mod status;

@@ -3,6 +3,7 @@
 mod blocklists;
 mod capacity;
 mod log;
+mod guard;
 mod processes;
 mod sources;
 mod webhooks;
@@ -23,6 +24,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         processes::no_metrics(),
         nothing_delivered(),
         mail_is_stuck(),
+        guard::mail_is_paused(),
         capacity::events_are_lost(),
         storage_fills(),
         capacity::stream_fills(),
@@ -41,6 +43,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         blocklists::list_is_down(),
         mail_bounces(),
         recipients_complain(),
+        guard::mail_is_above_a_line(),
         copies_are_missing(),
         limits_are_not_shared(),
         job_is_quarantined(),

@@ -11,7 +11,8 @@ use delivery::metrics::{
 };
 use feedback::metrics::{
     BLOCKLIST_UP, DMARC_REPORTS,DROPPED_CONNECTIONS, LISTED_DOMAINS, LISTED_SOURCES, REPORTS, TENANT_EVENTS, TRACKING_EVENTS, TRACKING_REQUESTS,,};
-use ingest::metrics::{TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED};
+use ingest::metrics::{
+    GUARD_PAUSES, GUARD_WARNINGS,TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED,};
 
 use super::grafana::Dashboard;
 use super::panel::Panel;
@@ -239,6 +240,18 @@ fn tenants() -> Dashboard {
             )
             .thresholds(BOUNCE_RATE)
             .link("feedback"),
+            Panel::lines(
+                "Paused by the guard",
+                COUNT,
+                shown(&GUARD_PAUSES).only("tenant", "$tenant").max(by),
+                name,
+                "Campaigns and classes with too many dead addresses or complaints. `postrider \
+                 reputation` has the figures. Empty while there are none.",
+            )
+            .and(
+                shown(&GUARD_WARNINGS).only("tenant", "$tenant").max(by),
+                "{{tenant}}, only warned",
+            ),
         ],
     }
 }

@@ -38,6 +38,8 @@ pub(crate) const WARM_UPS: &str = "warm-ups";
 pub(crate) const TLS_POLICIES: &str = "tls-policies";
 /// How long the bucket of TLS policies keeps a record after its last change.
 pub const TLS_POLICIES_AGE: Duration = Duration::from_secs(35 * 86_400);
+/// The bucket of the guard: its policies, and what it has counted.
+pub(crate) const GUARD: &str = "guard";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
 /// The bucket of webhooks.
@@ -98,7 +100,7 @@ pub(crate) async fn set_up(
     .await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
     ensure_stream(jetstream, opt_outs::stream(settings)).await?;
-    for bucket in [DIRECTORY, ORDERS, ENDPOINTS, WARM_UPS] {
+    for bucket in [DIRECTORY, GUARD, ORDERS, ENDPOINTS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
     ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
@@ -309,6 +311,7 @@ pub(crate) async fn missing(
         format!("KV_{CANCELLED}"),
         format!("KV_{ERASURES}"),
         format!("KV_{DIRECTORY}"),
+        format!("KV_{GUARD}"),
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),
         opt_outs::OPT_OUTS.to_owned(),

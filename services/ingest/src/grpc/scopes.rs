@@ -25,6 +25,7 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         | "Operations/Top"
         | "Operations/Explain"
         | "Operations/ListSuspensions"
+        | "Reputation/GetReputation"
         | "Suppressions/List"
         | "Suppressions/Why"
         | "DmarcReports/GetDmarcSummary"
@@ -63,6 +64,9 @@ pub(crate) fn scopes_for(path: &str) -> &'static [Scope] {
         "Blocklists/GetBlocklistStatus" | "Blocklists/CheckBlocklists" => &[],
         "Limits/ListLimits" | "Limits/SetLimits" | "Limits/RemoveLimits" => &[],
         "Tls/ListTlsExemptions" | "Tls/SetTlsExemption" | "Tls/RemoveTlsExemption" => &[],
+        "Reputation/ListGuardPolicies"
+        | "Reputation/SetGuardPolicy"
+        | "Reputation/RemoveGuardPolicy" => &[],
         "Sources/ListSources"
         | "Sources/SetSource"
         | "Sources/RemoveSource"

@@ -26,6 +26,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Watch and control the queue",
         &["top", "why", "suspend", "resume", "retry", "limit", "tls"],
     ),
+    ("Protect the reputation", &["reputation", "guard"]),
     (
         "Manage senders and recipients",
         &["domain", "suppression", "tenant", "key", "apply"],

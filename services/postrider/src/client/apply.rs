@@ -2,6 +2,7 @@
 
 mod domain;
 mod file;
+mod guard;
 mod limits;
 mod sources;
 mod step;
@@ -21,6 +22,7 @@ use tonic::Status;
 use tonic_types::StatusExt as _;
 
 use self::file::{Installation, read};
+use self::guard::WantedGuard;
 use self::limits::WantedLimits;
 use self::sources::{SourceStep, WantedSources};
 use self::step::{Known, Step, difference};
@@ -36,7 +38,7 @@ pub struct ApplyArgs {
     server: ServerArgs,
 
     /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas`, `tracking` and `webhooks`. It can also have
-    /// [[limits]], [[sources]], [[warm_ups]], [[pools]], [[pool_rules]] and [[tls_exemptions]].
+    /// [[limits]], [[guard]], [[sources]], [[warm_ups]], [[pools]], [[pool_rules]] and [[tls_exemptions]].
     #[arg(long, short, value_name = "FILE")]
     file: PathBuf,
 
@@ -45,7 +47,7 @@ pub struct ApplyArgs {
     dry_run: bool,
 
     /// Also remove tenants, domains, API keys and webhooks that are not in the file. Those in the configuration stay. Limits,
-    /// sources, pools and TLS exemptions are removed only if the file has their key.
+    /// guard policies, sources, pools and TLS exemptions are removed only if the file has their key.
     #[arg(long)]
     prune: bool,
 
@@ -60,26 +62,30 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         (Ok(wanted), Ok(sources)) => (wanted, sources),
         (Err(error), _) | (_, Err(error)) => return Ok(refuse_flags(&error)),
     };
-    let (limits, tls) = match (
-        WantedLimits::read(&args.file),
+    let ( limits, tls), guard) = match ( WantedLimits::read(&args.file),
         WantedExemptions::read(&args.file),
+    ),
+        WantedGuard::read(&args.file),
     ) {
-        (Ok(limits), Ok(tls)) => (limits, tls),
-        (Err(error), _) | (_, Err(error)) => return Ok(refuse_flags(&error)),
+        (
+        Ok(limits), Ok(tls)), Ok(guard)) => ( limits, tls),
+        (Err(error), _) | (_, guard),
+        (Err(error), _) | (_,
+        Err(error)) => return Ok(refuse_flags(&error)),
     };
-    let is_about_tenants =
-        !wanted.is_empty() || sources.is_empty() && limits.is_empty() && tls.is_empty();
+    let is_about_tenants = !wanted.is_empty() || sources.is_empty() && limits.is_empty() && tls.is_empty() && guard.is_empty();
     if args.prune && wanted.is_empty() && is_about_tenants {
         let problem = "the file has no [[tenants]], and --prune would remove every tenant; correct the file, or remove tenants with: \
                        postrider tenant remove";
         return Ok(refuse_flags(&anyhow!(problem)));
     }
-    let (client, relays) = (ApiClient::new(&args.server)?, sources.relays());
-    let (known, source_steps, limit_steps, tls_steps) = match tokio::try_join!(
+    let ( client, relays) = ( ApiClient::new(&args.server)?, sources.relays());
+    let (known, source_steps, limit_steps, tls_steps, guard_steps) = match tokio::try_join!(
         ask(&client, &wanted),
         sources.difference(&client),
         limits.difference(&client, &relays),
-        tls.difference(&client)
+        tls.difference(&client),
+        guard.difference(&client)
     ) {
         Ok(all) => all,
         Err(status) => return Ok(report(&args.server.server, &status)),
@@ -93,11 +99,11 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let (source_steps, pool_steps): (Vec<_>, Vec<_>) = source_steps
         .into_iter()
         .partition(|step| matches!(step, SourceStep::SetSource(..)));
-    let steps = (source_steps.into_iter().map(Step::Sources))
-        .chain(limit_steps.into_iter().map(Step::Limits))
-        .chain(pool_steps.into_iter().map(Step::Sources))
-        .chain(steps);
+    let steps = ( source_steps.into_iter().map(Step::Sources)).chain( limit_steps.into_iter().map(Step::Limits))
+        .chain(pool_steps.into_iter().map(Step::Sources)).chain(steps);
     let steps = steps.chain(tls_steps.into_iter().map(Step::Tls));
+    // A policy needs its tenant.
+    let steps = steps.chain(guard_steps.into_iter().map(Step::Guard));
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
     let (removed, mut changes): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(Step::removes);

@@ -6,12 +6,13 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use api::json::to_json;
 use api::v1::watch_request::Start;
-use api::v1::{EventKind, WatchRequest, WatchResponse};
+use api::v1::{EventKind, Selection, WatchRequest, WatchResponse};
 use clap::Args;
 use jiff::tz::TimeZone;
 use model::escape_line;
 
 use super::api_client::{ApiClient, report};
+use super::args::selection::words;
 use super::args::time::time_or_age;
 use super::args::{Output, ServerArgs};
 use super::privacy::audit;
@@ -19,7 +20,7 @@ use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
 pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, expired, quarantined, cancelled, suppressed, \
-    complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled, blocklist_listed, blocklist_delisted or audit";
+    complained, unsubscribed, opened, clicked, domain_verified, domain_degraded, webhook_disabled, blocklist_listed, blocklist_delisted, guard_paused, guard_warned or audit";
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -126,6 +127,11 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
                 (EventKind::BlocklistListed | EventKind::BlocklistDelisted, Some(hop)) => {
                     hop.source.clone()
                 }
+                (EventKind::GuardPaused | EventKind::GuardWarned, _) => words(&Selection {
+                    campaign: event.campaign.clone(),
+                    class: event.class,
+                    ..Selection::default()
+                }),
                 // Only one of them is set.
                 _ => format!("{}{}{}", event.recipient, event.domain, event.webhook),
             };

@@ -12,6 +12,7 @@ use tonic::Status;
 
 use super::Secret;
 use super::file::Installation;
+use super::guard::GuardStep;
 use super::limits::LimitStep;
 use super::sources::SourceStep;
 use super::tls::TlsStep;
@@ -43,6 +44,7 @@ pub(super) enum Step {
     RevokeKey(RevokeKeyRequest),
     RemoveDomain(RemoveDomainRequest),
     RemoveTenant(RemoveTenantRequest),
+    Guard(GuardStep),
     Limits(LimitStep),
     Tls(TlsStep),
     Sources(SourceStep),
@@ -199,6 +201,7 @@ impl Step {
     /// Whether the step removes something.
     pub(super) fn removes(&self) -> bool {
         match self {
+            Self::Guard(step) => matches!(step, GuardStep::Remove(_)),
             Self::Limits(step) => matches!(step, LimitStep::Remove(_)),
             Self::Tls(step) => matches!(step, TlsStep::Remove(_)),
             Self::Sources(step) => step.removes(),
@@ -229,6 +232,7 @@ impl Step {
     /// The step in a line, for people.
     pub(super) fn text(&self) -> String {
         match self {
+            Self::Guard(step) => step.text(),
             Self::Limits(step) => step.text(),
             Self::Tls(step) => step.text(),
             Self::Sources(step) => step.text(),
@@ -296,6 +300,7 @@ impl Step {
     /// The step for programs.
     pub(super) fn json(&self) -> Value {
         match self {
+            Self::Guard(step) => step.json(),
             Self::Limits(step) => step.json(),
             Self::Tls(step) => step.json(),
             Self::Sources(step) => step.json(),
@@ -341,6 +346,7 @@ impl Step {
     pub(super) async fn make(self, client: &ApiClient) -> Result<Option<Secret>, Status> {
         let mut admin = client.admin();
         match self {
+            Self::Guard(step) => step.make(client).await?,
             Self::Limits(step) => step.make(client).await?,
             Self::Tls(step) => step.make(client).await?,
             Self::Sources(step) => step.make(client).await?,
