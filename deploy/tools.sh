@@ -186,7 +186,7 @@ bench)
     [ -x /usr/sbin/smtp-source ] || from_debian postfix
     [ -x /usr/sbin/opendkim ] || from_debian opendkim
     ;;
-browser |clients | cluster | collector | fuzz | webhooks) "$1" ;;
+browser | clients | cluster | collector | fuzz | webhooks) "$1" ;;
 dkimpy) python_environment dkimpy dkimpy==1.1.8 ;;
 dnssec)
     [ -x /usr/sbin/unbound ] || from_debian unbound

@@ -4,13 +4,17 @@ use model::{EventKind, Tenant};
 use telemetry::{Counter, Kind, Metric, Metrics, Names, Unit};
 
 /// Every metric of feedback.
-pub const METRICS: &[&Metric] = &[&REPORTS, &TENANT_EVENTS, &DROPPED_CONNECTIONS,
+pub const METRICS: &[&Metric] = &[
+    &REPORTS,
+    &TENANT_EVENTS,
+    &DROPPED_CONNECTIONS,
     &TRACKING_REQUESTS,
-    &TRACKING_EVENTS,,
+    &TRACKING_EVENTS,
     &DMARC_REPORTS,
     &BLOCKLIST_UP,
     &LISTED_SOURCES,
-    &LISTED_DOMAINS,];
+    &LISTED_DOMAINS,
+];
 
 /// Received reports, by result.
 pub const REPORTS: Metric = Metric {

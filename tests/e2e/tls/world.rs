@@ -36,7 +36,7 @@ pub(super) struct World {
 impl World {
     /// A cluster without workers. A job is attempted once.
     pub(super) async fn new() -> anyhow::Result<Self> {
-        tests::install_dnssec().await?;
+        tests::install_tool("dnssec")?;
         let setup = Setup::new(PROGRAM).administered().configured(|config| {
             config.delivery.retry_delays = vec!["1h".into()];
         });

@@ -11,22 +11,19 @@ static INSTALLED: OnceCell<()> = OnceCell::const_new();
 /// Runs `deploy/tools.sh`, which does nothing where all servers are there.
 pub async fn install() -> anyhow::Result<()> {
     INSTALLED
-        .get_or_try_init(|| async { run_script(&[]None) })
+        .get_or_try_init(|| async { run_script(None) })
         .await
         .copied()
 }
 
-/// Installs unbound and the programs that sign zones.
-pub async/// Installs the program `name` with `deploy/tools.sh`, unless it is there.
+/// Installs the program `name` with `deploy/tools.sh`, unless it is there.
 pub fn install_tool(name: &str) -> anyhow::Result<()> {
     run_script(Some(name))
-}fn install_dnssec(name: Option<&str>) -> anyhow::Result<()> {
-    run_script(&["dnssec"])
 }
 
-fn run_script(args: &[&str]) -> anyhow::Result<()> {
+fn run_script(name: Option<&str>) -> anyhow::Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/tools.sh");
-    let ran = Command::new(&script).args(args).args(name).output();
+    let ran = Command::new(&script).args(name).output();
     let ran = ran.with_context(|| format!("run {}", script.display()))?;
     if !ran.status.success() {
         bail!(

@@ -2,8 +2,8 @@
 
 mod blocklists;
 mod capacity;
-mod log;
 mod guard;
+mod log;
 mod processes;
 mod sources;
 mod webhooks;

@@ -58,28 +58,27 @@ pub struct ApplyArgs {
 
 /// Exit codes: 0 done, 2 the file is wrong or the API refused, 75 try again later.
 pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
-    let (wanted, sources) = match (read(&args.file), WantedSources::read(&args.file)) {
-        (Ok(wanted), Ok(sources)) => (wanted, sources),
-        (Err(error), _) | (_, Err(error)) => return Ok(refuse_flags(&error)),
+    let read_all = |file| {
+        anyhow::Ok((
+            read(file)?,
+            WantedSources::read(file)?,
+            WantedLimits::read(file)?,
+            WantedExemptions::read(file)?,
+            WantedGuard::read(file)?,
+        ))
     };
-    let ( limits, tls), guard) = match ( WantedLimits::read(&args.file),
-        WantedExemptions::read(&args.file),
-    ),
-        WantedGuard::read(&args.file),
-    ) {
-        (
-        Ok(limits), Ok(tls)), Ok(guard)) => ( limits, tls),
-        (Err(error), _) | (_, guard),
-        (Err(error), _) | (_,
-        Err(error)) => return Ok(refuse_flags(&error)),
+    let (wanted, sources, limits, tls, guard) = match read_all(&args.file) {
+        Ok(all) => all,
+        Err(error) => return Ok(refuse_flags(&error)),
     };
-    let is_about_tenants = !wanted.is_empty() || sources.is_empty() && limits.is_empty() && tls.is_empty() && guard.is_empty();
+    let is_about_tenants = !wanted.is_empty()
+        || sources.is_empty() && limits.is_empty() && tls.is_empty() && guard.is_empty();
     if args.prune && wanted.is_empty() && is_about_tenants {
         let problem = "the file has no [[tenants]], and --prune would remove every tenant; correct the file, or remove tenants with: \
                        postrider tenant remove";
         return Ok(refuse_flags(&anyhow!(problem)));
     }
-    let ( client, relays) = ( ApiClient::new(&args.server)?, sources.relays());
+    let (client, relays) = (ApiClient::new(&args.server)?, sources.relays());
     let (known, source_steps, limit_steps, tls_steps, guard_steps) = match tokio::try_join!(
         ask(&client, &wanted),
         sources.difference(&client),
@@ -99,8 +98,10 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let (source_steps, pool_steps): (Vec<_>, Vec<_>) = source_steps
         .into_iter()
         .partition(|step| matches!(step, SourceStep::SetSource(..)));
-    let steps = ( source_steps.into_iter().map(Step::Sources)).chain( limit_steps.into_iter().map(Step::Limits))
-        .chain(pool_steps.into_iter().map(Step::Sources)).chain(steps);
+    let steps = (source_steps.into_iter().map(Step::Sources))
+        .chain(limit_steps.into_iter().map(Step::Limits))
+        .chain(pool_steps.into_iter().map(Step::Sources))
+        .chain(steps);
     let steps = steps.chain(tls_steps.into_iter().map(Step::Tls));
     // A policy needs its tenant.
     let steps = steps.chain(guard_steps.into_iter().map(Step::Guard));
