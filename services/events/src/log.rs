@@ -80,11 +80,11 @@ impl Log {
 
     /// Writes until something fails. Returns at once if another process writes.
     async fn take_turn(&self) -> anyhow::Result<()> {
-        let written_until = self.log.written_until().await;
-        if let Some(time) = written_until.context("use message_log.url")? {
+        let writer = self.log.writer().await.context("use message_log.url")?;
+        if let Some(time) = self.log.written_until().await? {
             self.tally.advance(time);
         }
-        let Some(mut writer) = self.log.writer().await? else {
+        let Some(mut writer) = writer else {
             return Ok(());
         };
         tracing::info!("this process writes the message log");
