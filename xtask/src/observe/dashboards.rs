@@ -10,8 +10,7 @@ use delivery::metrics::{
     ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
 };
 use feedback::metrics::{
-    BLOCKLIST_UP, DMARC_REPORTS, DROPPED_CONNECTIONS, LISTED_DOMAINS, LISTED_SOURCES, REPORTS,
-    TENANT_EVENTS,
+    DMARC_REPORTS, DROPPED_CONNECTIONS, LISTED_DOMAINS, LISTED_SOURCES, REPORTS, TENANT_EVENTS,
 };
 use ingest::metrics::{TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED};
 
@@ -247,6 +246,12 @@ fn tenants() -> Dashboard {
 
 fn feedback() -> Dashboard {
     let hourly = |metric| shown(metric).over("1h");
+    let listings = |metric, owner| {
+        format!(
+            "(sum({}) or vector(0))",
+            shown(metric).max(&[owner, "list"])
+        )
+    };
     let events = hourly(&TENANT_EVENTS).only("tenant", "$tenant");
     let complained = events.clone().only("kind", "complained");
     let delivered = hourly(&TENANT_OUTCOMES).only("outcome", "delivered");
@@ -297,27 +302,15 @@ fn feedback() -> Dashboard {
                 "`postrider domain reports` shows what they say, and why a mail was `unread`.",
             ),
             Panel::lines(
-                "Blocklists that work",
+                "Blocklist entries",
                 COUNT,
-                shown(&BLOCKLIST_UP).min(&["list"]),
-                "{{list}}",
-                "0: the list's test entries are wrong, so its answers are ignored. Empty without blocklists.",
-            ),
-            Panel::lines(
-                "Listed addresses",
-                COUNT,
-                nonzero(&shown(&LISTED_SOURCES).max(&["source", "list"])),
-                "{{source}} on {{list}}",
-                "`postrider blocklist list` says why. Empty while no source is listed.",
-            ),
-            Panel::lines(
-                "Listed sending domains",
-                COUNT,
-                shown(&LISTED_DOMAINS)
-                    .only("tenant", "$tenant")
-                    .max(&["tenant", "list"]),
-                "{{tenant}} on {{list}}",
-                "`postrider blocklist list` names them. Empty while no domain is listed.",
+                format!(
+                    "{} + {}",
+                    listings(&LISTED_SOURCES, "source"),
+                    listings(&LISTED_DOMAINS, "tenant")
+                ),
+                "sources and domains",
+                "`postrider blocklist list` names them. Also 0 if no list is configured.",
             ),
         ],
     }

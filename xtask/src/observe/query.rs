@@ -15,7 +15,7 @@ pub(crate) const ENDED: &str = "delivered|bounced|expired";
 /// Reasons to wait that somebody has asked for: the sender, an operator, or the recipient's server.
 pub(crate) const ON_REQUEST: &str = "scheduled|suspended|deferred";
 /// Streams that are full by design: they remove their oldest entries.
-pub(crate) const ROLLING_STREAMS: &str = "EVENTS|UNREAD_REPORTS";
+pub(crate) const ROLLING_STREAMS: &str = "DMARC|EVENTS|UNREAD_REPORTS";
 /// Allows for one lost export at OTLP's default interval of 60 s.
 const MAX_SAMPLE_AGE: &str = "150s";
 
