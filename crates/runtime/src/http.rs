@@ -1,4 +1,4 @@
-//! A small HTTP server, for probes, metrics and the unsubscribe page. Each connection serves one request.
+//! A small HTTP server, for probes, metrics, the unsubscribe page and the console. Each connection serves one request.
 //!
 //! The number of connections is limited. A new connection replaces one that is slow to send its request, so idle clients
 //! cannot lock others out.
@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use http_body_util::BodyExt as _;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -24,7 +26,7 @@ use crate::{Shutdown, Tasks};
 
 /// The time limit for a client's first byte, and then for its request header.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time limit for a whole connection.
+/// The time limit for a whole connection of [`serve_http`].
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay after a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -34,6 +36,17 @@ const MAX_HEADER_BYTES: usize = 16 << 10;
 const MIN_AGE: Duration = Duration::from_millis(100);
 /// How often a full server checks for a free slot.
 const ROOM_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What the clients of a server may use.
+#[derive(Debug, Clone, Copy)]
+pub struct HttpLimits {
+    /// The number of connections at a time.
+    pub connections: usize,
+    /// The size of a request's body. A larger one gets the status 413. With 0, bodies are read and discarded.
+    pub body_bytes: usize,
+    /// The time for a whole connection.
+    pub timeout: Duration,
+}
 
 /// The progress of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +77,21 @@ pub async fn serve_http(
     tasks: Tasks,
     router: Router,
 ) {
+    let limits = HttpLimits {
+        connections: max_connections,
+        body_bytes: 0,
+        timeout: CONNECTION_TIMEOUT,
+    };
+    serve_http_with(listener, limits, tasks, router).await;
+}
+
+/// Like [`serve_http`], with other limits. Each request has the client's `SocketAddr` as an extension.
+pub async fn serve_http_with(
+    listener: TcpListener,
+    limits: HttpLimits,
+    tasks: Tasks,
+    router: Router,
+) {
     let mut open = Vec::new();
     loop {
         let accepted = tokio::select! {
@@ -78,7 +106,7 @@ pub async fn serve_http(
                 continue;
             }
         };
-        while !make_room(&mut open, max_connections) {
+        while !make_room(&mut open, limits.connections) {
             tokio::time::sleep(ROOM_INTERVAL).await;
         }
         let (stage, end) = (watch::Sender::new(Stage::Silent), tasks.shutdown().child());
@@ -89,7 +117,7 @@ pub async fn serve_http(
         });
         tasks.spawn(
             "http request",
-            serve_one(stream, router.clone(), stage, end),
+            serve_one(stream, router.clone(), limits, stage, end),
         );
     }
 }
@@ -116,16 +144,29 @@ fn make_room(open: &mut Vec<Connection>, max_connections: usize) -> bool {
 }
 
 /// Answers one request and closes the connection. After `end`, only a request that has arrived is answered.
-async fn serve_one(stream: TcpStream, router: Router, stage: watch::Sender<Stage>, end: Shutdown) {
+async fn serve_one(
+    stream: TcpStream,
+    router: Router,
+    limits: HttpLimits,
+    stage: watch::Sender<Stage>,
+    end: Shutdown,
+) {
+    let Ok(client) = stream.peer_addr() else {
+        return;
+    };
     let router = TowerToHyperService::new(router);
     let service = service_fn(|request: Request<Incoming>| {
         let (router, stage) = (router.clone(), stage.clone());
         async move {
-            let (head, mut body) = request.into_parts();
-            // Some clients report an error if the connection closes before they have sent the whole body.
-            while let Some(Ok(_)) = body.frame().await {}
+            let (mut head, body) = request.into_parts();
+            head.extensions.insert(client);
+            let body = match read_body(body, limits.body_bytes).await {
+                Ok(body) => body,
+                Err(_) if limits.body_bytes == 0 => Body::empty(),
+                Err(status) => return Ok(status.into_response()),
+            };
             stage.send_replace(Stage::Answering);
-            let response = router.call(Request::from_parts(head, Body::empty())).await;
+            let response = router.call(Request::from_parts(head, body)).await;
             stage.send_replace(Stage::Transferring);
             response
         }
@@ -152,9 +193,24 @@ async fn serve_one(stream: TcpStream, router: Router, stage: watch::Sender<Stage
         // A request that has already arrived takes priority over `end`.
         biased;
         // Errors are ignored: the client has disconnected or is too slow.
-        _ = tokio::time::timeout(CONNECTION_TIMEOUT, serving) => {}
+        _ = tokio::time::timeout(limits.timeout, serving) => {}
         () = ended => {}
     }
+}
+
+/// Reads to the end even of a body that is too large: some clients report an error if the connection closes before they
+/// have sent all of it.
+async fn read_body(mut body: Incoming, max_bytes: usize) -> Result<Body, StatusCode> {
+    let mut kept = Some(Vec::new());
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| StatusCode::BAD_REQUEST)?;
+        let data = frame.into_data().unwrap_or_default();
+        kept = kept.filter(|kept| kept.len() + data.len() <= max_bytes);
+        if let Some(kept) = &mut kept {
+            kept.extend_from_slice(&data);
+        }
+    }
+    kept.map(Body::from).ok_or(StatusCode::PAYLOAD_TOO_LARGE)
 }
 
 #[cfg(test)]

@@ -15,6 +15,6 @@ pub use config::{ConfigError, check_environment, environment, load_config};
 pub use faults::{Fault, Faults};
 pub use files::{open_files, raise_open_files};
 pub use health::{Health, Readiness, ServiceHealth};
-pub use http::serve_http;
+pub use http::{HttpLimits, serve_http, serve_http_with};
 pub use shutdown::{Shutdown, on_signal};
 pub use tasks::{StillBusy, Tasks};

@@ -1,1 +1,26 @@
-//! The web console.
+//! The web console: pages that are rendered on the server from the answers of the public API (ADR 60).
+//!
+//! Stores nothing, and has no key of its own. Every call carries the key of the person who has logged in.
+//!
+//! Read [`routes`] for the list of pages, [`visit`] for what a page gets, and [`view`] for what it is built from.
+
+#[macro_use]
+mod view;
+
+mod assets;
+mod client;
+pub mod config;
+mod frame;
+mod login;
+mod pages;
+mod problem;
+mod protection;
+mod query;
+mod report;
+mod routes;
+mod service;
+mod session;
+mod story;
+mod visit;
+
+pub use service::{Console, Deps};

@@ -1,0 +1,118 @@
+// What the server cannot do for its pages: dialogs, copying, local times, and loading parts of a page again.
+
+const REFRESH_MS = 4000;
+const TAIL_MS = 1500;
+const TAIL_ROWS = 200;
+
+const find = (selector, root = document) => root.querySelector(selector);
+const read = async (response) => new DOMParser().parseFromString(await response.text(), "text/html");
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+const brief = new Intl.DateTimeFormat("en", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+const full = new Intl.DateTimeFormat("en", { dateStyle: "full", timeStyle: "long", hourCycle: "h23" });
+
+function withLocalTimes(root) {
+  for (const time of root.querySelectorAll("time")) {
+    const at = new Date(time.dateTime);
+    time.title = full.format(at);
+    if ("local" in time.dataset) time.textContent = brief.format(at);
+  }
+  return root;
+}
+
+function announce(text) {
+  const toast = find(".toast");
+  toast.textContent = text;
+  for (const animation of toast.getAnimations()) animation.currentTime = 0;
+}
+
+async function copy(button) {
+  getSelection().selectAllChildren(button.previousElementSibling);
+  // Without TLS there is no clipboard. The text then stays selected.
+  if (!navigator.clipboard) return;
+  await navigator.clipboard.writeText(button.previousElementSibling.textContent);
+  getSelection().empty();
+  button.classList.add("copied");
+  await sleep(1500);
+  button.classList.remove("copied");
+}
+
+// Sends a form without leaving the page, so that an error appears beside what was typed.
+async function send(form) {
+  const complain = (text) => (find("[role=alert]", form) ? (find("[role=alert]", form).textContent = text) : announce(text));
+  form.ariaBusy = "true";
+  try {
+    const response = await fetch(form.getAttribute("action"), { method: "POST", body: new URLSearchParams(new FormData(form)) });
+    const page = await read(response);
+    if (!response.ok && !response.redirected) return complain((find(".empty p, [role=alert]", page) ?? page.body).textContent);
+    if (response.redirected && response.url !== location.href) {
+      history.pushState(null, "", response.url);
+      scrollTo(0, 0);
+    }
+    const notice = find(".toast", page)?.textContent;
+    document.title = page.title;
+    document.body.replaceWith(withLocalTimes(page.body));
+    if (notice) announce(notice);
+  } catch {
+    complain("The console does not answer. Check whether the change was made before you try again.");
+  } finally {
+    form.ariaBusy = null;
+  }
+}
+
+// Shows the page's current figures, unless that would disturb the reader.
+async function refresh() {
+  const main = find("main[data-refresh]");
+  const isInUse = () => !main.isConnected || find("dialog[open], details[open], :focus-visible, [aria-busy]", main) || !getSelection().isCollapsed;
+  if (!main || isInUse()) return;
+  const response = await fetch(location.href);
+  if (response.redirected) return location.reload();
+  const fresh = find("main", await read(response));
+  if (response.ok && !isInUse()) main.replaceWith(withLocalTimes(fresh));
+}
+
+// Puts new events on top of the live tail.
+async function tail() {
+  const list = find("[data-tail]");
+  if (!list || find("[name=paused]").checked) return;
+  const response = await fetch(list.dataset.tail);
+  if (response.redirected) return location.reload();
+  const answer = withLocalTimes(await read(response));
+  if (!response.ok) return announce(find(".empty p", answer).textContent);
+  const rows = find("tbody", list);
+  const known = new Set([...rows.querySelectorAll("[data-event]")].map((mark) => mark.dataset.event));
+  rows.prepend(...[...answer.querySelectorAll("tbody tr")].filter((row) => !known.has(find("[data-event]", row).dataset.event)));
+  while (rows.children.length > TAIL_ROWS) rows.lastElementChild.remove();
+  Object.assign(list.dataset, find("[data-tail]", answer).dataset);
+}
+
+async function repeat(task, ms) {
+  for (;;) {
+    await sleep(ms);
+    if (!document.hidden) await task().catch(() => announce("The console does not answer. This page may be out of date."));
+  }
+}
+
+addEventListener("click", ({ target }) => {
+  target.closest("[data-open]")?.nextElementSibling.showModal();
+  target.closest("[data-close]")?.closest("dialog").close();
+  if (target.closest("[data-copy]")) copy(target.closest("[data-copy]"));
+  if (!target.closest(".switcher")) find(".switcher")?.removeAttribute("open");
+});
+addEventListener("submit", (event) => {
+  if (event.target.method !== "post") return;
+  event.preventDefault();
+  if (!event.target.ariaBusy) send(event.target);
+});
+addEventListener("change", ({ target }) => target.matches(".search select") && target.form.requestSubmit());
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.target.matches("input, select") || !find("[type=search]")) return;
+  event.preventDefault();
+  find("[type=search]").select();
+});
+// An entry of the history that `send` has made has no page of its own. The link that skips to the content makes one, too.
+addEventListener("popstate", () => location.hash || location.reload());
+
+withLocalTimes(document);
+repeat(refresh, REFRESH_MS);
+repeat(tail, TAIL_MS);

@@ -1,0 +1,81 @@
+//! Calls the public API for one browser.
+
+use std::net::IpAddr;
+
+use api::v1;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+/// Adds a person's key and address to every call.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    authorization: MetadataValue<Ascii>,
+    browser: MetadataValue<Ascii>,
+}
+
+impl Interceptor for Credentials {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let metadata = request.metadata_mut();
+        metadata.insert("authorization", self.authorization.clone());
+        metadata.insert("postrider-forwarded-for", self.browser.clone());
+        Ok(request)
+    }
+}
+
+/// The services of the API; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Client {
+    channel: Channel,
+    credentials: Credentials,
+}
+
+impl Client {
+    /// Fails with UNAUTHENTICATED if `key` cannot be a key.
+    pub(crate) fn new(channel: &Channel, key: &str, browser: IpAddr) -> Result<Self, Status> {
+        let refuse = |_| Status::unauthenticated("an API key has no control characters");
+        let mut authorization: MetadataValue<Ascii> =
+            format!("Bearer {key}").parse().map_err(refuse)?;
+        authorization.set_sensitive(true);
+        Ok(Self {
+            channel: channel.clone(),
+            credentials: Credentials {
+                authorization,
+                browser: browser.to_string().parse().map_err(refuse)?,
+            },
+        })
+    }
+}
+
+macro_rules! services {
+    ($($name:ident: $module:ident::$client:ident,)*) => {
+        impl Client {
+            $(pub(crate) fn $name(&self) -> v1::$module::$client<InterceptedService<Channel, Credentials>> {
+                v1::$module::$client::with_interceptor(self.channel.clone(), self.credentials.clone())
+            })*
+        }
+    };
+}
+
+services! {
+    admin: admin_client::AdminClient,
+    audit: audit_client::AuditClient,
+    blocklists: blocklists_client::BlocklistsClient,
+    contents: contents_client::ContentsClient,
+    dmarc_reports: dmarc_reports_client::DmarcReportsClient,
+    erasure: erasure_client::ErasureClient,
+    identity: identity_client::IdentityClient,
+    limits: limits_client::LimitsClient,
+    log: log_client::LogClient,
+    messages: messages_client::MessagesClient,
+    operations: operations_client::OperationsClient,
+    reputation: reputation_client::ReputationClient,
+    sources: sources_client::SourcesClient,
+    submission: submission_client::SubmissionClient,
+    suppressions: suppressions_client::SuppressionsClient,
+    tracking: tracking_client::TrackingClient,
+    warm_ups: warm_ups_client::WarmUpsClient,
+    webhooks: webhooks_client::WebhooksClient,
+}

@@ -1,0 +1,140 @@
+//! Logs in and out.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use api::v1::LogInRequest;
+use askama::Template;
+use axum::extract::{Extension, Form, Path, Query, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use serde::Deserialize;
+use tonic::{Code, Status};
+
+use crate::client::Client;
+use crate::protection::browser;
+use crate::session::Cookie;
+use crate::view::{Url, sentence};
+use crate::visit::App;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Fields {
+    key: String,
+    /// The page that the browser has asked for.
+    next: String,
+}
+
+#[derive(Template)]
+#[template(path = "login.html")]
+struct Login<'a> {
+    next: &'a str,
+    problem: &'a str,
+}
+
+pub(crate) async fn form(Query(fields): Query<Fields>) -> Response {
+    show(StatusCode::OK, &fields.next, "")
+}
+
+pub(crate) async fn with_key(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    headers: HeaderMap,
+    Form(fields): Form<Fields>,
+) -> Response {
+    log_in(&app, peer, &headers, &fields).await
+}
+
+pub(crate) async fn with_link(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    Path(token): Path<String>,
+    headers: HeaderMap,
+) -> Response {
+    match app.sessions.accept(&token) {
+        Some(key) => {
+            let next = String::new();
+            log_in(&app, peer, &headers, &Fields { key, next }).await
+        }
+        None if app.sessions.read(Cookie::Session, &headers).is_some() => {
+            Redirect::to("/").into_response()
+        }
+        None => {
+            let problem = "This link works only once. Log in with a key, or restart Postrider to get a new link.";
+            show(StatusCode::FORBIDDEN, "", problem)
+        }
+    }
+}
+
+pub(crate) async fn log_out() -> Response {
+    ask_for_key("")
+}
+
+/// Ends the session, and leads to the login page. After the login, the browser goes on to `next`.
+pub(crate) fn ask_for_key(next: &str) -> Response {
+    let login = Url::new("/login").with_some("next", next);
+    let cookie = [(header::SET_COOKIE, Cookie::Session.removal())];
+    (cookie, Redirect::to(login.as_ref())).into_response()
+}
+
+async fn log_in(app: &App, peer: SocketAddr, headers: &HeaderMap, fields: &Fields) -> Response {
+    match begin_session(app, peer, headers, fields.key.trim()).await {
+        Ok(cookie) => {
+            let next = Redirect::to(own_page(&fields.next));
+            ([(header::SET_COOKIE, cookie)], next).into_response()
+        }
+        Err(refused) if refused.code() == Code::Unauthenticated => {
+            let problem = sentence(refused.message().trim_start_matches("authorization: "));
+            show(StatusCode::FORBIDDEN, &fields.next, &problem)
+        }
+        Err(status) => {
+            tracing::debug!(%status, "key not checked");
+            let problem = "The API does not answer. Check that the ingest service runs, and that console.api_url is right.";
+            show(StatusCode::SERVICE_UNAVAILABLE, &fields.next, problem)
+        }
+    }
+}
+
+async fn begin_session(
+    app: &App,
+    peer: SocketAddr,
+    headers: &HeaderMap,
+    key: &str,
+) -> Result<HeaderValue, Status> {
+    let browser = browser(peer, headers, &app.trusted_proxies);
+    let client = Client::new(&app.login_channel, key, browser)?;
+    client.identity().log_in(LogInRequest {}).await?;
+    app.sessions.write(Cookie::Session, key, headers)
+}
+
+/// `next`, unless a browser could read it as the address of another host.
+fn own_page(next: &str) -> &str {
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && byte != b'\\';
+    match next.starts_with('/') && !next.starts_with("//") && next.bytes().all(is_plain) {
+        true => next,
+        false => "/",
+    }
+}
+
+fn show(status: StatusCode, next: &str, problem: &str) -> Response {
+    let page = Login { next, problem }.to_string();
+    (status, axum::response::Html(page)).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_leads_to_no_other_host() {
+        assert_eq!(own_page("/messages?q=a%40b"), "/messages?q=a%40b");
+        for next in [
+            "//evil.example",
+            "/\\evil.example",
+            "/\t/evil.example",
+            "https://evil.example",
+        ] {
+            assert_eq!(own_page(next), "/", "{next}");
+        }
+    }
+}

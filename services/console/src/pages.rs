@@ -1,0 +1,75 @@
+//! The pages, and the forms that belong to them. Each is a function from a [`Visit`] to an [`Answer`].
+//!
+//! Invariant: they check no field and no permission themselves. What the API refuses is shown in its own words.
+
+pub(crate) mod audit;
+pub(crate) mod campaigns;
+pub(crate) mod content;
+pub(crate) mod domains;
+pub(crate) mod keys;
+pub(crate) mod limits;
+pub(crate) mod live;
+pub(crate) mod message;
+pub(crate) mod messages;
+pub(crate) mod overview;
+pub(crate) mod queue;
+pub(crate) mod recipients;
+pub(crate) mod reputation;
+pub(crate) mod settings;
+pub(crate) mod sources;
+pub(crate) mod statistics;
+pub(crate) mod tenants;
+pub(crate) mod webhooks;
+
+use axum::response::Response;
+use tonic::Status;
+
+use crate::view::{Card, Html, Page, Tone, Url, button, notice, snippet};
+use crate::visit::Visit;
+
+/// The number of rows on a page of a list.
+const PAGE_SIZE: i32 = 50;
+
+pub(crate) enum Answer {
+    Page(Box<Page>),
+    Redirect(Url),
+    /// A change was made. The browser goes to the URL, and shows the sentence there.
+    Done(Url, String),
+    /// Something that is not in the frame.
+    Other(Response),
+}
+
+impl From<Page> for Answer {
+    fn from(page: Page) -> Self {
+        Self::Page(Box::new(page))
+    }
+}
+
+pub(crate) type Outcome = Result<Answer, Status>;
+
+fn done(url: Url, sentence: impl Into<String>) -> Outcome {
+    Ok(Answer::Done(url, sentence.into()))
+}
+
+/// The URL of the page that `token` stands for, unless it is empty.
+fn next_page(visit: &Visit, token: &str) -> Option<Url> {
+    (!token.is_empty()).then(|| visit.here_with("page", token))
+}
+
+/// The only page that ever shows `secret`.
+fn secret_page(title: &str, secret: &str, usage: &str, back: Url) -> Page {
+    let warning = "It cannot be shown again. Store it where your application reads its secrets.";
+    Page::new(title)
+        .actions([button(back, "Done")])
+        .with(notice(Tone::Warning, "Copy the secret now", warning))
+        .with(Card::new("Secret").note(usage).with(snippet(secret)))
+}
+
+/// A command that sends a message with the key in `$POSTRIDER_API_KEY`.
+fn first_command(visit: &Visit, domain: &str) -> Html {
+    snippet(&format!(
+        "curl {}/v1/messages \\\n  -H \"Authorization: Bearer $POSTRIDER_API_KEY\" \\\n  \
+         -d '{{\"from\": \"you@{domain}\", \"to\": \"ann@example.com\", \"subject\": \"Hello\", \"text\": \"Hello\"}}'",
+        visit.app.api_url
+    ))
+}

@@ -1,0 +1,86 @@
+//! The audit trail.
+
+use api::v1::{Event, ListAuditEntriesRequest};
+
+use super::{Outcome, PAGE_SIZE, next_page};
+use crate::problem;
+use crate::view::Column::{Label, Main, Prose, Text};
+use crate::view::{
+    Card, Html, Icon, Page, Table, Tone, badge, button, count, empty, link, muted, stack, tag,
+    time, words,
+};
+use crate::visit::Visit;
+
+pub(crate) async fn list(visit: Visit) -> Outcome {
+    let request = ListAuditEntriesRequest {
+        key_name: visit.text("key"),
+        method: visit.text("call"),
+        page_token: visit.text("page"),
+        page_size: PAGE_SIZE,
+        ..Default::default()
+    };
+    let is_filtered = !request.key_name.is_empty() || !request.method.is_empty();
+    let table = match visit.api.audit().list_entries(request).await {
+        Ok(listed) => {
+            let listed = listed.into_inner();
+            let columns = [
+                Main("Call"),
+                Label("Result"),
+                Text("Key"),
+                Prose("Request"),
+                Text("Time"),
+            ];
+            Table::new(
+                &columns,
+                listed.entries.into_iter().map(|event| row(&visit, event)),
+            )
+            .next_page(next_page(&visit, &listed.next_page_token))
+            .or(empty(
+                Icon::LIST,
+                "No entries",
+                "They appear a few seconds after their calls.",
+            ))
+        }
+        Err(status) => problem::log_block(&status),
+    };
+    let page = Page::new("Audit trail")
+        .lead("Who changed something, exported addresses, or read a message.")
+        .actions(is_filtered.then(|| button(visit.url("/audit"), "Show all")))
+        .with(Card::new("").with(table));
+    Ok(page.into())
+}
+
+fn row(visit: &Visit, event: Event) -> Vec<Html> {
+    let entry = event.audit.unwrap_or_default();
+    let mut fields: Vec<String> = entry
+        .request
+        .iter()
+        .map(|(name, value)| format!("{name}: {value}"))
+        .collect();
+    fields.sort();
+    fields.extend(
+        (entry.omitted > 0).then(|| format!("{} not listed", count(entry.omitted, "more call"))),
+    );
+    let tone = if entry.result == "OK" {
+        Tone::Good
+    } else {
+        Tone::Bad
+    };
+    let address = if entry.forwarded_for.is_empty() {
+        &entry.client_address
+    } else {
+        &entry.forwarded_for
+    };
+    let key = link(visit.here_with("key", &entry.key_name), &entry.key_name);
+    let role = if entry.is_admin { "admin key, " } else { "" };
+    parts![
+        stack(
+            link(visit.here_with("call", &entry.method), &entry.method),
+            &entry.tenant
+        ),
+        badge(tone, &words(&entry.result, "")),
+        stack(key, format!("{role}{address}")),
+        Html::all(fields.iter().map(|field| tag(field))),
+        muted(time(event.occurred_at)),
+    ]
+}

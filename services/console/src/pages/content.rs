@@ -1,0 +1,141 @@
+//! Shows the mail itself. Its sender is not trusted: it must run no script, and load nothing.
+
+use api::v1::{GetContentRequest, KeptContent};
+use axum::http::header;
+use axum::response::IntoResponse as _;
+use tonic::{Code, Status};
+
+use super::{Answer, Outcome};
+use crate::problem;
+use crate::view::Column::{Main, Number, Text};
+use crate::view::{Card, Html, Icon, Table, ago, button, empty, link, size};
+use crate::visit::Visit;
+
+/// The frame's `sandbox` alone would let the mail load images, and so count an open. This also holds outside the frame.
+const POLICY: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src data:; font-src data:; \
+                      form-action 'none'; base-uri 'none'; frame-ancestors 'self'";
+/// Links ask for a new window, which the sandbox refuses.
+const PROLOGUE: &str = "<!doctype html><base target=\"_blank\">";
+/// Browsers may connect to a host that these elements name, although the policy forbids the request itself.
+const CONNECTING: [&str; 4] = ["link", "iframe", "frame", "meta"];
+
+async fn load(visit: &Visit) -> Result<KeptContent, Status> {
+    let request = GetContentRequest {
+        id: visit.text("id"),
+        tenant: visit.tenant.clone(),
+    };
+    Ok(visit
+        .api
+        .contents()
+        .get_content(request)
+        .await?
+        .into_inner())
+}
+
+/// The `view` of the message: "text", "source", or else the preview.
+pub(super) async fn card(visit: &Visit, view: &str) -> Card {
+    let content = match load(visit).await {
+        Ok(content) => content,
+        Err(status) if status.code() == Code::NotFound => {
+            let advice = html!(
+                "Content is kept for a few days, and only if that is switched on in the {}.",
+                link(visit.url("/settings"), "settings")
+            );
+            return Card::new("").with(empty(Icon::MAIL, "The content was not kept", advice));
+        }
+        Err(status) => return Card::new("").with(problem::log_block(&status)),
+    };
+    let url = visit.url("/messages").segment(&visit.text("id"));
+    let text = |text: &str| html!("<pre>{}</pre>", text);
+    let (title, note, body) = match view {
+        "source" => (
+            "Source",
+            "Without the fields for each recipient.",
+            text(&String::from_utf8_lossy(&content.raw)),
+        ),
+        "text" if content.text.is_empty() => (
+            "Text",
+            "",
+            empty(Icon::MAIL, "No text part", "This message has only HTML."),
+        ),
+        _ if view == "text" || content.html.is_empty() => ("Text", "", text(&content.text)),
+        _ => {
+            let frame = html!(
+                r#"<iframe sandbox title="The message" src="{}"></iframe>"#,
+                url.clone().segment("html")
+            );
+            (
+                "Preview",
+                "Remote images, scripts and links are switched off.",
+                frame,
+            )
+        }
+    };
+    let cut = if content.is_truncated {
+        "Only the beginning was kept."
+    } else {
+        ""
+    };
+    let attachments = content.attachments.iter().map(|file| {
+        parts![
+            &file.filename,
+            &file.content_type,
+            size(file.size_bytes.into())
+        ]
+    });
+    let attachments = Table::new(
+        &[Main("Attachment"), Text("Type"), Number("Size")],
+        attachments,
+    );
+    Card::new(title)
+        .note(html!(
+            "{} {} It is deleted {}.",
+            note,
+            cut,
+            ago(content.kept_until, visit.now)
+        ))
+        .actions([button(url.segment("download"), "Download")])
+        .with(attachments.or(Html::default()))
+        .with(body)
+}
+
+pub(crate) async fn html(visit: Visit) -> Outcome {
+    let page = format!("{PROLOGUE}{}", disarm(&load(&visit).await?.html));
+    let policy = [(header::CONTENT_SECURITY_POLICY, POLICY)];
+    Ok(Answer::Other(
+        (policy, axum::response::Html(page)).into_response(),
+    ))
+}
+
+pub(crate) async fn download(visit: Visit) -> Outcome {
+    let fields = [
+        (header::CONTENT_TYPE, "application/octet-stream"),
+        (
+            header::CONTENT_DISPOSITION,
+            "attachment; filename=\"message.eml\"",
+        ),
+    ];
+    Ok(Answer::Other(
+        (fields, load(&visit).await?.raw).into_response(),
+    ))
+}
+
+/// Renames the [`CONNECTING`] elements to one that has no effect. HTML has no other way to write a tag's name.
+fn disarm(html: &str) -> String {
+    let mut pieces = html.split('<');
+    let mut disarmed = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let is_named = |name: &&str| {
+            piece
+                .get(..name.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(name))
+        };
+        disarmed += if CONNECTING.iter().any(is_named) {
+            "<wbr hidden "
+        } else {
+            "<"
+        };
+        disarmed += piece;
+    }
+    disarmed
+}

@@ -1,0 +1,198 @@
+//! One message: its timeline, and why it waits.
+
+use api::v1::{
+    CancelRequest, Cause, Event, EventKind, ExplainRequest, Explanation, GetRequest, GetResponse,
+    JobState, JobStatus, MessageSummary, Scope,
+};
+
+use super::{Outcome, campaigns, content, done, next_page, recipients};
+use crate::story;
+use crate::view::Column::{Label, Main, Prose};
+use crate::view::{
+    Card, Form, Html, Look, Page, Table, Tone, ago, code, columns, copyable, count, facts, link,
+    notice, sentence, size, status, tabs, tag, time, words,
+};
+use crate::visit::Visit;
+
+const VIEWS: [(&str, &str); 4] = [
+    ("Timeline", ""),
+    ("Preview", "preview"),
+    ("Text", "text"),
+    ("Source", "source"),
+];
+
+pub(crate) async fn show(visit: Visit) -> Outcome {
+    let request = GetRequest {
+        id: visit.text("id"),
+        page_token: visit.text("page"),
+        tenant: visit.tenant.clone(),
+    };
+    let message = visit.api.messages().get(request).await?.into_inner();
+    let first = message.jobs.first().and_then(|job| job.events.first());
+    let first = first.cloned().unwrap_or_default();
+    let summary = first.message.clone().unwrap_or_default();
+    let view = visit.text("view");
+    let views = VIEWS.map(|(name, value)| (name, visit.here_with("view", value), value == view));
+    let is_waiting = message.jobs.iter().any(is_waiting);
+    let title = Some(summary.subject.as_str()).filter(|subject| !subject.is_empty());
+    let mut page = Page::new(title.unwrap_or("Message"))
+        .below("Messages", visit.url("/messages"))
+        .actions(is_waiting.then(|| cancel_dialog(&visit)).flatten());
+    let only_job = message.jobs.first().filter(|_| message.jobs.len() == 1);
+    if let Some(job) = only_job {
+        let recipient = link(recipients::url(&visit, &job.recipient), &job.recipient);
+        page = page.badge(state(job)).lead(html!("To {}", recipient));
+        if is_waiting {
+            page = page.with_all(explain(&visit, job).await);
+        }
+    }
+    page = page.with(tabs("Views of the message", views));
+    if !view.is_empty() {
+        return Ok(page.with(content::card(&visit, &view).await).into());
+    }
+    let details = details(&visit, &message.message_id, &first, &summary);
+    page = match only_job {
+        Some(job) => page.with(columns(timeline(&visit, job), details)),
+        None => page.with(details).with(jobs(&visit, &message)),
+    };
+    Ok(if is_waiting { page.live() } else { page }.into())
+}
+
+fn is_waiting(job: &JobStatus) -> bool {
+    matches!(job.state(), JobState::Queued | JobState::Deferred)
+}
+
+fn state(job: &JobStatus) -> Html {
+    status(&words(job.state().as_str_name(), "JOB_STATE_"))
+}
+
+/// Why the job waits, and until when. Nothing if it has ended in the meantime.
+async fn explain(visit: &Visit, job: &JobStatus) -> Option<Html> {
+    let request = ExplainRequest {
+        id: job.job_id.clone(),
+        tenant: visit.tenant.clone(),
+    };
+    let why: Explanation = match visit.api.operations().explain(request).await {
+        Ok(answer) => answer.into_inner().jobs.pop()?,
+        Err(status) => {
+            let title = "Postrider cannot tell why it waits";
+            return Some(notice(Tone::Warning, title, sentence(status.message())));
+        }
+    };
+    let (tone, expected) = match why.cause() {
+        Cause::Ended => return None,
+        Cause::Turn => (Tone::Info, "Expected by"),
+        Cause::Retry | Cause::Suspended | Cause::NoWorker => (Tone::Warning, "Next attempt"),
+        _ => (Tone::Info, "Next attempt"),
+    };
+    let when =
+        |at: Option<_>| Html::all(at.map(|_| html!("{} ({})", time(at), ago(at, visit.now))));
+    let facts = facts([
+        ("It waits for", Html::from(&why.waits_for)),
+        ("Since", when(why.since)),
+        (expected, when(why.expected_at)),
+        ("Expires", when(why.expires_at)),
+        ("To speed it up", Html::from(&why.remedy)),
+    ]);
+    Some(notice(tone, "Why it waits", facts))
+}
+
+fn timeline(visit: &Visit, job: &JobStatus) -> Card {
+    let entries = job.events.iter().map(|event| {
+        let name = story::name(event);
+        html!(
+            r#"<li class="{}"><div><strong>{}</strong><small>{}</small></div><p>{}{}</p>{}<small>{}</small></li>"#,
+            Tone::of(&name).class(),
+            &name,
+            time(event.occurred_at),
+            story::meaning(event, &visit.app.classifier),
+            consequence(visit, event),
+            code(&story::reply(event)),
+            story::circumstances(event)
+        )
+    });
+    Card::new("Timeline").with(html!(r#"<ol class="timeline">{}</ol>"#, Html::all(entries)))
+}
+
+/// Leads to the suppression that an event has caused or met.
+fn consequence(visit: &Visit, event: &Event) -> Html {
+    let is_about_suppression = event.is_dead_address
+        || matches!(
+            event.kind(),
+            EventKind::Suppressed | EventKind::Complained | EventKind::Unsubscribed
+        );
+    let url = recipients::url(visit, &event.recipient);
+    let shown = is_about_suppression && !event.recipient.is_empty();
+    Html::all(shown.then(|| html!(" {}", link(url, "See the suppression"))))
+}
+
+fn jobs(visit: &Visit, message: &GetResponse) -> Card {
+    let rows = message.jobs.iter().map(|job| {
+        let reply = job.events.last().map(story::reply).unwrap_or_default();
+        let url = visit.url("/messages").segment(&job.job_id);
+        parts![link(url, &job.recipient), state(job), code(&reply)]
+    });
+    let table = Table::new(
+        &[Main("Recipient"), Label("Status"), Prose("Last reply")],
+        rows,
+    );
+    Card::new("Recipients").with(table.next_page(next_page(visit, &message.next_page_token)))
+}
+
+fn details(visit: &Visit, message_id: &str, first: &Event, summary: &MessageSummary) -> Card {
+    let mut tags: Vec<String> = first
+        .tags
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    tags.sort();
+    let campaign = Some(&first.campaign).filter(|name| !name.is_empty());
+    let campaign = campaign.map(|name| link(campaigns::url(visit, name), name));
+    let everyone =
+        (visit.text("id") != message_id).then(|| visit.url("/messages").segment(message_id));
+    Card::new("Details")
+        .actions(everyone.map(|url| link(url, "All its recipients")))
+        .with(facts([
+            ("From", Html::from(&summary.from)),
+            ("Accepted", time(first.accepted_at)),
+            ("Class", words(first.class().as_str_name(), "CLASS_").into()),
+            ("Campaign", Html::all(campaign)),
+            ("List", Html::from(&first.list)),
+            ("Tags", Html::all(tags.iter().map(|text| tag(text)))),
+            (
+                "Size",
+                Html::all((summary.size_bytes > 0).then(|| size(summary.size_bytes))),
+            ),
+            ("API key", Html::from(&summary.api_key)),
+            ("Id", copyable(message_id)),
+            ("Message-ID", code(&summary.header_message_id)),
+        ]))
+}
+
+/// The API lets only a tenant's key cancel a single message.
+fn cancel_dialog(visit: &Visit) -> Option<Html> {
+    let action = visit
+        .url("/messages")
+        .segment(&visit.text("id"))
+        .segment("cancel");
+    let form = Form::new(action, "Cancel message")
+        .about("It will not be sent. A copy that is being sent right now may still arrive.");
+    let is_allowed = visit.may(Scope::Send) && !visit.caller.is_admin;
+    is_allowed.then(|| form.dialog("Cancel message", Look::Danger))
+}
+
+pub(crate) async fn cancel(visit: Visit) -> Outcome {
+    let id = visit.text("id");
+    let url = visit.url("/messages").segment(&id);
+    let answer = visit
+        .api
+        .messages()
+        .cancel(CancelRequest { id })
+        .await?
+        .into_inner();
+    let recipients = count(answer.cancelling_job_ids.len() as u64, "recipient");
+    done(
+        url,
+        format!("The message is being cancelled for {recipients}."),
+    )
+}

@@ -1,0 +1,207 @@
+//! How sources, domains and tenants stand with mailbox providers.
+
+use api::v1::{
+    BlocklistResult, CheckResult, GetBlocklistStatusRequest, GetReputationRequest, GuardFinding,
+    Listing, ReputationCheck, SendingResults,
+};
+
+use super::{Outcome, next_page, queue};
+use crate::view::Column::{Label, Main, Prose};
+use crate::view::{
+    Card, Column, Html, Icon, Page, Table, Tone, ago, badge, button, capital, code, copyable,
+    count, empty, facts, notice, number, percent, sentence, stack, status, tag, time, words,
+};
+use crate::visit::Visit;
+
+const TENANTS_PER_PAGE: i32 = 20;
+
+pub(crate) async fn show(visit: Visit) -> Outcome {
+    let request = GetReputationRequest {
+        page_token: visit.text("page"),
+        page_size: TENANTS_PER_PAGE,
+        ..Default::default()
+    };
+    let answer = visit
+        .api
+        .reputation()
+        .get_reputation(request)
+        .await?
+        .into_inner();
+    let problems = answer
+        .problems
+        .iter()
+        .map(|text| notice(Tone::Bad, "The installation has a problem", sentence(text)));
+    let mut page = Page::new("Reputation")
+        .lead("The last 7 days, against the rules of Gmail, Yahoo and Microsoft for bulk senders.")
+        .with_all(problems)
+        .with_all(
+            answer
+                .tenants
+                .iter()
+                .flat_map(|tenant| findings(&visit, &tenant.findings)),
+        );
+    if visit.caller.is_admin {
+        let lists = visit
+            .api
+            .blocklists()
+            .get_blocklist_status(GetBlocklistStatusRequest {})
+            .await?
+            .into_inner();
+        for result in lists.sources.iter().chain(&lists.domains) {
+            page = page.with_all(result.listings.iter().map(|it| listing(result, it)));
+        }
+    }
+    let sources = answer.sources.iter().map(|source| {
+        standing(
+            stack(&source.name, &source.address),
+            source.results,
+            &source.checks,
+        )
+    });
+    page = page.with_all(
+        (!answer.sources.is_empty()).then(|| Card::new("Sources").with(Html::all(sources))),
+    );
+    for tenant in &answer.tenants {
+        let all = standing(stack("All mail", ""), tenant.results, &tenant.checks);
+        let domains = tenant
+            .domains
+            .iter()
+            .map(|it| standing(stack(&it.name, ""), it.results, &it.checks));
+        let policy = tenant.policy.clone().unwrap_or_default();
+        let note = format!(
+            "The guard's policy: {}, above {}% dead addresses or {}% complaints in bulk mail.",
+            words(policy.action().as_str_name(), "GUARD_ACTION_").to_lowercase(),
+            policy.dead_address_percent(),
+            policy.complaint_percent()
+        );
+        page = page.with(
+            Card::new(&format!("Tenant {}", tenant.name))
+                .note(note)
+                .with(all)
+                .with(Html::all(domains)),
+        );
+    }
+    let next = next_page(&visit, &answer.next_page_token);
+    let none = empty(
+        Icon::SHIELD,
+        "Nothing to show yet",
+        "Add a tenant, and send mail.",
+    );
+    let page = page.with_all(answer.tenants.is_empty().then(|| Card::new("").with(none)));
+    Ok(page
+        .actions(next.map(|url| button(url, "More tenants")))
+        .into())
+}
+
+/// One line with the results, which opens to its checks. It is open if a check has failed.
+fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationCheck]) -> Html {
+    let results = results.unwrap_or_default();
+    let with = |result| {
+        checks
+            .iter()
+            .filter(|check| check.result() == result)
+            .count() as u64
+    };
+    let (verdict, open) = match (with(CheckResult::Failed), with(CheckResult::Passed)) {
+        (0, 0) => (badge(Tone::Neutral, "Not known yet"), ""),
+        (0, passed) => (
+            badge(Tone::Good, &format!("{passed} of {} passed", checks.len())),
+            "",
+        ),
+        (failed, _) => (
+            badge(Tone::Bad, &format!("{} failed", count(failed, "check"))),
+            "open",
+        ),
+    };
+    let rows = checks
+        .iter()
+        .map(|it| check(&it.check, it.result(), &it.found, &it.remedy));
+    html!(
+        r#"<details class="standing" {}><summary>{}{}{}{}<div>{}</div></summary>{}</details>"#,
+        open,
+        name,
+        stack(number(results.tried), "tried"),
+        stack(
+            percent(results.dead_addresses, results.tried),
+            "dead addresses"
+        ),
+        stack(
+            percent(results.complaints, results.delivered_with_feedback),
+            "complaints"
+        ),
+        verdict,
+        Table::new(&CHECK_COLUMNS, rows)
+    )
+}
+
+pub(super) const CHECK_COLUMNS: [Column; 3] = [Main("Check"), Label("Result"), Prose("Found")];
+
+/// A row with [`CHECK_COLUMNS`].
+pub(super) fn check(name: &str, result: CheckResult, found: &str, remedy: &str) -> Vec<Html> {
+    let result = status(&words(result.as_str_name(), "CHECK_RESULT_"));
+    parts![
+        capital(name),
+        result,
+        stack(sentence(found), sentence(remedy))
+    ]
+}
+
+/// A notice for each part of the mail that the guard has paused, or warns of.
+pub(super) fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
+    let notices = findings.iter().map(|finding| {
+        let selection = finding.selection.clone().unwrap_or_default();
+        let (tone, verb) = match finding.is_paused {
+            true => (Tone::Bad, "has paused"),
+            false => (Tone::Warning, "warns of"),
+        };
+        let waiting = finding.expires_at.map(|end| {
+            html!(
+                " {} waiting; the first expires {}.",
+                count(finding.waiting, "message"),
+                ago(Some(end), visit.now)
+            )
+        });
+        let resume = (finding.is_paused && visit.caller.is_admin)
+            .then(|| queue::resume_button(visit, &selection));
+        let text = html!(
+            r#"{}{}<div class="actions">{}</div>"#,
+            sentence(&finding.reason),
+            Html::all(waiting),
+            Html::all(resume)
+        );
+        notice(
+            tone,
+            &format!(
+                "The guard {verb} the mail of the {}",
+                queue::describe(&selection)
+            ),
+            text,
+        )
+    });
+    notices.collect()
+}
+
+fn listing(result: &BlocklistResult, listing: &Listing) -> Html {
+    let refusals = listing
+        .refusals
+        .iter()
+        .map(|it| tag(&format!("{}: {}", it.provider, number(it.count))));
+    let tenants = listing
+        .tenants
+        .iter()
+        .map(|it| tag(&format!("{}: {}", it.tenant, count(it.attempts, "attempt"))));
+    // A list's own text names this URL, so it is not a link.
+    let removal = (!listing.removal_url.is_empty()).then(|| copyable(&listing.removal_url));
+    let facts = facts([
+        ("Since", time(listing.since)),
+        ("The list says", code(&listing.reason)),
+        ("Refusals", Html::all(refusals)),
+        ("Used by", Html::all(tenants)),
+        ("Ask for removal", Html::all(removal)),
+    ]);
+    notice(
+        Tone::Bad,
+        &format!("{} is on the blocklist {}", result.name, listing.list),
+        facts,
+    )
+}

@@ -1,0 +1,306 @@
+//! Webhooks, and their attempts.
+
+use api::json::short;
+use api::v1::{
+    AddWebhookRequest, EventKind, ListWebhookAttemptsRequest, ListWebhooksRequest,
+    RemoveWebhookRequest, ReplayWebhookRequest, RotateWebhookSecretRequest,
+    SetWebhookEnabledRequest, TestWebhookRequest, Webhook, WebhookAttempt, WebhookSettings,
+    WebhookState,
+};
+use tonic::Status;
+
+use super::{Outcome, done, secret_page};
+use crate::report::at;
+use crate::view::Column::{Label, Main, Number, Prose};
+use crate::view::{
+    Card, Field, Form, Html, Icon, Look, Page, Table, Tone, Url, badge, code, copyable, empty,
+    facts, link, notice, number, sentence, stack, status, tag, time, words,
+};
+use crate::visit::Visit;
+
+const KINDS: [EventKind; 10] = [
+    EventKind::Accepted,
+    EventKind::Deferred,
+    EventKind::Delivered,
+    EventKind::Bounced,
+    EventKind::Expired,
+    EventKind::Suppressed,
+    EventKind::Complained,
+    EventKind::Unsubscribed,
+    EventKind::Opened,
+    EventKind::Clicked,
+];
+const USAGE: &str =
+    "Verify the signature of each request with it, by any library for Standard Webhooks.";
+
+fn url(visit: &Visit, name: &str) -> Url {
+    visit.url("/webhooks").segment(name)
+}
+
+fn state(webhook: &Webhook) -> Html {
+    status(&words(webhook.state().as_str_name(), "WEBHOOK_STATE_"))
+}
+
+fn kinds(webhook: &Webhook) -> Html {
+    match webhook.kinds.is_empty() {
+        true => "The default events".into(),
+        false => Html::all(
+            webhook
+                .kinds()
+                .map(|kind| tag(&short(kind.as_str_name(), "EVENT_KIND_"))),
+        ),
+    }
+}
+
+/// A tenant has so few that they fit on one page.
+async fn all(visit: &Visit) -> Result<Vec<Webhook>, Status> {
+    let request = ListWebhooksRequest {
+        tenant: visit.tenant.clone(),
+        ..Default::default()
+    };
+    Ok(visit
+        .api
+        .webhooks()
+        .list(request)
+        .await?
+        .into_inner()
+        .webhooks)
+}
+
+pub(crate) async fn list(visit: Visit) -> Outcome {
+    let webhooks = all(&visit).await?;
+    let rows = webhooks.iter().map(|webhook| {
+        let name = link(
+            url(&visit, &webhook.name),
+            stack(&webhook.name, &webhook.url),
+        );
+        parts![
+            name,
+            state(webhook),
+            kinds(webhook),
+            Html::all(webhook.waiting_requests.map(number))
+        ]
+    });
+    let table = Table::new(
+        &[
+            Main("Webhook"),
+            Label("Status"),
+            Prose("Events"),
+            Number("Waiting"),
+        ],
+        rows,
+    );
+    let events = KINDS
+        .into_iter()
+        .fold(Field::checkboxes("kinds", "Events"), |field, kind| {
+            field.choice(kind as i32, &words(kind.as_str_name(), "EVENT_KIND_"), "")
+        });
+    let add = Form::new(visit.url("/webhooks"), "Add webhook")
+        .about("It gets the events from now on. A failed request is repeated for three days.")
+        .field(Field::text("name", "Name").example("shop"))
+        .field(Field::text("url", "URL").example("https://example.com/postrider"))
+        .field(events.hint("Choose none to get all events except Deferred."));
+    let advice = "Add one, and your application learns of deliveries, bounces and complaints.";
+    let page = Page::new("Webhooks")
+        .lead("Postrider posts events to these URLs.")
+        .actions([add.dialog("Add a webhook", Look::Primary)])
+        .with(Card::new("").with(table.or(empty(Icon::WEBHOOK, "No webhooks yet", advice))));
+    Ok(page.into())
+}
+
+pub(crate) async fn add(visit: Visit) -> Outcome {
+    let name = visit.text("name");
+    let request = AddWebhookRequest {
+        tenant: visit.tenant.clone(),
+        name: name.clone(),
+        settings: Some(WebhookSettings {
+            url: visit.text("url"),
+            kinds: visit.choices("kinds"),
+            ..Default::default()
+        }),
+    };
+    let secret = visit.api.webhooks().add(request).await?.into_inner().secret;
+    match secret.is_empty() {
+        true => done(url(&visit, &name), "This webhook exists already."),
+        false => {
+            Ok(secret_page("The webhook was added", &secret, USAGE, url(&visit, &name)).into())
+        }
+    }
+}
+
+pub(crate) async fn show(visit: Visit) -> Outcome {
+    let name = visit.text("name");
+    let request = ListWebhookAttemptsRequest {
+        tenant: visit.tenant.clone(),
+        name: name.clone(),
+    };
+    let attempts = visit
+        .api
+        .webhooks()
+        .list_attempts(request)
+        .await?
+        .into_inner()
+        .attempts;
+    let webhook = all(&visit)
+        .await?
+        .into_iter()
+        .find(|webhook| webhook.name == name);
+    let webhook = webhook.ok_or_else(|| Status::not_found("the webhook was removed"))?;
+    let trouble = (!webhook.detail.is_empty())
+        .then(|| notice(Tone::Bad, "It gets no events", sentence(&webhook.detail)));
+    let missed = webhook.missed_since.map(|since| {
+        let text = html!(
+            "Replay the events since {} to fill the gap.",
+            time(Some(since))
+        );
+        notice(Tone::Warning, "It may have missed events", text)
+    });
+    let replay = webhook
+        .replay
+        .map(|replay| html!("The events since {}", time(replay.since)));
+    let settings = Card::new("Settings").with(facts([
+        ("URL", copyable(&webhook.url)),
+        ("Events", kinds(&webhook)),
+        ("Waiting", Html::all(webhook.waiting_requests.map(number))),
+        ("Replaying", Html::all(replay)),
+    ]));
+    let columns = [
+        Main("Time"),
+        Label("Result"),
+        Prose("Answer"),
+        Number("Events"),
+        Number("Duration"),
+    ];
+    let none = empty(
+        Icon::WEBHOOK,
+        "No attempts yet",
+        "Send a test to see how the endpoint answers.",
+    );
+    let attempts = Card::new("Attempts")
+        .note("The last 50 that failed, and the last 10 that succeeded.")
+        .with(Table::new(&columns, attempts.iter().map(attempt)).or(none));
+    let page = Page::new(&name)
+        .below("Webhooks", visit.url("/webhooks"))
+        .badge(state(&webhook))
+        .actions(controls(&visit, &webhook))
+        .with_all(trouble.into_iter().chain(missed));
+    Ok(page.with(settings).with(attempts).into())
+}
+
+fn attempt(attempt: &WebhookAttempt) -> Vec<Html> {
+    let tone = if attempt.succeeded {
+        Tone::Good
+    } else {
+        Tone::Bad
+    };
+    let result = match attempt.status {
+        0 => "No answer".into(),
+        status => status.to_string(),
+    };
+    parts![
+        time(attempt.started_at),
+        badge(tone, &result),
+        code(&attempt.detail),
+        number(attempt.events),
+        format!("{} ms", number(attempt.duration_ms)),
+    ]
+}
+
+fn controls(visit: &Visit, webhook: &Webhook) -> [Html; 5] {
+    let form = |action, verb| Form::new(url(visit, &webhook.name).segment(action), verb);
+    let hours = Field::select("hours", "The events of")
+        .choice(1, "The last hour", "")
+        .choice(24, "The last 24 hours", "")
+        .choice(72, "The last 3 days", "");
+    let switch = match webhook.state() {
+        WebhookState::Disabled => form("switch", "Switch on")
+            .hidden("enabled", "true")
+            .button(Look::Plain),
+        _ => form("switch", "Switch off")
+            .about("Waiting requests stay, but new events are not queued for it.")
+            .dialog("Switch off", Look::Plain),
+    };
+    [
+        form("remove", "Remove webhook")
+            .about("Its waiting requests are dropped. This cannot be undone.")
+            .dialog("Remove", Look::Danger),
+        switch,
+        form("rotate", "Rotate secret")
+            .about("You get a new secret. For 24 hours, requests are signed with the old one too.")
+            .dialog("Rotate secret", Look::Plain),
+        form("replay", "Replay events")
+            .about("Events that are still stored are sent again.")
+            .field(hours)
+            .dialog("Replay", Look::Plain),
+        form("test", "Send a test").button(Look::Primary),
+    ]
+}
+
+pub(crate) async fn test(visit: Visit) -> Outcome {
+    let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
+    let back = url(&visit, &name);
+    let attempt = visit
+        .api
+        .webhooks()
+        .test(TestWebhookRequest { tenant, name })
+        .await?
+        .into_inner();
+    match attempt.status {
+        0 => done(
+            back,
+            format!("The endpoint did not answer: {}", attempt.detail),
+        ),
+        status => done(back, format!("The endpoint answered with {status}.")),
+    }
+}
+
+pub(crate) async fn replay(visit: Visit) -> Outcome {
+    let hours: u16 = visit.parse("hours", "a number")?.unwrap_or(1);
+    let request = ReplayWebhookRequest {
+        tenant: visit.tenant.clone(),
+        name: visit.text("name"),
+        since: Some(at(visit.now.as_second() - i64::from(hours) * 3600)),
+    };
+    visit.api.webhooks().replay(request).await?;
+    done(url(&visit, &visit.text("name")), "The replay has begun.")
+}
+
+pub(crate) async fn switch(visit: Visit) -> Outcome {
+    let enabled = visit.text("enabled") == "true";
+    let request = SetWebhookEnabledRequest {
+        tenant: visit.tenant.clone(),
+        name: visit.text("name"),
+        enabled,
+    };
+    visit.api.webhooks().set_enabled(request).await?;
+    let text = if enabled {
+        "The webhook is on."
+    } else {
+        "The webhook is off."
+    };
+    done(url(&visit, &visit.text("name")), text)
+}
+
+pub(crate) async fn rotate(visit: Visit) -> Outcome {
+    let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
+    let back = url(&visit, &name);
+    let request = RotateWebhookSecretRequest { tenant, name };
+    let secret = visit
+        .api
+        .webhooks()
+        .rotate_secret(request)
+        .await?
+        .into_inner()
+        .secret;
+    Ok(secret_page("The webhook has a new secret", &secret, USAGE, back).into())
+}
+
+pub(crate) async fn remove(visit: Visit) -> Outcome {
+    let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
+    visit
+        .api
+        .webhooks()
+        .remove(RemoveWebhookRequest { tenant, name })
+        .await?;
+    done(visit.url("/webhooks"), "The webhook was removed.")
+}

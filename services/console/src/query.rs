@@ -1,0 +1,142 @@
+//! The language of the search box: `ann@example.com status:bounced campaign:"Spring sale"`.
+
+use api::v1::{BounceClass, Class, LogStatus, SearchRequest};
+use tonic::Status;
+
+/// Each filter, with an example of its value.
+pub(crate) const FILTERS: [(&str, &str); 12] = [
+    ("to", "ann@example.com, or @example.com for a whole domain"),
+    ("from", "orders@shop.example"),
+    ("subject", "\"your receipt\""),
+    (
+        "status",
+        "waiting, delivered, bounced, complained, opened, …",
+    ),
+    ("reason", "invalid_recipient, mailbox_full, reputation, …"),
+    ("campaign", "spring-sale"),
+    ("tag", "plan=pro"),
+    ("class", "transactional or bulk"),
+    ("domain", "shop.example, the domain in From"),
+    ("provider", "google"),
+    ("source", "default"),
+    ("key", "shop, the name of an API key"),
+];
+
+/// One filter as it is typed.
+pub(crate) fn term(name: &str, value: &str) -> String {
+    match value.is_empty() || value.contains(|c: char| c.is_whitespace() || c == '"') {
+        true => format!(
+            "{name}:\"{}\"",
+            value.replace('\\', "\\\\").replace('"', "\\\"")
+        ),
+        false => format!("{name}:{value}"),
+    }
+}
+
+/// Reads the text of the box. A word without a filter's name is a Message-ID in angle brackets, an address, or a part
+/// of the subject.
+pub(crate) fn parse(text: &str) -> Result<SearchRequest, Status> {
+    let mut request = SearchRequest::default();
+    let mut subject = Vec::new();
+    for word in split(text) {
+        let (name, value) = word.split_once(':').unwrap_or_default();
+        let value = value.to_owned();
+        match name {
+            "to" => request.recipient = value,
+            "from" => request.from = value,
+            "subject" => subject.push(value),
+            "status" => request.statuses.extend(statuses(&value)?),
+            "reason" => {
+                let reason = BounceClass::from_str_name(&constant("BOUNCE_CLASS", &value));
+                request.set_bounce_class(reason.ok_or_else(|| unknown(name, &value))?);
+            }
+            "campaign" => request.campaign = Some(value),
+            "tag" => request.tags.push(value),
+            "class" => {
+                let class = Class::from_str_name(&constant("CLASS", &value));
+                request.set_class(class.ok_or_else(|| unknown(name, &value))?);
+            }
+            "domain" => request.from_domain = Some(value),
+            "provider" => request.provider = Some(value),
+            "source" => request.source = Some(value),
+            "key" => request.api_key = value,
+            _ if word.starts_with('<') && word.contains('@') => request.header_message_id = word,
+            _ if word.contains('@') && word.len() > 1 => request.recipient = word,
+            _ => subject.push(word),
+        }
+    }
+    request.subject = subject.join(" ");
+    Ok(request)
+}
+
+/// The values of `SearchRequest.statuses` for a status by its name.
+pub(crate) fn statuses(name: &str) -> Result<Vec<i32>, Status> {
+    match (
+        name,
+        LogStatus::from_str_name(&constant("LOG_STATUS", name)),
+    ) {
+        ("", _) => Ok(Vec::new()),
+        ("waiting", _) => Ok(vec![LogStatus::Queued.into(), LogStatus::Deferred.into()]),
+        (_, Some(status)) => Ok(vec![status.into()]),
+        (_, None) => Err(unknown("status", name)),
+    }
+}
+
+fn constant(prefix: &str, name: &str) -> String {
+    format!("{prefix}_{}", name.to_uppercase())
+}
+
+fn unknown(name: &str, value: &str) -> Status {
+    let filter = FILTERS.iter().find(|(known, _)| *known == name);
+    let examples = filter.map_or("", |(_, examples)| examples);
+    Status::invalid_argument(format!("there is no {name} \"{value}\"; write {examples}"))
+}
+
+/// Splits at spaces outside of quotes. Inside of them, a backslash escapes the next character.
+fn split(text: &str) -> Vec<String> {
+    let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' => is_quoted = !is_quoted,
+            '\\' if is_quoted => word.extend(characters.next()),
+            _ if character.is_whitespace() && !is_quoted => words.push(std::mem::take(&mut word)),
+            _ => word.push(character),
+        }
+    }
+    words.push(word);
+    words.retain(|word| !word.is_empty());
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_words_are_an_address_or_a_subject() {
+        let request =
+            parse(" Re: your  receipt ann@example.com status:waiting tag:plan=pro").unwrap();
+        let expected = SearchRequest {
+            recipient: "ann@example.com".into(),
+            subject: "Re: your receipt".into(),
+            statuses: vec![LogStatus::Queued.into(), LogStatus::Deferred.into()],
+            tags: vec!["plan=pro".into()],
+            ..SearchRequest::default()
+        };
+        assert_eq!(request, expected);
+        let refused = parse("status:lost").unwrap_err();
+        assert!(refused.message().contains("bounced"), "{refused}");
+    }
+
+    #[test]
+    fn a_link_finds_a_campaign_whatever_its_name() {
+        for name in ["", "sale", "a b", "a\\b", "\"a\\\" to:x@y", "a:b"] {
+            let expected = SearchRequest {
+                campaign: Some(name.into()),
+                ..SearchRequest::default()
+            };
+            assert_eq!(parse(&term("campaign", name)).unwrap(), expected);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The list of pages and forms, and the steps around each of them.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::header;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::routing::{MethodFilter, MethodRouter, get, on, post};
+use tonic::{Code, Status};
+
+use crate::pages::{
+    Answer, audit, campaigns, content, domains, keys, limits, live, message, messages, overview,
+    queue, recipients, reputation, settings, sources, statistics, tenants, webhooks,
+};
+use crate::session::Cookie;
+use crate::visit::{App, Visit};
+use crate::{assets, frame, login, problem, protection};
+
+type Route = MethodRouter<Arc<App>>;
+
+#[rustfmt::skip]
+pub(crate) fn router(app: Arc<App>) -> Router {
+    Router::new()
+        .route("/login",                        get(login::form).post(login::with_key))
+        .route("/login/{token}",                get(login::with_link))
+        .route("/logout",                       post(login::log_out))
+        .route("/assets/{version}/{name}",      get(assets::serve))
+        .route("/",                             page(overview::show))
+        .route("/messages",                     page(messages::list).merge(form(messages::send_test)))
+        .route("/messages/{id}",                page(message::show))
+        .route("/messages/{id}/html",           page(content::html))
+        .route("/messages/{id}/download",       page(content::download))
+        .route("/messages/{id}/cancel",         form(message::cancel))
+        .route("/live",                         page(live::show))
+        .route("/live/events",                  page(live::events))
+        .route("/campaigns",                    page(campaigns::list))
+        .route("/campaign",                     page(campaigns::show))
+        .route("/statistics",                   page(statistics::show))
+        .route("/recipient",                    page(recipients::show))
+        .route("/recipient/lift",               form(recipients::lift))
+        .route("/recipient/tracking",           form(recipients::set_opt_out))
+        .route("/recipient/erase",              form(recipients::erase))
+        .route("/suppressions",                 page(recipients::list).merge(form(recipients::suppress)))
+        .route("/domains",                      page(domains::list).merge(form(domains::add)))
+        .route("/domains/{name}",               page(domains::show))
+        .route("/domains/{name}/verify",        form(domains::verify))
+        .route("/domains/{name}/rotate",        form(domains::rotate))
+        .route("/domains/{name}/tracking",      form(domains::set_tracking_host))
+        .route("/domains/{name}/remove",        form(domains::remove))
+        .route("/keys",                         page(keys::list).merge(form(keys::create)))
+        .route("/keys/{name}/revoke",           form(keys::revoke))
+        .route("/webhooks",                     page(webhooks::list).merge(form(webhooks::add)))
+        .route("/webhooks/{name}",              page(webhooks::show))
+        .route("/webhooks/{name}/test",         form(webhooks::test))
+        .route("/webhooks/{name}/replay",       form(webhooks::replay))
+        .route("/webhooks/{name}/switch",       form(webhooks::switch))
+        .route("/webhooks/{name}/rotate",       form(webhooks::rotate))
+        .route("/webhooks/{name}/remove",       form(webhooks::remove))
+        .route("/settings",                     page(settings::show))
+        .route("/settings/tracking",            form(settings::set_tracking))
+        .route("/settings/content",             form(settings::set_content))
+        .route("/queue",                        page(queue::show))
+        .route("/queue/suspend",                form(queue::suspend))
+        .route("/queue/resume",                 form(queue::resume))
+        .route("/queue/retry",                  form(queue::retry))
+        .route("/queue/cancel",                 form(queue::cancel))
+        .route("/reputation",                   page(reputation::show))
+        .route("/limits",                       page(limits::show))
+        .route("/sources",                      page(sources::list))
+        .route("/sources/{name}/check",         form(sources::check))
+        .route("/tenants",                      page(tenants::list).merge(form(tenants::add)))
+        .route("/tenants/{name}/quotas",        form(tenants::set_quotas))
+        .route("/audit",                        page(audit::list))
+        .fallback_service(page(problem::no_such_page).with_state(Arc::clone(&app)))
+        .layer(axum::middleware::from_fn(protection::protect))
+        .with_state(app)
+}
+
+/// A function that answers a visit.
+trait Handler: Copy + Send + Sync + 'static {
+    fn answer(self, visit: Visit) -> impl Future<Output = Result<Answer, Status>> + Send;
+}
+
+impl<Function, Answering> Handler for Function
+where
+    Function: Fn(Visit) -> Answering + Copy + Send + Sync + 'static,
+    Answering: Future<Output = Result<Answer, Status>> + Send,
+{
+    fn answer(self, visit: Visit) -> impl Future<Output = Result<Answer, Status>> + Send {
+        self(visit)
+    }
+}
+
+fn page(handler: impl Handler) -> Route {
+    route(MethodFilter::GET, handler)
+}
+
+fn form(handler: impl Handler) -> Route {
+    route(MethodFilter::POST, handler)
+}
+
+fn route(method: MethodFilter, handler: impl Handler) -> Route {
+    on(method, move |State(app), request| {
+        serve(app, request, handler)
+    })
+}
+
+async fn serve(app: Arc<App>, request: Request, handler: impl Handler) -> Response {
+    let headers = request.headers().clone();
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let route = route.as_ref().map_or("", MatchedPath::as_str);
+    let back = request
+        .method()
+        .is_safe()
+        .then(|| request.uri().to_string());
+    let visit = match Visit::begin(app, request).await {
+        Ok(visit) => visit,
+        Err(status) if status.code() == Code::Unauthenticated => {
+            return login::ask_for_key(&back.unwrap_or_default());
+        }
+        Err(status) => return frame::bare(problem::page(&status)),
+    };
+    let answer = handler.answer(visit.clone()).await;
+    let sessions = &visit.app.sessions;
+    let notice = sessions.read(Cookie::Notice, &headers);
+    match answer.unwrap_or_else(|status| problem::page(&status).into()) {
+        Answer::Page(page) => frame::around(*page, &visit, route, notice),
+        Answer::Redirect(url) => Redirect::to(url.as_ref()).into_response(),
+        Answer::Done(url, notice) => {
+            let cookie = sessions.write(Cookie::Notice, &notice, &headers).ok();
+            let cookie = cookie.map(|cookie| [(header::SET_COOKIE, cookie)]);
+            (cookie, Redirect::to(url.as_ref())).into_response()
+        }
+        Answer::Other(response) => response,
+    }
+}

@@ -1,0 +1,111 @@
+//! Starts the console, and serves it until shutdown.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use classify::Classifier;
+use model::Clock;
+use runtime::{HttpLimits, ServiceHealth, Shutdown, Tasks, serve_http_with};
+use tokio::net::TcpListener;
+use tonic::transport::Endpoint;
+
+use crate::config::{Config, DEFAULT_LISTEN};
+use crate::routes::router;
+use crate::session::Sessions;
+use crate::visit::App;
+
+/// The slowest call, the check of a source, takes up to 20 seconds.
+const CALL_TIMEOUT: Duration = Duration::from_secs(25);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const LIMITS: HttpLimits = HttpLimits {
+    connections: 256,
+    body_bytes: 32 << 10,
+    timeout: Duration::from_secs(30),
+};
+/// How long open requests may take at shutdown.
+const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
+
+/// What the console needs from its process.
+pub struct Deps {
+    /// The public API. The console connects when it makes its first call.
+    pub api: Endpoint,
+    /// The wall clock.
+    pub clock: Arc<dyn Clock>,
+    /// Where it reports that it is ready.
+    pub health: ServiceHealth,
+}
+
+/// A console that listens, and is not serving yet.
+pub struct Console {
+    listener: TcpListener,
+    address: SocketAddr,
+    app: Arc<App>,
+    health: ServiceHealth,
+}
+
+impl Console {
+    /// Opens `console.listen`. Fails if that is empty, or if the secret cannot be read.
+    pub async fn bind(config: Config, deps: Deps) -> anyhow::Result<Self> {
+        let remedy = || format!("console.listen is empty; write \"{DEFAULT_LISTEN}\"");
+        let wanted = config.listen.with_context(remedy)?;
+        let listener = listen(wanted).await;
+        let listener = listener.with_context(|| format!("listen on console.listen {wanted}"))?;
+        let api = deps.api.timeout(CALL_TIMEOUT);
+        let api = api.connect_timeout(CONNECT_TIMEOUT);
+        let app = App {
+            channel: api.connect_lazy(),
+            login_channel: api.connect_lazy(),
+            api_url: api.uri().to_string().trim_end_matches('/').to_owned(),
+            sessions: Sessions::new(&config, Arc::clone(&deps.clock))?,
+            trusted_proxies: config.trusted_proxies,
+            classifier: Classifier::builtin().context("read the classification rules")?,
+            clock: deps.clock,
+        };
+        let address = listener.local_addr();
+        Ok(Self {
+            address: address.context("read the console's address")?,
+            listener,
+            app: Arc::new(app),
+            health: deps.health,
+        })
+    }
+
+    /// A URL that logs one browser in with `key`, once. If the console listens on more than loopback, it is the URL of
+    /// the login page instead.
+    pub fn login_link(&self, key: &str) -> String {
+        match self.address.ip().is_loopback() {
+            true => {
+                let token = self.app.sessions.invite(key);
+                format!("http://{}/login/{token}", self.address)
+            }
+            false => format!("http://{}/login", self.address),
+        }
+    }
+
+    /// Serves until `shutdown`.
+    pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
+        tracing::info!(address = %self.address, "console is listening");
+        self.health.ready();
+        let tasks = Tasks::new(shutdown);
+        serve_http_with(self.listener, LIMITS, tasks.clone(), router(self.app)).await;
+        if let Err(busy) = tasks.finish(DRAIN_DEADLINE).await {
+            tracing::debug!(%busy, "requests ended with the process");
+        }
+        Ok(())
+    }
+}
+
+/// Mail matters more than the console. So if another program has a port that nobody has chosen, a free one is used.
+async fn listen(mut address: SocketAddr) -> std::io::Result<TcpListener> {
+    let is_default = address.to_string() == DEFAULT_LISTEN;
+    match TcpListener::bind(address).await {
+        Err(error) if error.kind() == ErrorKind::AddrInUse && is_default => {
+            address.set_port(0);
+            TcpListener::bind(address).await
+        }
+        bound => bound,
+    }
+}

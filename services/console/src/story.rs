@@ -1,0 +1,84 @@
+//! Tells what happened to a message, in plain words.
+
+use api::v1::{Event, EventKind, Hop};
+use classify::{Classifier, Refusal};
+use model::Provider;
+
+use crate::view::{sentence, words};
+
+/// "Delivered".
+pub(crate) fn name(event: &Event) -> String {
+    words(event.kind().as_str_name(), "EVENT_KIND_")
+}
+
+/// The server's reply with its codes, or else Postrider's own description.
+pub(crate) fn reply(event: &Event) -> String {
+    match (&event.reply, &event.engagement) {
+        (Some(reply), _) => {
+            let parts = [&reply.code.to_string(), &reply.enhanced_code, &reply.text];
+            let parts = parts.map(String::as_str).join(" ");
+            parts.replace("  ", " ")
+        }
+        (None, Some(engagement)) => engagement.url.clone(),
+        (None, None) => event.detail.clone(),
+    }
+}
+
+/// What the event means. A refusal is explained by the same rules as in `postrider why`.
+pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
+    let machine = event.engagement.as_ref().map_or("", |by| &by.machine);
+    let text = match event.kind() {
+        EventKind::Deferred | EventKind::Bounced if event.reply.is_some() => {
+            let provider = event.hop.as_ref().map(|hop| Provider::new(&hop.provider));
+            let reply = reply(event);
+            let refusal = Refusal {
+                provider: provider.as_ref(),
+                ..Refusal::read(&reply)
+            };
+            classifier.diagnose(&refusal).explanation()
+        }
+        EventKind::Accepted => "Postrider stored the message.",
+        EventKind::Deferred => "The attempt failed for now. Postrider tries again.",
+        EventKind::Delivered => "The recipient's mail server accepted the message.",
+        EventKind::Bounced => "The message cannot be delivered.",
+        EventKind::Expired => "No attempt succeeded within the message's lifetime.",
+        EventKind::Quarantined => {
+            "The message was damaged, or it crashed workers. It was not sent."
+        }
+        EventKind::Cancelled => "The message was cancelled before it was sent.",
+        EventKind::Complained => "The recipient reported the message as spam.",
+        EventKind::Unsubscribed => "The recipient unsubscribed.",
+        EventKind::Suppressed => "It was not sent, because the address is suppressed.",
+        EventKind::Opened | EventKind::Clicked if !machine.is_empty() => {
+            let why = machine.replace('_', " ");
+            return format!("This looks like a machine ({why}), so rates leave it out.");
+        }
+        _ => "",
+    };
+    sentence(text)
+}
+
+/// The attempt and its connection: "Attempt 2 · mx.example.com [192.0.2.1] · TLSv1.3 · from the source eu-1".
+pub(crate) fn circumstances(event: &Event) -> String {
+    let mut parts = Vec::new();
+    if event.attempt > 0 && event.hop.is_some() {
+        parts.push(format!("Attempt {}", event.attempt));
+    }
+    if !event.report_id.is_empty() {
+        parts.push("Reported by mail, after the delivery".into());
+    }
+    if let Some(hop) = event.hop.as_ref().filter(|hop| !hop.mx_host.is_empty()) {
+        parts.push(format!("{} [{}]", hop.mx_host, hop.address));
+        parts.extend(event.reply.is_some().then(|| encryption(hop)));
+        parts.push(format!("from the source {}", hop.source));
+    }
+    parts.join(" · ")
+}
+
+fn encryption(hop: &Hop) -> String {
+    match hop.tls.split_whitespace().next() {
+        None => "no TLS".into(),
+        Some(version) if hop.tls_verification.is_empty() => version.into(),
+        Some(version) => format!("{version}, certificate not verified"),
+    }
+}

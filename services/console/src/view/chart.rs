@@ -1,0 +1,156 @@
+//! Bar charts, as SVG. Positions are in per cent, so a chart has any width while its text keeps its size.
+
+use askama::Template;
+
+use super::{Column, Html, Table, Tone, Url, link, number};
+
+/// The share of its slot that a bar fills.
+const BAR_WIDTH: f64 = 0.64;
+/// A value above zero is at least this high, in per cent.
+const MIN_HEIGHT: f64 = 0.8;
+/// The most labels on each axis.
+const Y_STEPS: f64 = 4.0;
+const X_LABELS: usize = 5;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Unit {
+    Count,
+    Percent,
+}
+
+impl Unit {
+    fn exact(self, value: f64) -> String {
+        match self {
+            Self::Count => number(value as u64),
+            Self::Percent => format!("{}%", (value * 100.0).round() / 100.0),
+        }
+    }
+
+    fn brief(self, value: f64) -> String {
+        match (self, value) {
+            (Self::Count, 1e6..) => format!("{}M", value / 1e6),
+            (Self::Count, 1e3..) => format!("{}k", value / 1e3),
+            _ => self.exact(value),
+        }
+    }
+}
+
+/// One period.
+pub(crate) struct Bar {
+    pub(crate) label: String,
+    /// The messages behind it.
+    pub(crate) url: Url,
+    /// One for each series.
+    pub(crate) values: Vec<f64>,
+}
+
+/// Stacked bars, with a table of the same figures.
+pub(crate) struct Chart {
+    pub(crate) unit: Unit,
+    /// From the bottom up.
+    pub(crate) series: Vec<(&'static str, Tone)>,
+    pub(crate) bars: Vec<Bar>,
+    /// The value that no bar should pass.
+    pub(crate) limit: Option<f64>,
+}
+
+#[derive(Template)]
+#[template(path = "chart.html")]
+struct Drawing {
+    series: Vec<(&'static str, Tone)>,
+    /// The position and the label of each line of the grid.
+    grid: Vec<(f64, String)>,
+    limit: Option<(f64, String)>,
+    slot_width: f64,
+    slots: Vec<Slot>,
+    table: Html,
+}
+
+into_html!(Drawing);
+
+struct Slot {
+    url: Html,
+    left: f64,
+    /// Empty for most slots.
+    label: String,
+    readout: String,
+    /// The tone, the top and the height of each part of the bar.
+    parts: Vec<(Tone, f64, f64)>,
+}
+
+impl From<Chart> for Html {
+    fn from(chart: Chart) -> Self {
+        let sums = chart.bars.iter().map(|bar| bar.values.iter().sum::<f64>());
+        let highest = sums.fold(chart.limit.unwrap_or(Y_STEPS) * 1.1, f64::max);
+        let step = round_up(highest / Y_STEPS);
+        let steps = (highest / step).ceil();
+        let top = step * steps;
+        let line = |value: f64| (100.0 - 100.0 * value / top, chart.unit.brief(value));
+        let slots = (0..chart.bars.len()).map(|index| chart.slot(index, top));
+        Drawing {
+            grid: (0..=steps as u32)
+                .map(|at| line(f64::from(at) * step))
+                .collect(),
+            limit: chart.limit.map(line),
+            slot_width: chart.slot_width(),
+            slots: slots.collect(),
+            table: chart.table().into(),
+            series: chart.series,
+        }
+        .into()
+    }
+}
+
+impl Chart {
+    fn slot_width(&self) -> f64 {
+        100.0 / self.bars.len() as f64
+    }
+
+    fn slot(&self, index: usize, top: f64) -> Slot {
+        let bar = &self.bars[index];
+        let (mut parts, mut floor, mut readout) = (Vec::new(), 100.0, bar.label.clone());
+        for (&(name, tone), &value) in self.series.iter().zip(&bar.values) {
+            if value > 0.0 {
+                let height = (100.0 * value / top).max(MIN_HEIGHT);
+                floor -= height;
+                parts.push((tone, floor, height));
+                readout += &format!(" · {name} {}", self.unit.exact(value));
+            }
+        }
+        let gap = self.bars.len().div_ceil(X_LABELS);
+        let is_labelled = (self.bars.len() - 1 - index) % gap == gap / 2;
+        Slot {
+            url: (&bar.url).into(),
+            left: index as f64 * self.slot_width(),
+            label: if is_labelled {
+                bar.label.clone()
+            } else {
+                String::new()
+            },
+            readout,
+            parts,
+        }
+    }
+
+    fn table(&self) -> Table {
+        let mut columns = vec![Column::Main("Period (UTC)")];
+        columns.extend(self.series.iter().map(|(name, _)| Column::Number(name)));
+        let rows = self.bars.iter().rev().map(|bar| {
+            let mut cells = parts![link(bar.url.clone(), &bar.label)];
+            cells.extend(
+                bar.values
+                    .iter()
+                    .map(|value| self.unit.exact(*value).into()),
+            );
+            cells
+        });
+        Table::new(&columns, rows)
+    }
+}
+
+/// The next number that is 1, 2 or 5 times a power of ten.
+fn round_up(value: f64) -> f64 {
+    let power = 10_f64.powf(value.log10().floor());
+    let mut steps = [1.0, 2.0, 5.0].into_iter().map(|factor| factor * power);
+    steps.find(|step| *step >= value).unwrap_or(10.0 * power)
+}

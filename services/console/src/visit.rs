@@ -1,0 +1,180 @@
+//! One request of a person who has logged in: who it is, what was sent, and the API with that person's key.
+//!
+//! Invariant: the API has accepted the key during this request. What [`Visit::may`] says only hides buttons: the API
+//! decides about every call.
+
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use api::v1::{Caller, ListTenantsRequest, Scope, WhoAmIRequest};
+use axum::RequestExt as _;
+use axum::extract::{Form, Query, RawPathParams, Request};
+use axum::http::Method;
+use classify::Classifier;
+use ipnet::IpNet;
+use model::{Clock, Timestamp};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use crate::client::Client;
+use crate::protection::browser;
+use crate::session::{Cookie, Sessions};
+use crate::view::Url;
+
+/// The number of tenants in the menu. The page of tenants has all.
+const MENU_TENANTS: i32 = 20;
+
+/// What all requests share.
+pub(crate) struct App {
+    pub(crate) channel: Channel,
+    /// For keys that were just typed in. Ingest slows down a connection with many refused calls, and a stranger must
+    /// not be able to do that to the sessions.
+    pub(crate) login_channel: Channel,
+    pub(crate) api_url: String,
+    pub(crate) sessions: Sessions,
+    pub(crate) trusted_proxies: Vec<IpNet>,
+    pub(crate) classifier: Classifier,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+type Pairs = Vec<(String, String)>;
+
+/// What a page gets.
+#[derive(Clone)]
+pub(crate) struct Visit {
+    pub(crate) app: Arc<App>,
+    pub(crate) api: Client,
+    pub(crate) caller: Caller,
+    pub(crate) browser: IpAddr,
+    /// The tenant that the URL names, or else that of the key. An admin key gets the first tenant, if there is one.
+    pub(crate) tenant: String,
+    /// For an admin key, the first tenants.
+    pub(crate) tenants: Vec<String>,
+    pub(crate) now: Timestamp,
+    path: String,
+    query: Pairs,
+    /// The parameters of the path, and the fields of the form.
+    fields: Pairs,
+}
+
+impl Visit {
+    /// Fails with UNAUTHENTICATED without a session, or if the API refuses its key.
+    pub(crate) async fn begin(app: Arc<App>, mut request: Request) -> Result<Self, Status> {
+        let key = app.sessions.read(Cookie::Session, request.headers());
+        let key = key.ok_or_else(|| Status::unauthenticated("there is no session"))?;
+        let peer = request.extensions().get::<SocketAddr>().copied();
+        let peer = peer.ok_or_else(|| Status::internal("the request has no connection"))?;
+        let browser = browser(peer, request.headers(), &app.trusted_proxies);
+        let api = Client::new(&app.channel, &key, browser)?;
+        let caller = api
+            .identity()
+            .who_am_i(WhoAmIRequest {})
+            .await?
+            .into_inner();
+        let tenants = match caller.is_admin {
+            true => first_tenants(&api).await?,
+            false => Vec::new(),
+        };
+        let path = request.uri().path().to_owned();
+        let Query(query) = Query::<Pairs>::try_from_uri(request.uri()).map_err(unreadable)?;
+        let mut fields = Pairs::new();
+        if let Ok(parameters) = request.extract_parts::<RawPathParams>().await {
+            fields.extend(
+                parameters
+                    .iter()
+                    .map(|(name, value)| (name.into(), value.into())),
+            );
+        }
+        if request.method() == Method::POST {
+            let Form(form): Form<Pairs> = request.extract().await.map_err(unreadable)?;
+            fields.extend(form);
+        }
+        let named = query.iter().find(|(name, _)| name == "tenant");
+        let tenant = named.map(|(_, tenant)| tenant).or(tenants.first());
+        Ok(Self {
+            tenant: tenant.unwrap_or(&caller.tenant).clone(),
+            now: app.clock.now(),
+            app,
+            api,
+            caller,
+            browser,
+            tenants,
+            path,
+            query,
+            fields,
+        })
+    }
+
+    pub(crate) fn may(&self, scope: Scope) -> bool {
+        self.caller.is_admin || self.caller.scopes().any(|has| has == scope)
+    }
+
+    /// All values of a field of the path, the form or the query.
+    pub(crate) fn all(&self, name: &str) -> Vec<&str> {
+        let pairs = self.fields.iter().chain(&self.query);
+        let named = pairs.filter(|(known, _)| known == name);
+        named.map(|(_, value)| value.trim()).collect()
+    }
+
+    /// The first value of a field. Empty if there is none.
+    pub(crate) fn text(&self, name: &str) -> String {
+        self.all(name).first().copied().unwrap_or_default().into()
+    }
+
+    /// The value of a field; `None` if it is empty. `expected` describes a right value, for the error.
+    pub(crate) fn parse<T: FromStr>(
+        &self,
+        name: &str,
+        expected: &str,
+    ) -> Result<Option<T>, Status> {
+        let wrong = |_| Status::invalid_argument(format!("{name}: must be {expected}"));
+        let text = Some(self.text(name)).filter(|text| !text.is_empty());
+        text.map(|text| text.parse().map_err(wrong)).transpose()
+    }
+
+    /// The numbers of the chosen values of an enum of the API. The API refuses those that it does not know.
+    pub(crate) fn choices(&self, name: &str) -> Vec<i32> {
+        let values = self.all(name).into_iter();
+        values.map(|value| value.parse().unwrap_or(-1)).collect()
+    }
+
+    /// The URL of a page. That of an admin key names the tenant, so that two tabs can show two tenants.
+    pub(crate) fn url(&self, path: &str) -> Url {
+        match self.caller.is_admin {
+            true => Url::new(path).with_some("tenant", &self.tenant),
+            false => Url::new(path),
+        }
+    }
+
+    /// The URL of this page, from its beginning, with one parameter changed.
+    pub(crate) fn here_with(&self, name: &str, value: &str) -> Url {
+        let is_kept = |known: &str| ![name, "page", "skip"].contains(&known);
+        let kept = self.query.iter().filter(|(known, _)| is_kept(known));
+        let url = kept.fold(Url::new(&self.path), |url, (name, value)| {
+            url.with(name, value)
+        });
+        url.with_some(name, value)
+    }
+}
+
+/// The names of the first tenants, with "default" in front.
+async fn first_tenants(api: &Client) -> Result<Vec<String>, Status> {
+    let request = ListTenantsRequest {
+        page_size: MENU_TENANTS,
+        ..Default::default()
+    };
+    let tenants = api
+        .admin()
+        .list_tenants(request)
+        .await?
+        .into_inner()
+        .tenants;
+    let mut names: Vec<String> = tenants.into_iter().map(|tenant| tenant.name).collect();
+    names.sort_by_key(|name| name != "default");
+    Ok(names)
+}
+
+fn unreadable(rejection: impl std::fmt::Display) -> Status {
+    Status::invalid_argument(format!("the request cannot be read: {rejection}"))
+}
