@@ -54,6 +54,7 @@ pub fn ends_job(event: &v1::Event) -> bool {
 pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
         v1::EventKind::Unspecified
+        | v1::EventKind::Audit
         | v1::EventKind::DomainVerified
         | v1::EventKind::DomainDegraded
         | v1::EventKind::WarmUpChanged
@@ -69,6 +70,8 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
         v1::EventKind::Suppressed => Some(EventKind::Suppressed),
         v1::EventKind::Complained => Some(EventKind::Complained),
         v1::EventKind::Unsubscribed => Some(EventKind::Unsubscribed),
+        v1::EventKind::Opened => Some(EventKind::Opened),
+        v1::EventKind::Clicked => Some(EventKind::Clicked),
     }
 }
 
@@ -85,6 +88,8 @@ pub fn kind_to_wire(kind: EventKind) -> v1::EventKind {
         EventKind::Suppressed => v1::EventKind::Suppressed,
         EventKind::Complained => v1::EventKind::Complained,
         EventKind::Unsubscribed => v1::EventKind::Unsubscribed,
+        EventKind::Opened => v1::EventKind::Opened,
+        EventKind::Clicked => v1::EventKind::Clicked,
     }
 }
 
@@ -113,6 +118,8 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
         detail: event.detail.clone(),
         hop: event.hop.as_ref().map(hop_to_wire),
         domain: String::new(),
+        audit: None,
+        is_erased: false,
         is_dead_address: event.is_dead_address,
         at_submission: event.at_submission,
         recipient_key: RecipientKey::of(&event.recipient)
@@ -133,6 +140,7 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
             .unwrap_or_default(),
         message: event.message.as_deref().map(summary_to_wire),
         webhook: String::new(),
+        engagement: None,
     }
 }
 
@@ -178,7 +186,7 @@ pub fn event_from_wire(wire: v1::Event) -> Result<Event, DecodeError> {
     })
 }
 
-fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
+pub(crate) fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
     v1::MessageSummary {
         subject: message.subject.clone(),
         from: message.from.clone(),
@@ -188,7 +196,7 @@ fn summary_to_wire(message: &MessageSummary) -> v1::MessageSummary {
     }
 }
 
-fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
+pub(crate) fn summary_from_wire(message: v1::MessageSummary) -> MessageSummary {
     MessageSummary {
         subject: message.subject,
         from: message.from,

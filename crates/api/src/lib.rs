@@ -11,11 +11,13 @@
 
 mod convert;
 mod directory;
+mod erasure;
 mod event;
 mod failure;
 mod job;
 pub mod json;
 mod limits;
+mod logged;
 mod order;
 mod sending_domain;
 mod sources;
@@ -27,6 +29,7 @@ pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire,
 };
 pub use directory::read_record;
+pub use erasure::{hide_erased, is_erased, is_of_removed_tenant};
 pub use event::{
     decode_batch, decode_event, encode_batch, encode_event, ends_job, event_from_wire,
     event_to_wire, kind_from_wire, kind_to_wire,
@@ -34,6 +37,7 @@ pub use event::{
 pub use failure::{decode_failure, encode_failure};
 pub use job::{DecodeError, JOB_VERSION, decode_job, encode_job};
 pub use limits::{encode_limits, limits_from_wire, limits_to_wire};
+pub use logged::{logged_event, take_details};
 pub use order::{encode_order, read_order, selection_to_wire};
 pub use sending_domain::{
     algorithm_from_wire, algorithm_to_wire, encode_domain, encode_domain_event, state_to_wire,

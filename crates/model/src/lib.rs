@@ -24,6 +24,7 @@ pub use address::{Address, AddressError, Domain};
 pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
 pub use directory::api_key::{ApiKey, EscalationError, KeyName, Scope, ScopeError, parse_network};
+pub use directory::erasure::Erasure;
 pub use directory::limit::{
     ALL_PROVIDERS, LIMITS_PREFIX, LimitSettings, Rates, RatesError, limits_key,
 };
@@ -44,6 +45,7 @@ pub use directory::{
     DirectoryRecord, api_key_key, api_key_prefix, covering_domain, domain_key, domain_prefix,
     removal_key, removal_prefix, tenant_key, tenant_prefix,
 };
+pub use event::details::JobDetails;
 pub use event::failure::Failure;
 pub use event::reply::{EnhancedCode, Reply};
 pub use event::verdict::{BounceClass, Permanence, Verdict};

@@ -13,10 +13,14 @@ pub struct TenantRecord {
     pub added_at: Timestamp,
     /// How much it may send.
     pub quotas: Quotas,
+    /// Whether the message log keeps the content of its messages.
+    pub keep_content: bool,
     /// Whether bounce mail is turned off for this tenant.
     pub without_bounce_mail: bool,
     /// Whether its events leave out the subjects of messages.
     pub without_subjects: bool,
+    /// The names of the tags that its statistics are counted by.
+    pub counted_tags: Vec<String>,
 }
 
 /// The quotas of a tenant. If a quota is not set, only the limits of the installation apply.

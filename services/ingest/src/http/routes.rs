@@ -21,8 +21,14 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/messages/retry",              "Operations/Retry",           "retry_messages"),
     ("GET /v1/messages/{id}",                "Messages/Get",               "get_message"),
     ("POST /v1/messages/{id}/cancel",        "Messages/Cancel",            "cancel_message"),
+    ("GET /v1/messages/{id}/content",        "Contents/GetContent",        "get_message_content"),
     ("GET /v1/messages/{id}/explain",        "Operations/Explain",         "explain_message"),
     ("GET /v1/events",                       "Messages/Watch",             "watch_events"),
+
+    ("GET /v1/log",                          "Log/Search",                 "search_log"),
+    ("GET /v1/statistics",                   "Log/Statistics",             "get_statistics"),
+    ("GET /v1/usage",                        "Log/GetUsage",               "get_usage"),
+    ("PUT /v1/tenants/{tenant}/counted-tags", "Admin/SetCountedTags",      "set_counted_tags"),
 
     ("GET /v1/queue",                        "Operations/Top",             "get_queue"),
     ("GET /v1/suspensions",                  "Operations/ListSuspensions", "list_suspensions"),
@@ -63,6 +69,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/tenants",                     "Admin/AddTenant",            "add_tenant"),
     ("DELETE /v1/tenants/{name}",            "Admin/RemoveTenant",         "remove_tenant"),
     ("PUT /v1/tenants/{tenant}/quotas",      "Admin/SetQuotas",            "set_quotas"),
+    ("PUT /v1/tenants/{tenant}/content",     "Contents/SetKeepContent",    "set_keep_content"),
     ("PUT /v1/tenants/{tenant}/bounce-mail", "Admin/SetBounceMail",        "set_bounce_mail"),
     ("PUT /v1/tenants/{tenant}/subjects",    "Admin/SetSubjects",          "set_subjects"),
 
@@ -80,6 +87,10 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST /v1/keys",                        "Admin/CreateKey",            "create_key"),
     ("PUT /v1/keys/{name}",                  "Admin/ChangeKey",            "change_key"),
     ("DELETE /v1/keys/{name}",               "Admin/RevokeKey",            "revoke_key"),
+    ("GET /v1/identity",                     "Identity/WhoAmI",            "get_identity"),
+    ("POST /v1/identity/log-in",             "Identity/LogIn",             "log_in"),
+    ("GET /v1/audit",                        "Audit/ListEntries",          "list_audit_entries"),
+    ("POST /v1/erasures",                    "Erasure/Erase",              "erase"),
 ];
 
 /// The routes with their calls. A test ensures that none is left out.
