@@ -71,7 +71,7 @@ workflows: ## Check the GitHub Actions workflows
 	.tools/bin/actionlint .github/workflows/*.yaml
 
 ##@ Update generated files
-.PHONY: config-reference openapi dashboards proto-baseline screenshot
+.PHONY: config-reference openapi dashboards proto-baseline screenshot console-pictures
 
 config-reference: build ## Write docs/config.md from the configuration types
 	target/debug/postrider config-reference > docs/config.md
@@ -89,12 +89,17 @@ dashboards: ## Write docs/metrics.md, the dashboards, the alerts and the runbook
 screenshot: tools build ## Take the README's picture of the demo again: docs/images/demo.svg
 	docs/images/screenshot.py docs/images/demo.svg target/debug/postrider demo
 
+# PAGES=directory also gets a picture of every page: light, dark, and on a phone.
+console-pictures: tools build ## Take the pictures of the console again: docs/images/console*.png
+	@deploy/tools.sh browser
+	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/pictures.py $(PAGES)
+
 proto-baseline: ## Make today's protos the baseline of `make proto`
 	@deploy/tools.sh buf
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
 ##@ Longer tests
-.PHONY: proof sabotage powercut peers clients webhook-libraries sdk openapi-test observe-test collector-test corpus fuzz
+.PHONY: browser-test proof sabotage powercut peers clients webhook-libraries sdk openapi-test observe-test collector-test corpus fuzz
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -146,6 +151,10 @@ clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs 
 	@deploy/tools.sh clients
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
+
+browser-test: tools build ## Use the console in Chromium, also with hostile mail, and check its accessibility
+	@deploy/tools.sh browser
+	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/console.py
 
 webhook-libraries: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
 	@deploy/tools.sh webhooks

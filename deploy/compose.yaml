@@ -4,6 +4,8 @@
 #   docker compose --file deploy/compose.yaml exec postrider postrider send \
 #     --from "Me <me@shop.example>" --to success@gmail.example --to bounce@gmail.example --subject Hello --text "Hello from Postrider"
 #
+# The console is at http://127.0.0.1:7980. Log in with the key postrider-trial-key.
+#
 # To send real mail, remove `--mailsim`, set your own API key below and in compose.toml, and set POSTRIDER__DELIVERY__EHLO_NAME to the
 # reverse DNS name of your address.
 #
@@ -21,7 +23,7 @@ services:
       # POSTRIDER__DOMAINS__SECRET: ...         # openssl rand -base64 32
       # POSTRIDER__INGEST__ADMIN_KEY_SHA256: ...  # printf %s "$ADMIN_KEY" | sha256sum
     configs: [{ source: postrider, target: /etc/postrider.toml }]
-    ports: ["127.0.0.1:50051:50051"]
+    ports: ["127.0.0.1:50051:50051", "127.0.0.1:7980:7980"]
     read_only: true
     restart: unless-stopped
     stop_grace_period: 12m                      # longer than delivery.drain_deadline

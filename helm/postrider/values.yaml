@@ -116,6 +116,26 @@ events:
   affinity: {}
   priorityClassName: ""
 
+# The web console. It gets no secret but its own, and reaches nothing but the API.
+console:
+  enabled: false
+  replicas: 1
+  sessionSecret: ""      # an existing Secret whose key `secret` has 32 random bytes in base64. Without it, a new pod logs everybody out
+  hostname: ""           # publishes it under this name, in one of the two ways below. Empty: only in the cluster
+  parentRefs: []         # an HTTPRoute for these Gateways: - { name: internal, namespace: gateways }
+  ingress:
+    enabled: false
+    className: ""
+    annotations: {}
+    tlsSecret: ""        # the Secret with the host's certificate
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { memory: 512Mi }
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+
 # Publishes the unsubscribe page at the host and path of config.feedback.unsubscribe_url. Needs feedback.enabled. Choose one of the two ways.
 unsubscribe:
   parentRefs: []         # an HTTPRoute for these Gateways: - { name: public, namespace: gateways }
@@ -222,7 +242,7 @@ extraVolumes: []
 extraVolumeMounts: []
 extraObjects: []
 
-# For all pods, including NATS and Redis. ingest, delivery, each group, feedback, events, nats, redis and postgres can also have their own podLabels and podAnnotations.
+# For all pods, including NATS and Redis. ingest, delivery, each group, feedback, events, console, nats, redis and postgres can also have their own podLabels and podAnnotations.
 podLabels: {}
 podAnnotations: {}
 # For all objects and pods.

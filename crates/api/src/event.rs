@@ -55,8 +55,12 @@ pub fn kind_from_wire(number: i32) -> Option<EventKind> {
     match v1::EventKind::try_from(number).ok()? {
         v1::EventKind::Unspecified
         | v1::EventKind::Audit
+        | v1::EventKind::BlocklistListed
+        | v1::EventKind::BlocklistDelisted
         | v1::EventKind::DomainVerified
         | v1::EventKind::DomainDegraded
+        | v1::EventKind::GuardPaused
+        | v1::EventKind::GuardWarned
         | v1::EventKind::WarmUpChanged
         | v1::EventKind::WebhookDisabled
         | v1::EventKind::WebhookTest => None,
@@ -127,6 +131,7 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
             .to_vec()
             .into(),
         report_id: String::new(),
+        delivered_at: None,
         sender: event
             .sender
             .as_ref()

@@ -11,7 +11,7 @@ use crate::internal;
 ///
 /// Give a higher version only to jobs that use a new field, so that older workers can still send
 /// all other jobs during an upgrade.
-pub const JOB_VERSION: u32 = 2;
+pub const JOB_VERSION: u32 = 3;
 
 /// Why bytes are not a job or an event that this build can act on.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +62,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         .filter(|domain| Some(*domain) != sender_domain);
     let wire = internal::Job {
         version: match job.pool.is_some() {
+            _ if job.is_tracked => 3,
             true => 2,
             false => 1,
         },
@@ -99,6 +100,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         recipient_header: job.recipient_header.clone(),
         body: Some(body),
         body_size: job.body_size,
+        is_tracked: job.is_tracked,
         data_key_id: String::new(),
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
@@ -167,6 +169,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         body,
         packing,
         body_size: wire.body_size,
+        is_tracked: wire.is_tracked,
     })
 }
 
@@ -271,6 +274,7 @@ mod tests {
             checksum: Job::checksum_of(b"", &body),
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
+            is_tracked: false,
             body: Body::Inline(body),
             packing: Packing::Plain,
         }
@@ -285,12 +289,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_job_for_pools_needs_a_newer_worker() {
+    fn only_a_job_for_pools_or_tracking_needs_a_newer_worker() {
         let pooled = Job {
             pool: "warm".parse().ok(),
             ..job()
         };
-        for (job, version) in [(job(), 1), (pooled, 2)] {
+        let tracked = Job {
+            is_tracked: true,
+            ..job()
+        };
+        for (job, version) in [(job(), 1), (pooled, 2), (tracked, 3)] {
             let bytes = Bytes::from(encode_job(&job));
             assert_eq!(
                 internal::Job::decode(bytes.clone()).unwrap().version,

@@ -9,6 +9,7 @@
     reason = "only the crate can say so for the generated code"
 )]
 
+mod blocklist;
 mod convert;
 mod directory;
 mod erasure;
@@ -23,8 +24,10 @@ mod sending_domain;
 mod sources;
 mod suppression;
 mod tenant;
+mod tracking;
 mod webhook;
 
+pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS, read_blocklist_record};
 pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire,
 };
@@ -54,6 +57,7 @@ pub use tenant::{
     encode_api_key, encode_removal, encode_tenant, key_scope_from_wire, key_scope_to_wire,
     quotas_from_wire, quotas_to_wire,
 };
+pub use tracking::tracking_to_wire;
 pub use webhook::{StoredWebhook, read_webhook, webhook_digest, webhook_key, webhook_prefix};
 
 /// The generated bindings of package `postrider.v1`.

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use model::{Action, Issuer, Order, Selection};
 use prost::Message as _;
 
-use crate::convert::{timestamp_from_wire, timestamp_to_wire};
+use crate::convert::{class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire};
 use crate::internal;
 use crate::{DecodeError, v1};
 
 /// The newest version of the record's schema that this build writes and reads.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 /// The bytes of an order.
 pub fn encode_order(order: &Order) -> Vec<u8> {
@@ -18,7 +18,11 @@ pub fn encode_order(order: &Order) -> Vec<u8> {
         Action::Cancel => internal::OrderAction::Cancel,
     };
     let wire = internal::OrderRecord {
-        version: VERSION,
+        // An older build would ignore the class, and hold back or cancel the other class too.
+        version: match order.selection.class {
+            Some(_) => VERSION,
+            None => 1,
+        },
         action: action.into(),
         selection: Some(selection_to_wire(&order.selection)),
         at: Some(timestamp_to_wire(order.at)),
@@ -71,6 +75,7 @@ fn selection(wire: v1::Selection) -> Result<Selection, DecodeError> {
         campaign,
         domain,
         provider,
+        class,
     } = wire;
     Ok(Selection {
         tenant: set(tenant)
@@ -83,6 +88,9 @@ fn selection(wire: v1::Selection) -> Result<Selection, DecodeError> {
             .transpose()
             .map_err(|_| DecodeError::Field("domain"))?,
         provider: set(provider).map(|name| model::Provider::new(&name)),
+        class: (class != 0)
+            .then(|| class_from_wire(class).ok_or(DecodeError::Field("class")))
+            .transpose()?,
     })
 }
 
@@ -99,6 +107,9 @@ pub fn selection_to_wire(selection: &Selection) -> v1::Selection {
         campaign: selection.campaign.clone().unwrap_or_default(),
         domain: text(selection.domain.as_ref().map(|part| part as _)),
         provider: text(selection.provider.as_ref().map(|part| part as _)),
+        class: selection
+            .class
+            .map_or(0, |class| class_to_wire(class).into()),
     }
 }
 
@@ -115,6 +126,7 @@ mod tests {
                 campaign: Some("Frühling, 2".into()),
                 domain: "gmail.com".parse().ok(),
                 provider: Some(model::Provider::new("google")),
+                class: Some(model::Class::Bulk),
             },
             at: "2026-01-01T00:00:00Z".parse().unwrap(),
             until: "2026-01-02T00:00:00Z".parse().unwrap(),
@@ -123,7 +135,14 @@ mod tests {
             reason: "TSS04".into(),
         };
         let read = read_order("", &encode_order(&order).into());
-        assert_eq!(read, Ok(order));
+        assert_eq!(read.as_ref(), Ok(&order));
+        let version = |order: &Order| {
+            let record = internal::OrderRecord::decode(&*encode_order(order));
+            record.unwrap().version
+        };
+        let mut of_both_classes = order.clone();
+        of_both_classes.selection.class = None;
+        assert_eq!((version(&of_both_classes), version(&order)), (1, 2));
         assert!(read_order("", &Bytes::new()).is_err());
     }
 }

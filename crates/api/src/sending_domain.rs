@@ -26,6 +26,12 @@ pub fn encode_domain(domain: &SendingDomain) -> Vec<u8> {
         return_path_label: domain.return_path_label.to_string(),
         key_is_published: Some(domain.key_is_published),
         return_path_is_published: Some(domain.return_path_is_published),
+        tracking_label: domain
+            .tracking_label
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        tracking_host_works: domain.tracking_host_works,
     };
     wire.encode_to_vec()
 }
@@ -59,6 +65,8 @@ pub(crate) fn decode_domain(bytes: &[u8]) -> Result<SendingDomain, DecodeError> 
         return_path_is_published: wire
             .return_path_is_published
             .unwrap_or(state == DomainState::Verified),
+        tracking_label: wire.tracking_label.parse().ok(),
+        tracking_host_works: wire.tracking_host_works,
     })
 }
 
@@ -189,6 +197,8 @@ mod tests {
             return_path_label: "pm".parse().unwrap(),
             key_is_published: false,
             return_path_is_published: true,
+            tracking_label: "links".parse().ok(),
+            tracking_host_works: true,
         }
     }
 

@@ -6,6 +6,7 @@ use prost::Message as _;
 
 use crate::convert::{timestamp_from_wire, timestamp_to_wire};
 use crate::internal;
+use crate::tracking::{tracking_from_wire, tracking_to_wire};
 use crate::{DecodeError, v1};
 
 /// The newest version of these records' schemas that this build writes and reads.
@@ -22,6 +23,8 @@ pub fn encode_tenant(tenant: &TenantRecord) -> Vec<u8> {
         without_bounce_mail: tenant.without_bounce_mail,
         without_subjects: tenant.without_subjects,
         counted_tags: tenant.counted_tags.clone(),
+        tracking: Some(tracking_to_wire(&tenant.tracking)),
+        links_are_blocked: tenant.links_are_blocked,
     };
     wire.encode_to_vec()
 }
@@ -39,6 +42,8 @@ pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
         without_bounce_mail: wire.without_bounce_mail,
         without_subjects: wire.without_subjects,
         counted_tags: wire.counted_tags,
+        tracking: tracking_from_wire(&wire.tracking.unwrap_or_default())?,
+        links_are_blocked: wire.links_are_blocked,
     })
 }
 
@@ -200,6 +205,13 @@ mod tests {
             without_bounce_mail: true,
             without_subjects: true,
             counted_tags: vec!["plan".into()],
+            tracking: model::TrackingSettings {
+                opens: false,
+                clicks: true,
+                is_individual: true,
+                exempt_hosts: vec!["app.shop.example".parse().unwrap()],
+            },
+            links_are_blocked: true,
         };
         assert_eq!(decode_tenant(&encode_tenant(&tenant)).unwrap(), tenant);
     }

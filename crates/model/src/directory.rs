@@ -45,6 +45,14 @@ impl DirectoryRecord {
         }
     }
 
+    /// The tenant, if the record is one.
+    pub fn tenant(&self) -> Option<&TenantRecord> {
+        match self {
+            Self::Tenant(tenant) => Some(tenant),
+            _ => None,
+        }
+    }
+
     /// Whether it is a verified sending domain.
     pub fn is_verified_domain(&self) -> bool {
         self.domain()

@@ -163,6 +163,8 @@ pub struct Job {
     pub packing: Packing,
     /// The uncompressed size of the body in bytes, without `recipient_header`.
     pub body_size: u64,
+    /// Whether the body has placeholders for the recipient's tracking token. The checksum covers the placeholders.
+    pub is_tracked: bool,
 }
 
 impl Job {

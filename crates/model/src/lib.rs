@@ -40,7 +40,7 @@ pub use directory::source::{
     Endpoint, EndpointError, Login, OUTAGE_PREFIX, RelayTls, SourceOutage, SourceRecord, Way,
     outage_key,
 };
-pub use directory::tenant_record::{Quotas, TenantRecord};
+pub use directory::tenant_record::{Quotas, TenantRecord, TrackingSettings};
 pub use directory::{
     DirectoryRecord, api_key_key, api_key_prefix, covering_domain, domain_key, domain_prefix,
     removal_key, removal_prefix, tenant_key, tenant_prefix,

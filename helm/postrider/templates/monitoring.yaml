@@ -14,7 +14,7 @@ spec:
     matchLabels:
       {{- include "postrider.selector" $scope | nindent 6 }}
     matchExpressions:
-      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, events, egress] }
+      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, events, egress, console] }
   podMetricsEndpoints:
     - port: health
       relabelings:

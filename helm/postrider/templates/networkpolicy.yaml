@@ -25,9 +25,9 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "postrider.selector" (dict "root" $root) | nindent 14 }}
-            {{- if ($root.Values.egress).proxies }}
+            {{- if or ($root.Values.egress).proxies ($root.Values.console).enabled }}
             matchExpressions:
-              - { key: app.kubernetes.io/component, operator: NotIn, values: [egress] }
+              - { key: app.kubernetes.io/component, operator: NotIn, values: [egress, console] }
             {{- end }}
         {{- with $root.Values.networkPolicy.from }}
         {{- toYaml . | nindent 8 }}
@@ -50,7 +50,7 @@ spec:
     matchLabels:
       {{- include "postrider.selector" $scope | nindent 6 }}
     matchExpressions:
-      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, events, egress] }
+      - { key: app.kubernetes.io/component, operator: In, values: [ingest, delivery, feedback, events, egress, console] }
   policyTypes: [Ingress]
   ingress:
     - ports:

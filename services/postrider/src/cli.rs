@@ -82,6 +82,8 @@ enum Service {
     /// Send webhooks, and write the message log. This is the events service.
     #[command(name = "events-service")]
     Events,
+    /// Serve the web console. It needs only the API, and neither NATS nor Redis.
+    Console,
     /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
     Unread,
     /// Simulate mailbox providers and their DNS on loopback.
@@ -99,6 +101,7 @@ impl Service {
             Self::Feedback => "postrider-feedback",
             Self::Egress => "postrider-egress",
             Self::Events => "postrider-events",
+            Self::Console => "postrider-console",
             Self::Unread => "postrider-unread",
             Self::Mailsim => "postrider-mailsim",
             Self::All(_) => "postrider",
@@ -117,7 +120,8 @@ impl Service {
             Self::Feedback => config.domains.check_returns(),
             Self::Egress => config.required_egress().map(drop),
             Self::All(args) if !args.embedded => config.ingest.check_listeners(),
-            Self::All(_) | Self::Delivery | Self::Events | Self::Unread | Self::Mailsim => Ok(()),
+            Self::All(_) | Self::Delivery | Self::Events | Self::Console => Ok(()),
+            Self::Unread | Self::Mailsim => Ok(()),
         }
     }
 }
@@ -289,6 +293,7 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
             Service::Feedback => serve::feedback(config, observed, shutdown).await,
             Service::Egress => serve::egress(config, observed, shutdown).await,
             Service::Events => serve::events(config, observed, shutdown).await,
+            Service::Console => serve::console(config, observed, shutdown).await,
             Service::Unread => unread::run(&config).await,
             Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
             Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,

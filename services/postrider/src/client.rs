@@ -23,7 +23,7 @@ pub mod webhook;
 pub mod why;
 
 pub use api_client::ApiClient;
-pub(crate) use api_client::{refuse_flags, report};
+pub(crate) use api_client::{endpoint, refuse_flags, report};
 pub(crate) use args::time::time_or_age;
 pub use args::{ClassArg, Output, ServerArgs};
 pub(crate) use domain::zone;

@@ -60,6 +60,8 @@ pub struct RawConfig {
     pub egress: egress::config::RawConfig,
     /// The service that sends webhooks and writes the message log.
     pub events: events::config::RawConfig,
+    /// The web console.
+    pub console: console::config::RawConfig,
     /// The simulator.
     pub mailsim: mailsim::config::RawConfig,
 }
@@ -95,6 +97,8 @@ pub struct Config {
     pub egress: Option<egress::config::Config>,
     /// The service that sends webhooks and writes the message log.
     pub events: events::config::Config,
+    /// The web console.
+    pub console: console::config::Config,
     /// The simulator.
     pub mailsim: mailsim::config::Config,
 }
@@ -152,6 +156,7 @@ impl TryFrom<RawConfig> for Config {
         let feedback = keep(&mut faults, raw.feedback.try_into());
         let egress = keep(&mut faults, raw.egress.validate());
         let events = keep(&mut faults, raw.events.try_into());
+        let console = keep(&mut faults, raw.console.try_into());
         let mailsim = keep(&mut faults, raw.mailsim.try_into());
         let config = || {
             Some(Self {
@@ -169,6 +174,7 @@ impl TryFrom<RawConfig> for Config {
                 feedback: feedback?,
                 egress: egress?,
                 events: events?,
+                console: console?,
                 mailsim: mailsim?,
             })
         };

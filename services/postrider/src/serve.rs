@@ -4,12 +4,14 @@ pub(crate) mod deps;
 pub mod health_port;
 mod suppressions;
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
+use console::Console;
 use delivery::Delivery;
 use egress::Egress;
 use feedback::Feedback;
@@ -146,6 +148,37 @@ pub(crate) async fn events(
     ended
 }
 
+/// Runs the web console.
+pub(crate) async fn console(
+    config: Config,
+    observed: Observed,
+    shutdown: Shutdown,
+) -> anyhow::Result<()> {
+    let console = bind_console(&config, config.ingest.listen, &observed).await?;
+    console.run(shutdown).await
+}
+
+/// Opens the console's port. Without `console.api_url`, it calls the service that listens on `ingest`.
+async fn bind_console(
+    config: &Config,
+    mut ingest: SocketAddr,
+    observed: &Observed,
+) -> anyhow::Result<Console> {
+    match ingest {
+        _ if !ingest.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => ingest.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => ingest.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    let url = config.console.api_url.clone();
+    let url = url.unwrap_or_else(|| format!("http://{ingest}"));
+    let deps = console::Deps {
+        api: crate::client::endpoint(&url, None).context("use console.api_url")?,
+        clock: Arc::new(SystemClock),
+        health: observed.health.of("console"),
+    };
+    Console::bind(config.console.clone(), deps).await
+}
+
 /// Runs the simulator.
 pub(crate) async fn mailsim(
     config: Config,
@@ -191,7 +224,7 @@ async fn services(
     mut config: Config,
     observed: Observed,
     mailsim: bool,
-    playground: Option<Playground>,
+    mut playground: Option<Playground>,
     additions: Additions,
     shutdown: Shutdown,
 ) -> anyhow::Result<()> {
@@ -230,6 +263,13 @@ async fn services(
     let ingest_deps = deps::ingest(&config, &queue, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;
     let address = ingest.local_addr()?;
+    if config.console.listen.is_some() {
+        let console = bind_console(&config, address, &observed).await?;
+        if let Some(playground) = &mut playground {
+            playground.invite_to(&console);
+        }
+        services.spawn_vital("console", console.run(shutdown.clone()));
+    }
     let hook = additions.hook;
     let delivery_deps =
         deps::delivery(&config, &queue, suppressions, &observed, &background, hook).await?;

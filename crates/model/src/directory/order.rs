@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::{Domain, Event, Job, MessageId, Provider, Tenant};
+use crate::{Class, Domain, Event, Job, MessageId, Provider, Tenant};
 
 /// Selects mail. Mail must match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -15,6 +15,8 @@ pub struct Selection {
     pub domain: Option<Domain>,
     /// The provider that runs the recipients' mailboxes.
     pub provider: Option<Provider>,
+    /// Bulk or transactional mail.
+    pub class: Option<Class>,
 }
 
 /// The properties of a message that a selection can match.
@@ -24,6 +26,7 @@ pub struct Selectable<'a> {
     campaign: &'a str,
     domain: &'a Domain,
     provider: Option<&'a Provider>,
+    class: Class,
 }
 
 impl<'a> Selectable<'a> {
@@ -34,6 +37,7 @@ impl<'a> Selectable<'a> {
             campaign: &job.labels.campaign,
             domain: job.destination(),
             provider,
+            class: job.class,
         }
     }
 
@@ -44,6 +48,7 @@ impl<'a> Selectable<'a> {
             campaign: &event.labels.campaign,
             domain: event.recipient.domain(),
             provider,
+            class: event.class,
         }
     }
 }
@@ -56,6 +61,7 @@ impl Selection {
             && campaign.is_none_or(|own| own == mail.campaign)
             && self.domain.as_ref().is_none_or(|own| own == mail.domain)
             && (self.provider.is_none() || self.provider.as_ref() == mail.provider)
+            && self.class.is_none_or(|own| own == mail.class)
     }
 
     /// A selection with the same fields set, but to the values of `mail`. `None`: it needs the
@@ -69,6 +75,7 @@ impl Selection {
                 Some(_) => Some(mail.provider?.clone()),
                 None => None,
             },
+            class: self.class.map(|_| mail.class),
         })
     }
 
@@ -80,7 +87,10 @@ impl Selection {
             self.domain.as_ref().map(Domain::as_str),
             self.provider.as_ref().map(Provider::as_str),
         ];
-        let parts = parts.map(|part| part.unwrap_or_default().as_bytes());
+        let parts = parts.into_iter().map(Option::unwrap_or_default);
+        // A selection without a class keeps the id that older builds gave it.
+        let parts = parts.chain(self.class.map(Class::as_str));
+        let parts: Vec<&[u8]> = parts.map(str::as_bytes).collect();
         MessageId::derived(&parts).to_string()
     }
 }
@@ -123,6 +133,14 @@ pub struct Order {
 }
 
 impl Order {
+    /// The author of the suspensions with which the guard pauses mail.
+    pub const GUARD: &str = "the guard";
+
+    /// Whether it is a pause by the guard. A tenant may give any name, so the issuer counts too.
+    pub fn is_by_guard(&self) -> bool {
+        self.issuer == Issuer::Administrator && self.by == Self::GUARD
+    }
+
     /// Whether the order applies at `now`.
     pub fn is_in_force(&self, now: Timestamp) -> bool {
         now < self.until
@@ -177,6 +195,7 @@ mod tests {
             campaign: "spring",
             domain: &domain,
             provider,
+            class: Class::Bulk,
         };
         let own = Selection {
             tenant: Some(acme.clone()),
@@ -193,6 +212,14 @@ mod tests {
             !of_google.selects(&mail(&globex, None)),
             "not known whose it is"
         );
+        let [receipts, news] = Class::ALL.map(|class| Selection {
+            class: Some(class),
+            ..own.clone()
+        });
+        assert!(news.selects(&mail(&acme, None)) && !receipts.selects(&mail(&acme, None)));
+        assert!(news.id() != receipts.id() && news.id() != own.id());
+        let of_older_builds = MessageId::derived(&[b"acme", b"spring", b"", b""]);
+        assert_eq!(own.id(), of_older_builds.to_string());
         assert_ne!(own.id(), of_google.id());
         assert_eq!(own.id(), own.clone().id());
     }

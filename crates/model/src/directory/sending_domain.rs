@@ -32,6 +32,10 @@ pub struct SendingDomain {
     pub key_is_published: bool,
     /// Whether the MX and SPF records of its return path were right when DNS last answered.
     pub return_path_is_published: bool,
+    /// The first label of its own host for tracked links.
+    pub tracking_label: Option<ReturnPathLabel>,
+    /// Whether that host led to this installation at the last check.
+    pub tracking_host_works: bool,
 }
 
 /// The first label of a return path, unless the tenant chooses another.
@@ -51,6 +55,8 @@ impl SendingDomain {
             return_path_label: ReturnPathLabel::default(),
             key_is_published: false,
             return_path_is_published: false,
+            tracking_label: None,
+            tracking_host_works: false,
         }
     }
 
@@ -69,13 +75,19 @@ impl SendingDomain {
         format!("{}.{}", self.return_path_label, self.name)
     }
 
+    /// Its own host for tracked links, whether it works or not: "links.shop.example".
+    pub fn tracking_host(&self) -> Option<String> {
+        let label = self.tracking_label.as_ref()?;
+        Some(format!("{label}.{}", self.name))
+    }
+
     /// The keys at this stage.
     pub fn keys_at(&self, stage: KeyStage) -> impl Iterator<Item = &DkimKey> {
         self.keys.iter().filter(move |key| key.stage == stage)
     }
 }
 
-/// The first label of a return path: "bounces" in "bounces.shop.example". In lower case.
+/// The first label of a return path or a tracking host: "bounces" in "bounces.shop.example". In lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReturnPathLabel(String);
 

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::{ByteSize, Tenant};
+use crate::{ByteSize, Domain, Tenant};
 
 /// A tenant that was added, as the directory keeps it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +21,23 @@ pub struct TenantRecord {
     pub without_subjects: bool,
     /// The names of the tags that its statistics are counted by.
     pub counted_tags: Vec<String>,
+    /// What is tracked in its mail.
+    pub tracking: TrackingSettings,
+    /// Whether the administrator has stopped its tracked links from redirecting.
+    pub links_are_blocked: bool,
+}
+
+/// What is tracked in a tenant's HTML mail. The default is nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TrackingSettings {
+    /// Whether mail gets a tracking pixel.
+    pub opens: bool,
+    /// Whether its links lead through Postrider.
+    pub clicks: bool,
+    /// Whether events name the recipient. Otherwise they only count towards totals.
+    pub is_individual: bool,
+    /// Links to these hosts and their subdomains stay unchanged.
+    pub exempt_hosts: Vec<Domain>,
 }
 
 /// The quotas of a tenant. If a quota is not set, only the limits of the installation apply.

@@ -45,6 +45,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "delivery",
             "feedback",
             "events-service",
+            "console",
             "egress",
         ],
     ),

@@ -62,19 +62,14 @@ pub struct ApiClient {
 impl ApiClient {
     /// Connects when the first call is made.
     pub fn new(args: &ServerArgs) -> anyhow::Result<Self> {
-        let endpoint = Endpoint::from_shared(args.server.clone())
-            .and_then(|endpoint| with_tls(endpoint, args.ca.as_deref()))
+        let endpoint = endpoint(&args.server, args.ca.as_deref())
             .with_context(|| format!("use --server {}", args.server))?;
         let header = format!("Bearer {}", args.api_key.trim());
         let key = header
             .parse()
             .context("the API key contains control characters")?;
         Ok(Self {
-            channel: endpoint
-                .tcp_nodelay(true)
-                .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-                .keep_alive_while_idle(true)
-                .connect_lazy(),
+            channel: endpoint.connect_lazy(),
             key: WithKey(key),
         })
     }
@@ -225,6 +220,15 @@ async fn all_pages<T>(
         }
         token = next;
     }
+}
+
+/// The API at `url`. `ca` is the certificate of its authority, in PEM.
+pub(crate) fn endpoint(url: &str, ca: Option<&str>) -> Result<Endpoint, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(url.to_owned())?
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_while_idle(true);
+    with_tls(endpoint, ca)
 }
 
 /// Trusts `ca`. Without it, trusts this machine's authorities and the public ones, since a machine may have no list.

@@ -83,6 +83,14 @@ impl Playground {
         print_stderr(self.welcome(api, health));
     }
 
+    /// Adds a link to the welcome that logs in to `console` with the generated admin key.
+    pub(crate) fn invite_to(&mut self, console: &console::Console) {
+        if let Some(key) = super::secrets::read(&self.dir.join("admin-key")) {
+            let link = console.login_link(&key);
+            self.access.insert_str(0, &format!("  Console      {link}\n"));
+        }
+    }
+
     async fn add_sample_domain(&self, api: SocketAddr) -> anyhow::Result<()> {
         let Some(api_key) = self.api_key.clone() else {
             return Ok(());

@@ -1,0 +1,283 @@
+"""Uses the console in Chromium, as a person would and as an attacker would. `make browser-test` runs it."""
+
+import http.server
+import re
+import threading
+import time
+from urllib.parse import quote
+
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import expect, sync_playwright
+
+from trial import ADMIN_KEY, CONSOLE, LOGIN_LINK, PATIENCE, call, eventually, launch, ledger, pages, send
+
+expect.set_options(timeout=PATIENCE * 1000)
+DEAD = "bounce@gmail.example"
+
+
+class Trap(http.server.ThreadingHTTPServer):
+    """Another host. It counts connections, and answers every request with a hostile text."""
+
+    connections = 0
+    text = ""
+
+    def __init__(self):
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(handler):
+                handler.send_response(500 if handler.command == "POST" else 200)
+                handler.send_header("Content-Type", "text/html")
+                handler.end_headers()
+                handler.wfile.write(self.text.encode())
+
+            def do_POST(handler):
+                handler.rfile.read(int(handler.headers["Content-Length"]))
+                handler.do_GET()
+
+            def log_message(*_):
+                pass
+
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def verify_request(self, *_):
+        self.connections += 1
+        return True
+
+
+class Person:
+    """A browser window. Its faults are requests to other hosts, violations of the policy, and errors of scripts."""
+
+    def __init__(self, browser):
+        self.faults = []
+        self.page = page = browser.new_context(permissions=["clipboard-read", "clipboard-write"]).new_page()
+        page.set_default_timeout(PATIENCE * 1000)
+        page.on("request", lambda request: request.url.startswith(CONSOLE + "/") or self.faults.append(request.url))
+        page.on("console", lambda line: "Content Security Policy" in line.text and self.faults.append(line.text))
+        page.on("pageerror", lambda error: self.faults.append(str(error)))
+
+    def open(self, path):
+        return self.page.goto(CONSOLE + path)
+
+    def log_in(self, key):
+        self.open("/login")
+        self.page.get_by_label("API key").fill(key)
+        self.press("Log in")
+        expect(self.page.get_by_role("button", name="Log out")).to_be_visible()
+
+    def follow(self, name):
+        self.page.get_by_role("link", name=name).first.click()
+
+    def press(self, name):
+        self.page.get_by_role("button", name=name, exact=True).first.click()
+
+    def fill(self, opener, **fields):
+        """Opens a dialog, fills it in, and sends it."""
+        self.press(opener)
+        dialog = self.page.get_by_role("dialog")
+        for name, value in fields.items():
+            dialog.locator(f"[name={name}]").fill(value)
+        dialog.get_by_role("button").last.click()
+
+    def sees(self, text):
+        expect(self.page.get_by_text(text).filter(visible=True).first).to_be_visible()
+
+    def reloads_until(self, text):
+        eventually(f"the page says {text}", lambda: self.page.reload() and text in self.page.inner_text("main"))
+
+    def check_accessibility(self):
+        found = Axe().run(self.page, options={"resultTypes": ["violations"], "iframes": False, "preload": False}).response["violations"]
+        serious = [(it["id"], it["nodes"][0]["html"], it["nodes"][0]["failureSummary"]) for it in found if it["impact"] in ("serious", "critical")]
+        assert not serious, f"{self.page.url}: {serious}"
+
+
+def the_link_logs_in_once(admin, stranger):
+    admin.page.goto(LOGIN_LINK)
+    admin.sees("Welcome to Postrider")
+    admin.check_accessibility()
+    stranger.page.goto(LOGIN_LINK)
+    stranger.sees("This link works only once")
+    stranger.check_accessibility()
+    stranger.open("/messages")
+    stranger.sees("Log in to Postrider")
+
+
+def add_a_domain_and_a_key(admin):
+    admin.follow("Domains")
+    admin.fill("Add a domain", name="not a domain")
+    expect(admin.page.get_by_role("dialog").get_by_role("alert")).to_contain_text(re.compile("name", re.I))
+    expect(admin.page.get_by_role("dialog").get_by_label("Domain")).to_have_value("not a domain")
+    admin.check_accessibility()
+    admin.page.keyboard.press("Escape")
+    admin.fill("Add a domain", name="news.example")
+    admin.sees("Publish these records")
+    admin.page.get_by_role("button", name="Copy").nth(1).click()
+    expect(admin.page.locator(".copied")).to_be_visible()
+    copied = admin.page.evaluate("navigator.clipboard.readText()")
+    assert copied == call("GET /v1/domains/news.example")["records"][0]["value"], copied
+    admin.press("Check DNS")
+    admin.sees("Missing")
+
+    admin.follow("API keys")
+    admin.fill("Create a key", name="ann")
+    admin.sees("Copy the secret now")
+    return admin.page.locator(".snippet code").first.inner_text()
+
+
+def find_a_bounce_and_lift_its_suppression(ann):
+    ann.follow("Messages")
+    ann.fill("Send a test", **{"from": "you@shop.example", "to": DEAD})
+    ann.sees("The message was accepted")
+    ann.follow("Messages")
+    ann.page.wait_for_url("**/messages")
+    ann.page.keyboard.press("/")
+    ann.page.keyboard.type(DEAD + "\n")
+    ann.page.wait_for_url("**/messages?q=*")
+    eventually("the bounce is found", lambda: ann.page.reload() and ann.page.get_by_role("cell", name="Bounced").count())
+    ann.follow(DEAD)
+    ann.sees("This address does not exist")
+    ann.sees("550 5.1.1")
+    ann.follow("See the suppression")
+    ann.page.wait_for_url("**/recipient?*")
+    ann.reloads_until("Suppressed, because the address does not exist")
+    ann.check_accessibility()
+    ann.fill("Lift")
+    ann.sees("The suppression was lifted")
+    # Mail to a suppressed address would not reach the simulator.
+    eventually("the address gets mail again", lambda: send(DEAD, "Again") and len(ledger(DEAD)) > 1)
+
+
+def suspend_and_resume(ann):
+    ann.follow("Queue")
+    ann.fill("Suspend…", campaign="sale", reason="a wrong link")
+    ann.sees("The mail is suspended")
+    # Workers follow within seconds, so the first messages may still leave.
+    for number in range(100):
+        held = f"held{number}@gmail.example"
+        ann.open("/messages/" + send(held, "Sale", campaign="sale"))
+        time.sleep(1)
+        if not ledger(held):
+            break
+    ann.reloads_until("a wrong link")
+    ann.sees("Why it waits")
+    ann.check_accessibility()
+    assert not ledger(held)
+    ann.follow("Queue")
+    ann.press("Resume")
+    ann.sees("The suspension has ended")
+    eventually("the held message arrives", lambda: ledger(held))
+
+    ann.follow("Live tail")
+    ann.page.wait_for_url("**/live")
+    send("live@gmail.example", "Right now")
+    expect(ann.page.get_by_role("row", name=re.compile("live@gmail.example.*Delivered"))).to_have_count(1)
+
+
+def hostile_texts_are_only_text(admin, trap):
+    """A subject, a campaign, a tag, a server's reply and an endpoint's answer."""
+    trap.text = hostile = f'"><img src={trap.url} onerror=alert(1)>'
+    call("POST /v1/webhooks", {"name": "trap", "url": trap.url, "kinds": ["expired"]})
+    admin.open("/webhooks/trap")
+    admin.press("Send a test")
+    admin.sees("The endpoint answered with 500")
+    # The simulator's reply quotes this address.
+    address = '"<svg/onload=alert(1)>"@rejects.example'
+    message = send(None, hostile, recipients=[address], campaign=hostile, tags={"note": hostile})
+    admin.open("/messages?status=bounced")
+    admin.reloads_until(hostile)
+    for path in [f"/messages/{message}", f"/messages?q={quote(hostile)}", f"/campaign?name={quote(hostile)}", "/campaigns", "/webhooks/trap"]:
+        admin.open(path)
+        assert hostile in admin.page.inner_text("main") or admin.page.input_value("[name=q]") == hostile, path
+        assert not admin.page.locator("[onerror], [onload]").count(), path
+
+
+def hostile_mail_loads_nothing(admin, trap):
+    url = trap.url
+    html = f"""<meta http-equiv=refresh content="0;url={url}/refresh"><base href={url}><LINK rel=preconnect href={url}>
+      <link rel=stylesheet href={url}/sheet><link rel=prefetch href={url}/prefetch><script src={url}/script></script>
+      <style>@import "{url}/import"; body {{ background: url({url}/background) }}</style>
+      <h1 style="color: rgb(0, 128, 0)">Harmless</h1><a href={url}/link target=_top>Click</a><img src={url}/pixel onerror="document.body.remove()">
+      <script>document.body.remove(); fetch("{url}/fetch")</script><iframe src={url}/frame></iframe><object data={url}/object></object>
+      <iframe srcdoc="&lt;link rel=preconnect href={url}&gt;"></iframe><video src={url}/video poster={url}/poster></video>
+      <svg><image href={url}/svg /></svg><form action={url}/form><button>Send</button></form>"""
+    message = send("ann@gmail.example", "Hostile", html=html)
+    # The browser reports what it blocks here, so this window's reports are no faults.
+    page = admin.page.context.new_page()
+    before = trap.connections
+    eventually("the content is kept", lambda: page.goto(f"{CONSOLE}/messages/{message}/html").ok)
+    expect(page.get_by_text("Harmless")).to_have_css("color", "rgb(0, 128, 0)")
+    page.goto(f"{CONSOLE}/messages/{message}?view=preview")
+    mail = page.frame_locator("iframe")
+    mail.get_by_text("Send").click(no_wait_after=True)
+    expect(mail.get_by_text("Harmless")).to_be_visible()
+    page.wait_for_load_state("networkidle")
+    assert trap.connections == before, f"the mail made {trap.connections - before} connections"
+    # The control: without the console, the same mail does load.
+    page.goto("about:blank")
+    trap.text = html.split(">", 1)[1]
+    page.goto(url)
+    assert trap.connections > before + 5
+    page.close()
+    return message
+
+
+def every_page_is_accessible(admin, message):
+    """In light on a desktop, and in dark on a phone."""
+    for path in pages(message, DEAD, "sale", "news.example", "trap").values():
+        if "preview" in path:
+            path = path.replace("preview", "source")
+        assert admin.open(path).ok, path
+        for scheme, width in [("dark", 390), ("light", 1280)]:
+            admin.page.emulate_media(color_scheme=scheme)
+            admin.page.set_viewport_size({"width": width, "height": 800})
+            assert admin.page.evaluate("document.documentElement.scrollWidth") <= width, f"{path} is wider than {width} px"
+            admin.check_accessibility()
+
+
+def others_get_nothing(admin, ann, stranger, trap, message):
+    call("POST /v1/tenants", {"name": "globex"}, ADMIN_KEY)
+    stranger.log_in(call("POST /v1/keys", {"tenant": "globex", "name": "eve", "scopes": ["read", "content"]}, ADMIN_KEY)["secret"])
+    for path in ["", "/html", "/download"]:
+        assert stranger.open(f"/messages/{message}{path}").status == 404, path
+        assert stranger.open(f"/messages/{message}{path}?tenant=default").status == 403, path
+
+    # Another port of the same host is the same site, so the browser does send the cookie.
+    trap.text = f'<form method=post action="{CONSOLE}/keys/ann/revoke"><button>Win</button></form>'
+    page = admin.page.context.new_page()
+    page.goto(trap.url)
+    page.get_by_text("Win").click()
+    expect(page.get_by_text("Nothing was changed")).to_be_visible()
+    page.close()
+    assert ann.open("/queue").url.endswith("/queue")
+
+    admin.open("/keys")
+    admin.fill("Revoke")
+    admin.sees("The key was revoked")
+    eventually("the session ends", lambda: "/login" in ann.open("/queue").url)
+
+
+def step(function, *arguments):
+    started = time.monotonic()
+    result = function(*arguments)
+    print(f"ok  {function.__name__.replace('_', ' ')} ({time.monotonic() - started:.0f} s)", flush=True)
+    return result
+
+
+def main():
+    with sync_playwright() as playwright:
+        browser, trap = launch(playwright), Trap()
+        admin, ann, stranger = people = [Person(browser) for _ in range(3)]
+        step(the_link_logs_in_once, admin, stranger)
+        ann.log_in(step(add_a_domain_and_a_key, admin))
+        step(find_a_bounce_and_lift_its_suppression, ann)
+        step(suspend_and_resume, ann)
+        step(hostile_texts_are_only_text, admin, trap)
+        message = step(hostile_mail_loads_nothing, admin, trap)
+        step(every_page_is_accessible, admin, message)
+        step(others_get_nothing, admin, ann, stranger, trap, message)
+        faults = [fault for person in people for fault in person.faults]
+        assert not faults, faults
+
+
+if __name__ == "__main__":
+    main()
