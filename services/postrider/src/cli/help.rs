@@ -48,6 +48,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "delivery",
             "feedback",
             "events-service",
+            "console",
             "egress",
         ],
     ),
