@@ -23,6 +23,6 @@ pub use base_url::{BaseUrl, CHECK_ANSWER, CHECK_PATH, LINK_ROUTE};
 pub use link::{Link, LinkKeys, Mail};
 pub use machine::{MachineRules, Visit};
 pub use rewrite::Rewriter;
-#[cfg(fuzzing)]
+#[cfg(any(test, fuzzing))]
 pub use rewrite::fuzz::fuzz;
 pub use token::{PLACEHOLDER, fill};

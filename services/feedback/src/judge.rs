@@ -3,6 +3,8 @@
 //! Anybody can write a report. So the token identifies the recipient, not the text of the report. The token's purpose
 //! limits what the report can do: only a return path can bounce, and a link only unsubscribes.
 
+mod tokens;
+
 use std::sync::Arc;
 
 use api::internal;
@@ -12,8 +14,8 @@ use reports::{Action, Complaint, Kind, Recipient};
 use routing::Providers;
 use verp::{Purpose, Token};
 
+use self::tokens::Candidates;
 use crate::addressees::{Addressee, Addressees};
-use crate::tokens::Candidates;
 
 /// The maximum bytes of a server's text in an event.
 const MAX_DETAIL_BYTES: usize = 500;

@@ -1,6 +1,6 @@
 //! Feedback: receives bounces, complaints and unsubscriptions, and turns them into events.
 //!
-//! The path of a report through this crate: the [`listener`] accepts a connection. A [`session`]
+//! The path of a report through this crate: the [`listener`] accepts a connection. A session
 //! checks the recipient with [`addressees`], stores the report through the [`inbox`], and answers
 //! 250. A [`reader`] in any process [`judge`]s the report and records the event.
 //!
@@ -19,9 +19,7 @@
 mod addressees;
 mod blocklists;
 pub mod config;
-mod connections;
 mod dmarc;
-mod failures;
 mod guard;
 mod inbox;
 mod judge;
@@ -29,14 +27,8 @@ mod links;
 mod listener;
 pub mod metrics;
 mod reader;
-mod recipient;
-mod repeats;
 mod service;
-mod session;
 mod tenants;
-mod tls;
-mod tokens;
-mod trace;
 mod unsubscribe;
 
 pub use links::redirect_without_queue;

@@ -1,4 +1,8 @@
-//! Accepts connections and runs their SMTP sessions. [`connections`](crate::connections) decides who gets one.
+//! Accepts connections and runs their SMTP sessions. [`connections`] decides who gets one.
+
+pub(crate) mod connections;
+mod session;
+pub(crate) mod tls;
 
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
@@ -12,10 +16,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::connections::{Admission, Connections};
+use self::connections::{Admission, Connections};
+use self::session::Session;
 use crate::dmarc::{Collector, Transaction};
 use crate::inbox::Inbox;
-use crate::session::Session;
 
 /// The pause after `accept` fails, usually for lack of files or memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

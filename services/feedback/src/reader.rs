@@ -1,7 +1,12 @@
 //! Reads stored reports, and records the resulting events.
 //!
 //! Invariant: a report is removed only after its event is stored. A report that repeats another one adds no event
-//! ([`repeats`](crate::repeats)).
+//! ([`repeats`]).
+
+pub(crate) mod failures;
+mod recipient;
+pub(crate) mod repeats;
+mod trace;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +24,12 @@ use telemetry::Traces;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::failures::FailureNotes;
+use self::failures::FailureNotes;
+use self::recipient::address_in;
+use self::repeats::{Novelty, Repeats};
 use crate::judge::{Conclusion, Finding, Judge};
 use crate::metrics::Tally;
-use crate::recipient::address_in;
-use crate::repeats::{Novelty, Repeats};
 use crate::tenants::Tenants;
-use crate::trace;
 
 /// The number of reports processed concurrently. They mostly wait for their events to be stored.
 const CONCURRENCY: usize = 64;

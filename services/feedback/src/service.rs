@@ -22,19 +22,19 @@ use crate::addressees::Addressees;
 use crate::blocklists::sources::Sources;
 use crate::blocklists::{self, Checker, List};
 use crate::config::{Config, SourceAddress};
-use crate::connections::Connections;
 use crate::dmarc::Collector;
-use crate::failures::FailureNotes;
 use crate::guard;
 use crate::inbox::Inbox;
 use crate::judge::Judge;
 use crate::links::{self, Recorder};
 use crate::listener::Listener;
+use crate::listener::connections::Connections;
+use crate::listener::tls;
 use crate::metrics::{Tally, dropped_connections};
 use crate::reader::Reader;
-use crate::repeats::Repeats;
+use crate::reader::failures::FailureNotes;
+use crate::reader::repeats::Repeats;
 use crate::tenants::Tenants;
-use crate::tls;
 use crate::unsubscribe;
 
 /// The maximum message size. A bounce may return the whole message in base64, and

@@ -20,7 +20,7 @@ use model::{Domain, MessageId, Timestamp};
 use self::page::{Page, Subscription};
 use crate::addressees::UNSUBSCRIBE;
 use crate::inbox::Inbox;
-use crate::repeats::UNSUBSCRIBE_INTERVAL_SECONDS;
+use crate::reader::repeats::UNSUBSCRIBE_INTERVAL_SECONDS;
 use crate::tenants::Tenants;
 
 /// The state that the handlers share.

@@ -12,9 +12,9 @@ use reputation::dmarc::ReportError;
 use smtp::server::{Answer, Envelope, Handler, Message, Recipient, Sender, Syntax};
 use verp::Invalid;
 
-use crate::connections::Connection;
 use crate::dmarc::{Transaction, Verdict};
 use crate::inbox::Inbox;
+use crate::listener::connections::Connection;
 
 /// The bytes kept of each message. The report comes before the returned message (RFC 6522), so the
 /// beginning is enough.
