@@ -2,6 +2,7 @@
 
 import http.server
 import re
+import socketserver
 import threading
 import time
 from urllib.parse import quote
@@ -43,6 +44,21 @@ class Trap(http.server.ThreadingHTTPServer):
     def verify_request(self, *_):
         self.connections += 1
         return True
+
+
+def refusing_server(text):
+    """Starts a mail server that refuses every recipient with `text`, and returns its address."""
+
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self):
+            self.wfile.write(b"220 hostile.example\r\n")
+            for line in self.rfile:
+                self.wfile.write(f"550 5.1.1 {text}\r\n".encode() if line.startswith(b"RCPT") else b"250 ok\r\n")
+
+    socketserver.ThreadingTCPServer.daemon_threads = True
+    server = socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"127.0.0.1:{server.server_address[1]}"
 
 
 class Person:
@@ -176,13 +192,23 @@ def suspend_and_resume(ann):
 def hostile_texts_are_only_text(admin, trap):
     """A subject, a campaign, a tag, a server's reply and an endpoint's answer."""
     trap.text = hostile = f'"><img src={trap.url} onerror=alert(1)>'
-    call("POST /v1/webhooks", {"name": "trap", "url": trap.url, "kinds": ["expired"]})
+    call("POST /v1/webhooks", {"name": "trap", "settings": {"url": trap.url, "kinds": ["expired"]}})
     admin.open("/webhooks/trap")
     admin.press("Send a test")
     admin.sees("The endpoint answered with 500")
-    # The simulator's reply quotes this address.
-    address = '"<svg/onload=alert(1)>"@rejects.example'
-    message = send(None, hostile, recipients=[address], campaign=hostile, tags={"note": hostile})
+    call("POST /v1/sources", {"source": {"name": "hostile", "relay": refusing_server(hostile), "tls": "opportunistic"}}, ADMIN_KEY)
+    call("PUT /v1/pool-rules", {"rules": [{"pool": "hostile", "domain": "hostile.example"}]}, ADMIN_KEY)
+
+    def refused_message():
+        """Workers follow the rule within seconds."""
+        message = send("eve@hostile.example", hostile, campaign=hostile, tags={"note": hostile})
+        state = lambda: call(f"GET /v1/messages/{message}")["jobs"][0]["state"]
+        eventually("the message was tried", lambda: state() != "queued")
+        return state() != "delivered" and message
+
+    message = eventually("the hostile server has answered", refused_message)
+    admin.open(f"/messages/{message}")
+    admin.sees(f"550 5.1.1 {hostile}")
     admin.open("/messages?status=bounced")
     admin.reloads_until(hostile)
     for path in [f"/messages/{message}", f"/messages?q={quote(hostile)}", f"/campaign?name={quote(hostile)}", "/campaigns", "/webhooks/trap"]:

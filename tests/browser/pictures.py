@@ -43,7 +43,7 @@ INSERT INTO series SELECT tenant, day - ago, id, from_domain, campaign, class, t
 def send_samples():
     """Returns the id of a message that waits."""
     random.seed(1)
-    call("POST /v1/webhooks", {"name": "shop", "url": "http://127.0.0.1:9/postrider", "kinds": ["bounced", "complained"]})
+    call("POST /v1/webhooks", {"name": "shop", "settings": {"url": "http://127.0.0.1:9/postrider", "kinds": ["bounced", "complained"]}})
     call("POST /v1/keys", {"tenant": "default", "name": "support", "scopes": ["read", "content"]}, ADMIN_KEY)
     call("POST /v1/domains", {"name": "news.example"})
     call("POST /v1/tenants", {"name": "globex", "quotas": {"messages_per_day": 500000}}, ADMIN_KEY)
