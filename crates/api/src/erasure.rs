@@ -54,6 +54,7 @@ pub fn hide_erased(
         campaign: whole.campaign,
         list: whole.list,
         accepted_at: whole.accepted_at,
+        delivered_at: whole.delivered_at,
         next_attempt_at: whole.next_attempt_at,
         reply: whole.reply.map(|reply| v1::Reply {
             text: String::new(),
