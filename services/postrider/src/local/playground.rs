@@ -79,14 +79,15 @@ impl Playground {
     /// Adds the sample domain for the generated tenant, turns its tracking on, and prints the welcome. `health` is the address of the health
     /// port, if it is open.
     pub(crate) async fn open(self, api: SocketAddr, health: Option<SocketAddr>) {
+        // This comes first, because it leaves a tenant alone whose settings were changed.
+        if let Err(error) = self.keep_content(api).await {
+            tracing::warn!(error = format!("{error:#}"), "content is not kept");
+        }
         if let Err(error) = self.add_sample_domain(api).await {
             tracing::warn!(
                 error = format!("{error:#}"),
                 "sample domain not added, its mail is not signed"
             );
-        }
-        if let Err(error) = self.keep_content(api).await {
-            tracing::warn!(error = format!("{error:#}"), "content is not kept");
         }
         print_stderr(self.welcome(api, health));
     }
