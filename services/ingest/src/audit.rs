@@ -1,13 +1,12 @@
 //! Records the audit trail, in one place around the router (ADR 58).
 //!
-//! [`calls`] says which calls are recorded, [`fields`] what an entry shows of a request, and [`budget`] how many entries
+//! [`calls::rules`] says which calls are recorded, [`fields`] what an entry shows of a request, and [`budget`] how many entries
 //! a tenant may cause. [`trail`] turns entries into events.
 //!
 //! Invariants: a client without a known key causes no entry. A call that is recorded has an entry however it ends, also
 //! if its client hangs up.
 
 mod budget;
-mod calls;
 mod fields;
 mod trail;
 
@@ -26,8 +25,8 @@ use parking_lot::Mutex;
 use prost_reflect::MethodDescriptor;
 use tonic::{Code, Status};
 
-use self::calls::Recording;
 pub(crate) use self::trail::Trail;
+use crate::access::calls::{self, Recording, Who};
 use crate::access::keys::{KnownKey, forwarded_for};
 use crate::grpc::admission::{self, Admission, FRAME_HEADER};
 
@@ -65,13 +64,16 @@ async fn record_call(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let recording = calls::recording(request.uri().path());
-    let key = (recording != Recording::Submission).then(|| trail.keys.identify(request.headers()));
+    let rules = calls::rules(request.uri().path()).copied();
+    let (who, recording) = rules.unwrap_or((Who::Admin, Recording::Always));
+    // The service `Identity` describes the key. Other calls that are not recorded do not need it.
+    let needs_key = recording != Recording::Never || who == Who::Anyone;
+    let key = needs_key.then(|| trail.keys.identify(request.headers()));
     let Some(key) = key.flatten() else {
         return next.run(request).await;
     };
     request.extensions_mut().insert(key.clone());
-    let method = calls::method(request.uri().path()).filter(|_| recording != Recording::Read);
+    let method = method(request.uri().path()).filter(|_| recording != Recording::Never);
     let Some(method) = method else {
         return next.run(request).await;
     };
@@ -107,7 +109,7 @@ async fn read_request(State(trail): State<Arc<Trail>>, request: Request, next: N
         return next.run(request).await;
     };
     if let Some(KnownKey::Tenant(key)) = request.extensions().get()
-        && calls::recording(request.uri().path()) == Recording::Always
+        && let Some((_, Recording::Always)) = calls::rules(request.uri().path())
         && let Err(refused) = trail.reserve(&key.tenant)
     {
         return refused.into_http();
@@ -169,6 +171,13 @@ impl Drop for OpenCall {
         };
         self.trail.record(self.entry(), budget);
     }
+}
+
+/// The method at `path`, if the API has it.
+fn method(path: &str) -> Option<MethodDescriptor> {
+    let (service, name) = path.strip_prefix('/')?.split_once('/')?;
+    let service = api::json::descriptors().get_service_by_name(service)?;
+    service.methods().find(|method| method.name() == name)
 }
 
 fn status_in(headers: &HeaderMap) -> Option<Code> {

@@ -3,5 +3,4 @@
 pub(crate) mod admission;
 pub(crate) mod connections;
 mod optional_tls;
-mod scopes;
 pub(crate) mod submission;

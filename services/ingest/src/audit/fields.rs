@@ -15,7 +15,7 @@ const HIDDEN: &str = "(hidden)";
 const SHOWN: &[&str] = &[
     "tenant", "tenants", "name", "id", "domain", "domains", "sending_domain", "sender_domain", "from_domain", "label",
     "return_path_label", "selector", "networks", "campaign", "list", "provider", "source", "pool", "fallback", "address",
-    "ehlo_name", "rate", "start_rate", "api_key",
+    "ehlo_name", "rate", "start_rate", "api_key", "exempt_hosts",
 ];
 /// The fields with recipients. They are shown by their keys.
 const RECIPIENTS: &[&str] = &["recipient", "addresses"];
@@ -40,7 +40,8 @@ pub(super) fn of(request: &MessageDescriptor, encoded: &[u8]) -> Fields {
 /// The tenant that a request is about.
 pub(super) fn named_tenant(method: &str, fields: &Fields) -> Option<Tenant> {
     let name = fields.get("name").filter(|_| method.ends_with("Tenant"));
-    let named = fields.get("tenant").or(fields.get("selection.tenant"));
+    let paths = ["tenant", "selection.tenant", "policy.tenant"];
+    let named = paths.into_iter().find_map(|path| fields.get(path));
     named.or(name)?.parse().ok()
 }
 

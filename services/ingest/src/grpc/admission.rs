@@ -27,36 +27,14 @@ pub(crate) use self::body::{FRAME_HEADER, Framing, JsonBody};
 use self::compression::Compression;
 use self::entries::Shape;
 use super::connections::{Call, Peer};
-use super::scopes::scopes_for;
 use crate::access::caller::Caller;
+use crate::access::calls::{self, Who};
 use crate::access::keys::{ApiKeyError, Keys, VerifiedKey};
 use crate::access::memory::{Memory, MessagePermits, Permit, busy, or_busy};
 use crate::config::Config;
 
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
-/// The services and methods that also accept the admin key.
-const ADMIN: &[&str] = &[
-    "/postrider.v1.Admin/",
-    "/postrider.v1.Audit/",
-    "/postrider.v1.Erasure/",
-    "/postrider.v1.Identity/",
-    "/postrider.v1.Contents/",
-    "/postrider.v1.Blocklists/",
-    "/postrider.v1.DmarcReports/",
-    "/postrider.v1.Limits/",
-    "/postrider.v1.Log/",
-    "/postrider.v1.Tls/",
-    "/postrider.v1.Messages/Get",
-    "/postrider.v1.Messages/Watch",
-    "/postrider.v1.Operations/",
-    "/postrider.v1.Reputation/",
-    "/postrider.v1.Sources/",
-    "/postrider.v1.Suppressions/",
-    "/postrider.v1.Tracking/",
-    "/postrider.v1.WarmUps/",
-    "/postrider.v1.Webhooks/",
-];
 const REFLECTION: &str = "/grpc.reflection.";
 /// The maximum bytes of a request other than a tenant's submission or import, with and without an
 /// API key.
@@ -189,15 +167,22 @@ impl Admission {
     ) -> Result<(Request, CallGuard, Option<KeyInvalidated>), Status> {
         let path = request.uri().path();
         let (method, is_private) = (Method::of(path), path.starts_with(PRIVATE));
-        let is_for_admins = ADMIN.iter().any(|service| path.starts_with(service));
+        let who = calls::rules(path).map(|(who, _)| who);
+        let is_for_admins = is_private && who.is_none_or(|who| who.includes_admins());
         let is_admin = is_for_admins && self.keys.is_admin(request.headers());
         let (verified, acquired) = match is_private && !is_admin {
             true => {
                 let client = request.extensions().get().copied();
                 let client = client.ok_or_else(unconnected)?;
                 let headers = request.headers();
-                let verified = self.keys.authenticate(headers, client, scopes_for(path))?;
+                let scopes = who.map_or(&[][..], Who::scopes);
+                let verified = self.keys.authenticate(headers, client, scopes)?;
                 peer.belongs_to(verified.tenant());
+                match who {
+                    Some(Who::Admin) => Caller::Tenant(verified.tenant().clone()).check_admin()?,
+                    Some(Who::Anyone | Who::Tenant(_) | Who::Either(_)) => {}
+                    None => return Err(Status::unimplemented("this server has no such call")),
+                }
                 let acquired = self.acquire(verified.tenant(), method).await?;
                 (Some(verified), acquired)
             }

@@ -194,7 +194,7 @@ fn keys_of(addresses: &[String]) -> Result<Vec<RecipientKey>, Status> {
     let mut keys = Vec::new();
     for (index, text) in addresses.iter().enumerate() {
         let field = format!("addresses[{index}]");
-        match violations.check(&field, text.parse::<Address>()) {
+        match violations.check(&field, Address::accept(text)) {
             Some(address) if address.local() == Suppression::WILDCARD => {
                 violations.add(field, "a whole domain cannot be erased; name each address");
             }
