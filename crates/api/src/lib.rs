@@ -26,7 +26,6 @@ mod suppression;
 mod tenant;
 mod tls;
 mod tracking;
-mod tracking;
 mod webhook;
 
 pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS, read_blocklist_record};
@@ -60,7 +59,6 @@ pub use tenant::{
     quotas_from_wire, quotas_to_wire,
 };
 pub use tls::{check_tls_exemption, encode_tls_exemption, tls_exemption_to_wire};
-pub use tracking::tracking_to_wire;
 pub use tracking::tracking_to_wire;
 pub use webhook::{StoredWebhook, read_webhook, webhook_digest, webhook_key, webhook_prefix};
 
