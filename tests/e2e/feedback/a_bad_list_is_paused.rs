@@ -294,6 +294,8 @@ async fn the_figures_are_those_of_the_ledger(cluster: &Cluster) -> anyhow::Resul
         ("tls", CheckResult::Passed),
         ("one-click unsubscribe", CheckResult::Unknown),
         ("dead addresses", CheckResult::Failed),
+        ("blocklists", CheckResult::Unknown),
+        ("dmarc reports", CheckResult::Unknown),
     ] {
         let check = checks.iter().find(|check| check.check == name);
         assert_eq!(

@@ -3,6 +3,7 @@
 //! Counts nothing itself: the guard in feedback stores its results in JetStream, so this needs no message log.
 
 mod checks;
+mod outside;
 mod policy;
 mod records;
 mod sources;
@@ -22,12 +23,18 @@ use tonic::{Request, Response, Status};
 
 pub(crate) use self::records::GuardRecords;
 use super::admin::{Domains, Tenants};
+use super::blocklists::BlocklistService;
+use super::dmarc::DmarcService;
 use super::operations::{Orders, Snapshots};
 use super::sources::{Checker, from_admin};
 use crate::access::caller::Caller;
 
 /// If the guard has stored nothing for this long, it does not run.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
+/// How long the checks of all sources may take, and those of all DMARC reports. What has no answer by then is unknown.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many of them run at once.
+const CONCURRENCY: usize = 16;
 
 /// Validates and authorises requests.
 pub(crate) struct ReputationService {
@@ -37,6 +44,8 @@ pub(crate) struct ReputationService {
     pub(crate) orders: Orders,
     pub(crate) snapshots: Snapshots,
     pub(crate) checker: Checker,
+    pub(crate) blocklists: BlocklistService,
+    pub(crate) dmarc: DmarcService,
     pub(crate) has_unsubscribe_page: bool,
 }
 

@@ -1,7 +1,5 @@
 //! The reputation of the sources. Their DNS records are checked during the call.
 
-use std::time::Duration;
-
 use api::v1::{ReputationCheck, SourceFinding, SourceReputation};
 use futures_util::{StreamExt as _, stream};
 use model::{DEFAULT_NAME, Timestamp, Way};
@@ -9,14 +7,9 @@ use reputation::guard::{Counts, Position};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::ReputationService;
 use super::checks::{self, unknown};
+use super::{CHECK_TIMEOUT, CONCURRENCY, ReputationService, outside};
 use crate::control::sources::plan;
-
-/// How long the checks of all sources may take. What has no answer by then is unknown.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many sources are checked at once.
-const CONCURRENCY: usize = 16;
 
 impl ReputationService {
     /// All sources, sorted by name. The default source is left out if others have replaced it.
@@ -38,7 +31,19 @@ impl ReputationService {
         for (name, way) in sources {
             checking.push(self.source(name, way, position.of_source(name, now), deadline));
         }
-        Ok(stream::iter(checking).buffered(CONCURRENCY).collect().await)
+        let mut checked: Vec<_> = stream::iter(checking).buffered(CONCURRENCY).collect().await;
+        let lists = self.blocklists.status();
+        // Blocklists name the default source by `delivery.source`.
+        let own = lists
+            .sources
+            .iter()
+            .find(|source| !plan.has_source(&source.name));
+        for SourceReputation { name, checks, .. } in &mut checked {
+            let own = own.filter(|_| name.as_str() == DEFAULT_NAME);
+            let result = lists.of_source(own.map_or(name.as_str(), |own| &own.name));
+            checks.push(outside::blocklists(result));
+        }
+        Ok(checked)
     }
 
     async fn source(

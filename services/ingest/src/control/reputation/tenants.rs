@@ -2,12 +2,14 @@
 
 use std::collections::HashMap;
 
-use api::v1::{DomainReputation, GetReputationRequest, GuardFinding, TenantReputation};
+use api::v1::{
+    BlocklistStatus, DomainReputation, GetReputationRequest, GuardFinding, TenantReputation,
+};
 use model::{Domain, Selection, SendingDomain, Tenant, Timestamp, tenant_key, tenant_prefix};
 use reputation::guard::{Counts, GuardRecord, Policies, TenantResults};
 use tonic::Status;
 
-use super::{ReputationService, checks, policy};
+use super::{ReputationService, checks, outside, policy};
 use crate::control::admin::page::Page;
 use crate::control::operations::Paused;
 
@@ -27,7 +29,12 @@ impl ReputationService {
         let names = self.tenants.list(only).into_iter();
         let names = names.filter_map(|tenant| tenant.name.parse::<Tenant>().ok());
         let entries = names.map(|name| (tenant_key(&name), name));
-        Ok(page.of(entries, |name| self.tenant(&name, &policies, &paused, now)))
+        let lists = self.blocklists.status();
+        let (mut tenants, next) = page.of(entries, |name| {
+            self.tenant(&name, &policies, &paused, &lists, now)
+        });
+        self.add_dmarc_reports(&mut tenants).await;
+        Ok((tenants, next))
     }
 
     fn tenant(
@@ -35,6 +42,7 @@ impl ReputationService {
         name: &Tenant,
         policies: &Policies,
         paused: &HashMap<Selection, Paused>,
+        lists: &BlocklistStatus,
         now: Timestamp,
     ) -> TenantReputation {
         let (record, nothing) = (self.guard.of(name), TenantResults::default());
@@ -50,7 +58,7 @@ impl ReputationService {
         );
         let domains = domains.iter().map(|domain| {
             let counts = by_domain.get(&domain.name).copied().unwrap_or_default();
-            self.domain(domain, &counts)
+            self.domain(domain, &counts, lists)
         });
         let findings = results.findings(name).into_iter();
         // The guard learns of a `resume` only while it runs.
@@ -77,10 +85,16 @@ impl ReputationService {
         }
     }
 
-    fn domain(&self, domain: &SendingDomain, counts: &Counts) -> DomainReputation {
+    fn domain(
+        &self,
+        domain: &SendingDomain,
+        counts: &Counts,
+        lists: &BlocklistStatus,
+    ) -> DomainReputation {
         let mut checks = Vec::from(checks::of_records(domain));
         checks.push(checks::one_click(domain, self.has_unsubscribe_page));
         checks.extend(checks::of_results(counts));
+        checks.push(outside::blocklists(Some(&lists.of_domain(domain))));
         DomainReputation {
             name: domain.name.to_string(),
             results: Some(checks::results(counts)),
