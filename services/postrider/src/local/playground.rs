@@ -162,7 +162,13 @@ impl Playground {
 
 /// Tracks opens and clicks by recipient, unless the tenant's settings were changed before.
 async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
-    let tenants = client.tenants().await?;
+    let request = api::v1::ListTenantsRequest::default();
+    let tenants = client
+        .admin()
+        .list_tenants(request)
+        .await?
+        .into_inner()
+        .tenants;
     if tenants.iter().any(|tenant| tenant.tracking.is_some()) {
         return Ok(());
     }
