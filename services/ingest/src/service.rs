@@ -1,10 +1,10 @@
 //! Starts and stops the listener and the tasks of the service.
 
+mod accepting;
 mod records;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -16,7 +16,6 @@ use api::v1::messages_server::MessagesServer;
 use api::v1::operations_server::OperationsServer;
 use api::v1::reputation_server::ReputationServer;
 use api::v1::sources_server::SourcesServer;
-use api::v1::submission_server::SubmissionServer;
 use api::v1::suppressions_server::SuppressionsServer;
 use api::v1::tls_server::TlsServer;
 use api::v1::tracking_server::TrackingServer;
@@ -32,22 +31,14 @@ use runtime::{ServiceHealth, Shutdown, Tasks};
 use telemetry::{Metrics, Traces};
 use tokio::net::TcpListener;
 use tonic::codec::CompressionEncoding;
-use tonic_health::server::HealthReporter;
 
+use self::accepting::{agent, bouncer, readiness, submission};
 use crate::accept::agent::SubmissionAgent;
-use crate::accept::alignment::Alignment;
-use crate::accept::copy_memory::CopyMemory;
-use crate::accept::kept_content::ContentKeeper;
-use crate::accept::lane_chooser::LaneChooser;
-use crate::accept::links::Links;
-use crate::accept::quotas::QuotaMeter;
-use crate::accept::readiness::{Readiness, Reporter};
-use crate::accept::{Acceptor, large_bodies, readiness};
+use crate::accept::readiness::Readiness;
 use crate::access::certificate::Certificate;
 use crate::access::keys::Keys;
 use crate::access::memory::Memory;
 use crate::audit::{self, Trail};
-use crate::bounce_mail::Bouncer;
 use crate::config::Config;
 use crate::control::admin::{AdminService, DomainDeps, Remover, Tenants};
 use crate::control::blocklists::BlocklistService;
@@ -58,15 +49,13 @@ use crate::control::operations::{Jobs, OperationsService, Orders, Snapshots};
 use crate::control::privacy::follow_erasures;
 use crate::control::reputation::{GuardRecords, ReputationService};
 use crate::control::sources::{Checker, SourcesService};
-use crate::control::suppressions::SuppressionDeps;
+use crate::control::suppressions::{SuppressionDeps, SuppressionsService};
 use crate::control::tls::TlsService;
 use crate::control::tracking::TrackingService;
 use crate::control::warm_up::WarmUpService;
 use crate::control::{admin, suppressions, webhooks};
 use crate::grpc::admission::Admission;
 use crate::grpc::connections;
-use crate::grpc::submission::SubmissionService;
-use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
 use crate::smtp::SmtpListeners;
 
 /// How long shutdown waits for pending writes to Redis.
@@ -229,17 +218,7 @@ async fn start_services(
     };
     let (reporter, health) = tonic_health::server::health_reporter();
     let readiness = readiness(deps, reporter, directory.clone(), tasks);
-    let (list, clock) = (deps.suppressions.clone(), Arc::clone(&deps.clock));
-    let suppressions = suppressions::start(
-        list,
-        &deps.queue,
-        (directory.clone(), erasures.clone()),
-        &deps.history,
-        clock,
-        memory,
-        tasks,
-    )
-    .await?;
+    let suppressions = suppressions(deps, directory.clone(), erasures, memory, tasks).await?;
     let operations = operations(&config, deps, tenants.clone(), readiness.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
     let webhooks = webhooks::start(&deps.queue, tenants.clone(), sealer, dialable, tasks).await;
@@ -270,9 +249,9 @@ async fn start_services(
         .add_service(submission(agent.clone(), largest_call, tasks))
         .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
-        .add_service(BlocklistsServer::new(blocklists))
-        .add_service(DmarcReportsServer::new(dmarc))
-        .add_service(reputation(deps, &operations, &domains))
+        .add_service(BlocklistsServer::new(blocklists.clone()))
+        .add_service(DmarcReportsServer::new(dmarc.clone()))
+        .add_service(reputation(deps, &operations, blocklists, dmarc))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(TlsServer::new(TlsService::new(&directory, clock)))
         .add_service(messages(memory, deps, directory, erasures, tasks).await?)
@@ -298,41 +277,6 @@ async fn start_services(
     })
 }
 
-/// Whether ingest accepts mail, and the tasks that watch the queue.
-fn readiness(
-    deps: &Deps,
-    reporter: HealthReporter,
-    directory: Directory<DirectoryRecord>,
-    tasks: &Tasks,
-) -> Readiness {
-    let readiness = Readiness::ready();
-    let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
-    let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
-    let until = tasks.shutdown().token();
-    tasks.spawn(
-        "measure capacity",
-        until.run_until_cancelled_owned(measuring),
-    );
-    let watch = readiness::watch(
-        deps.queue.clone(),
-        readiness.clone(),
-        Reporter {
-            callers: reporter,
-            operators: deps.health.clone(),
-            storage_usage: deps.metrics.gauge(&QUEUE_USAGE),
-        },
-        tasks.shutdown().clone(),
-    );
-    tasks.spawn("watch readiness", watch);
-    let republish_overdue = readiness::republish_overdue(
-        deps.queue.publisher(),
-        readiness.clone(),
-        tasks.shutdown().clone(),
-    );
-    tasks.spawn("republish overdue schedules", republish_overdue);
-    readiness
-}
-
 /// The API keys, and the task that writes when they were used.
 fn keys(
     config: &Config,
@@ -347,20 +291,17 @@ fn keys(
     keys
 }
 
-/// The quota meter, and the task that counts ingest processes.
-fn quotas(deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> QuotaMeter {
-    let (ingests, count_ingests) = deps.queue.ingests();
-    let until = tasks.shutdown().token();
-    tasks.spawn(
-        "count ingest services",
-        until.run_until_cancelled_owned(count_ingests),
-    );
-    QuotaMeter::new(
-        directory,
-        deps.history.clone(),
-        ingests,
-        Arc::clone(&deps.clock),
-    )
+/// Builds the service `Suppressions`, and starts its tasks.
+async fn suppressions(
+    deps: &Deps,
+    directory: Directory<DirectoryRecord>,
+    erasures: &Erasures,
+    memory: &Arc<Memory>,
+    tasks: &Tasks,
+) -> anyhow::Result<SuppressionsService> {
+    let (list, clock) = (deps.suppressions.clone(), Arc::clone(&deps.clock));
+    let (queue, records) = (&deps.queue, (directory, erasures.clone()));
+    suppressions::start(list, queue, records, &deps.history, clock, memory, tasks).await
 }
 
 /// gRPC reflection, for clients that have no `.proto` files.
@@ -443,31 +384,19 @@ fn checker(deps: &Deps) -> Checker {
 fn reputation(
     deps: &Deps,
     operations: &OperationsService,
-    domains: &Arc<admin::Domains>,
+    blocklists: BlocklistService,
+    dmarc: DmarcService,
 ) -> ReputationServer<ReputationService> {
     ReputationServer::new(ReputationService {
         guard: operations.jobs.guard.clone(),
         tenants: operations.jobs.tenants.clone(),
         orders: operations.orders.clone(),
         snapshots: operations.snapshots.clone(),
-        domains: Arc::clone(domains),
+        domains: Arc::clone(&dmarc.domains),
         checker: checker(deps),
+        blocklists,
+        dmarc,
         has_unsubscribe_page: deps.has_unsubscribe_page,
-    })
-}
-
-/// Builds the sender of bounce mail.
-fn bouncer(
-    deps: &Deps,
-    directory: Directory<DirectoryRecord>,
-    agent: SubmissionAgent,
-) -> anyhow::Result<Bouncer> {
-    Ok(Bouncer {
-        failures: deps.queue.failures(),
-        history: deps.history.clone(),
-        directory,
-        classifier: Classifier::builtin().context("read the built-in classification rules")?,
-        agent,
     })
 }
 
@@ -493,87 +422,4 @@ async fn messages(
     Ok(service
         .send_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Zstd))
-}
-
-fn submission(
-    agent: SubmissionAgent,
-    largest_call: usize,
-    tasks: &Tasks,
-) -> SubmissionServer<SubmissionService> {
-    let service = SubmissionService {
-        agent,
-        shutdown: tasks.shutdown().clone(),
-    };
-    SubmissionServer::new(service)
-        .max_decoding_message_size(largest_call)
-        .send_compressed(CompressionEncoding::Gzip)
-        .send_compressed(CompressionEncoding::Zstd)
-}
-
-/// Builds the submission agent, and starts its tasks.
-async fn agent(
-    config: Config,
-    memory: &Arc<Memory>,
-    deps: &Deps,
-    readiness: Readiness,
-    directory: Directory<DirectoryRecord>,
-    tasks: &Tasks,
-) -> anyhow::Result<SubmissionAgent> {
-    let alignment = Alignment::new(directory.clone(), &config);
-    let quotas = quotas(deps, directory.clone(), tasks);
-    let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
-    tasks.spawn("record events", record_events);
-    let (backlogs, ask_backlogs) = deps.queue.backlogs();
-    let until = tasks.shutdown().clone();
-    tasks.spawn("follow the queue", async move {
-        tokio::select! {
-            () = ask_backlogs => {}
-            () = until.requested() => {}
-        }
-    });
-    let blobs = deps.queue.blobs().await;
-    let blobs = blobs.context("open the stores of bodies")?;
-    let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
-    let until = tasks.shutdown().token();
-    tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
-    let contents = match deps.log {
-        Some(_) => Some(deps.queue.open_contents().await?),
-        None => None,
-    };
-    let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
-    let contents = contents.map(keep);
-    let links = deps
-        .domains
-        .tracking_url
-        .clone()
-        .zip(deps.link_keys.clone());
-    let acceptor = Acceptor {
-        config: Arc::new(config),
-        memory: Arc::clone(memory),
-        lanes: LaneChooser::new(deps.queue.lanes().clone(), backlogs),
-        publisher: deps.queue.publisher(),
-        blobs,
-        copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
-        events,
-        failures: deps.queue.failures(),
-        contents,
-        events_are_stuck: AtomicBool::new(false),
-        history: deps.history.clone(),
-        clock: Arc::clone(&deps.clock),
-        readiness,
-        alignment,
-        quotas,
-        suppressions: deps.suppressions.known.clone(),
-        traces: deps.traces.clone(),
-        links: links.map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
-        directory,
-    };
-    Ok(SubmissionAgent {
-        acceptor: Arc::new(acceptor),
-        tally: Arc::new(Tally::new(&deps.metrics)),
-        traces: deps.traces.clone(),
-        traceparent: None,
-        key: None,
-        tasks: tasks.clone(),
-    })
 }

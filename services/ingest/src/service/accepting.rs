@@ -1,0 +1,178 @@
+//! Builds the parts of the service that accept mail, and starts their tasks.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use anyhow::Context as _;
+use api::v1::submission_server::SubmissionServer;
+use classify::Classifier;
+use model::DirectoryRecord;
+use queue::Directory;
+use runtime::Tasks;
+use tonic::codec::CompressionEncoding;
+use tonic_health::server::HealthReporter;
+
+use super::Deps;
+use crate::accept::agent::SubmissionAgent;
+use crate::accept::alignment::Alignment;
+use crate::accept::copy_memory::CopyMemory;
+use crate::accept::kept_content::ContentKeeper;
+use crate::accept::lane_chooser::LaneChooser;
+use crate::accept::links::Links;
+use crate::accept::quotas::QuotaMeter;
+use crate::accept::readiness::{Readiness, Reporter};
+use crate::accept::{Acceptor, large_bodies, readiness};
+use crate::access::memory::Memory;
+use crate::bounce_mail::Bouncer;
+use crate::config::Config;
+use crate::grpc::submission::SubmissionService;
+use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
+
+/// Builds the submission agent, and starts its tasks.
+pub(super) async fn agent(
+    config: Config,
+    memory: &Arc<Memory>,
+    deps: &Deps,
+    readiness: Readiness,
+    directory: Directory<DirectoryRecord>,
+    tasks: &Tasks,
+) -> anyhow::Result<SubmissionAgent> {
+    let alignment = Alignment::new(directory.clone(), &config);
+    let quotas = quotas(deps, directory.clone(), tasks);
+    let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
+    tasks.spawn("record events", record_events);
+    let (backlogs, ask_backlogs) = deps.queue.backlogs();
+    let until = tasks.shutdown().clone();
+    tasks.spawn("follow the queue", async move {
+        tokio::select! {
+            () = ask_backlogs => {}
+            () = until.requested() => {}
+        }
+    });
+    let blobs = deps.queue.blobs().await;
+    let blobs = blobs.context("open the stores of bodies")?;
+    let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
+    let until = tasks.shutdown().token();
+    tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
+    let contents = match deps.log {
+        Some(_) => Some(deps.queue.open_contents().await?),
+        None => None,
+    };
+    let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
+    let contents = contents.map(keep);
+    let links = deps
+        .domains
+        .tracking_url
+        .clone()
+        .zip(deps.link_keys.clone());
+    let acceptor = Acceptor {
+        config: Arc::new(config),
+        memory: Arc::clone(memory),
+        lanes: LaneChooser::new(deps.queue.lanes().clone(), backlogs),
+        publisher: deps.queue.publisher(),
+        blobs,
+        copy_memory: CopyMemory::new(memory.copy_budget(), deps.queue.lanes()),
+        events,
+        failures: deps.queue.failures(),
+        contents,
+        events_are_stuck: AtomicBool::new(false),
+        history: deps.history.clone(),
+        clock: Arc::clone(&deps.clock),
+        readiness,
+        alignment,
+        quotas,
+        suppressions: deps.suppressions.known.clone(),
+        traces: deps.traces.clone(),
+        links: links.map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
+        directory,
+    };
+    Ok(SubmissionAgent {
+        acceptor: Arc::new(acceptor),
+        tally: Arc::new(Tally::new(&deps.metrics)),
+        traces: deps.traces.clone(),
+        traceparent: None,
+        key: None,
+        tasks: tasks.clone(),
+    })
+}
+
+pub(super) fn submission(
+    agent: SubmissionAgent,
+    largest_call: usize,
+    tasks: &Tasks,
+) -> SubmissionServer<SubmissionService> {
+    let service = SubmissionService {
+        agent,
+        shutdown: tasks.shutdown().clone(),
+    };
+    SubmissionServer::new(service)
+        .max_decoding_message_size(largest_call)
+        .send_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Zstd)
+}
+
+/// Builds the sender of bounce mail.
+pub(super) fn bouncer(
+    deps: &Deps,
+    directory: Directory<DirectoryRecord>,
+    agent: SubmissionAgent,
+) -> anyhow::Result<Bouncer> {
+    Ok(Bouncer {
+        failures: deps.queue.failures(),
+        history: deps.history.clone(),
+        directory,
+        classifier: Classifier::builtin().context("read the built-in classification rules")?,
+        agent,
+    })
+}
+
+/// Whether ingest accepts mail, and the tasks that watch the queue.
+pub(super) fn readiness(
+    deps: &Deps,
+    reporter: HealthReporter,
+    directory: Directory<DirectoryRecord>,
+    tasks: &Tasks,
+) -> Readiness {
+    let readiness = Readiness::ready();
+    let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
+    let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "measure capacity",
+        until.run_until_cancelled_owned(measuring),
+    );
+    let watch = readiness::watch(
+        deps.queue.clone(),
+        readiness.clone(),
+        Reporter {
+            callers: reporter,
+            operators: deps.health.clone(),
+            storage_usage: deps.metrics.gauge(&QUEUE_USAGE),
+        },
+        tasks.shutdown().clone(),
+    );
+    tasks.spawn("watch readiness", watch);
+    let republish_overdue = readiness::republish_overdue(
+        deps.queue.publisher(),
+        readiness.clone(),
+        tasks.shutdown().clone(),
+    );
+    tasks.spawn("republish overdue schedules", republish_overdue);
+    readiness
+}
+
+/// The quota meter, and the task that counts ingest processes.
+fn quotas(deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> QuotaMeter {
+    let (ingests, count_ingests) = deps.queue.ingests();
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "count ingest services",
+        until.run_until_cancelled_owned(count_ingests),
+    );
+    QuotaMeter::new(
+        directory,
+        deps.history.clone(),
+        ingests,
+        Arc::clone(&deps.clock),
+    )
+}
