@@ -151,20 +151,19 @@ impl MessageLog {
             let since = asked.since.map(|since| start_of(since, HOUR));
             let coverage = self.coverage(&snapshot, since, Some(asked.until)).await?;
             let asked = asked.rounded(coverage.details_since);
-            let mut groups = asked.groups(&snapshot, tenant).await?;
-            let total = match asked.interval.is_none() && asked.dimensions.is_empty() {
-                true => groups.first().map(|all| all.counts.clone()),
-                false => {
-                    let all = asked.ungrouped().groups(&snapshot, tenant).await?.pop();
-                    all.map(|all| all.counts)
-                }
-            };
+            // The planner does not know today's series yet, and would read the counts once for each of them.
+            let by_hash = "SET LOCAL enable_nestloop = off";
+            snapshot.batch_execute(by_hash).await?;
+            let (mut groups, mut total) = asked.groups(&snapshot, tenant).await?;
             let is_truncated = groups.len() > asked.limit;
+            if is_truncated {
+                (_, total) = asked.ungrouped().groups(&snapshot, tenant).await?;
+            }
             groups.truncate(asked.limit);
             Ok(Table {
                 groups,
                 is_truncated,
-                total: total.unwrap_or_default(),
+                total,
                 since: asked.since,
                 until: asked.until,
                 coverage,
@@ -195,12 +194,12 @@ impl Statistics {
         }
     }
 
-    /// Reads up to one group more than the limit.
+    /// Reads up to one group more than the limit, and their sum.
     async fn groups(
         &self,
         snapshot: &Transaction<'_>,
         tenant: Option<&Tenant>,
-    ) -> Result<Vec<Group>, LogError> {
+    ) -> Result<(Vec<Group>, Counts), LogError> {
         let mut conditions = Conditions::of(&self.filter);
         conditions.add_text("counts.tenant = ?", tenant.map(Tenant::as_str));
         conditions.add("hour >= ? AND day >= ?::date", self.since);
@@ -235,11 +234,14 @@ impl Statistics {
              LIMIT {limit}"
         );
         let rows = snapshot.query(&query, &conditions.values()).await?;
-        rows.iter().map(group).collect()
+        let mut total = Counts::default();
+        let groups = rows.iter().map(|row| group(row, &mut total));
+        Ok((groups.collect::<Result<_, _>>()?, total))
     }
 }
 
-fn group(row: &Row) -> Result<Group, LogError> {
+/// Reads a group, and adds it to `total`.
+fn group(row: &Row, total: &mut Counts) -> Result<Group, LogError> {
     let mut columns = Columns::of(row);
     let mut group = Group {
         period: columns.take()?,
@@ -252,6 +254,7 @@ fn group(row: &Row) -> Result<Group, LogError> {
     let amounts: Vec<i64> = columns.take()?;
     for ((measure, detail), amount) in measures.into_iter().zip(details).zip(amounts) {
         group.counts.add(measure, detail, amount.cast_unsigned());
+        total.add(measure, detail, amount.cast_unsigned());
     }
     Ok(group)
 }
