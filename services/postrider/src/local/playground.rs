@@ -117,7 +117,11 @@ impl Playground {
             return Ok(());
         };
         let client = ApiClient::new(&ServerArgs::new(format!("http://{api}"), api_key))?;
-        if client.tenants().await?.iter().all(|own| own.revision == 0) {
+        if own_tenant(&client)
+            .await?
+            .iter()
+            .all(|own| own.revision == 0)
+        {
             let request = SetKeepContentRequest {
                 tenant: String::new(),
                 keep_content: true,
@@ -183,4 +187,11 @@ async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
         settings,
     };
     client.tracking().set_tracking(request).await.map(drop)
+}
+
+/// The tenant of the client's key, as a list of one.
+async fn own_tenant(client: &ApiClient) -> Result<Vec<api::v1::Tenant>, tonic::Status> {
+    let request = api::v1::ListTenantsRequest::default();
+    let listed = client.admin().list_tenants(request).await?;
+    Ok(listed.into_inner().tenants)
 }
