@@ -15,8 +15,8 @@ fn setup() -> tests::Setup {
 
 /// Creates an API key, and returns its secret.
 async fn create_key(cluster: &Cluster, name_and_flags: &str) -> anyhow::Result<String> {
-    let secret = cluster.administer(&format!("key create {name_and_flags}"));
-    Ok(secret.await?.trim().to_owned())
+    let command = format!("key create {name_and_flags}");
+    Ok(cluster.administer(&command).await?.trim().to_owned())
 }
 
 /// Repeats a GET request until its answer `is_complete`.
