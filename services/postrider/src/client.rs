@@ -1,30 +1,23 @@
-//! The commands that use the API: `send`, `status`, `cancel`, `events`, `domain`, `tenant`, `key`, `suppression`,
-//! `webhook`, `apply`, `top`, `why`, `suspend` and `resume`.
+//! The commands that use the API. Each has a module of its name, here or in the folder of its group.
 
 mod api_client;
 pub mod apply;
 mod args;
 pub mod blocklist;
-pub mod cancel;
 pub mod content;
 pub mod domain;
 pub mod events;
+pub mod flow;
 pub mod key;
-pub mod limit;
 pub mod log;
+pub mod message;
 pub mod privacy;
 pub mod reputation;
-pub mod send;
 pub mod sources;
-pub mod status;
 pub mod suppression;
-pub mod suspend;
 pub mod tenant;
-pub mod tls;
-pub mod top;
 pub mod tracking;
 pub mod webhook;
-pub mod why;
 
 pub use api_client::ApiClient;
 pub(crate) use api_client::{endpoint, refuse_flags, report};

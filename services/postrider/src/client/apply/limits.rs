@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use crate::client::ApiClient;
-use crate::client::limit::{list, settings_line};
+use crate::client::flow::limit::{list, settings_line};
 
 /// The key of the file that this module reads.
 #[derive(Deserialize)]

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use crate::client::ApiClient;
-use crate::client::tls::{list, remove};
+use crate::client::flow::tls::{list, remove};
 
 /// The key of the file that this module reads.
 #[derive(Deserialize)]

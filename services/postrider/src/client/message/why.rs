@@ -6,8 +6,8 @@ use api::json::{short, to_json};
 use api::v1::{Cause, ExplainRequest, ExplainResponse, Explanation, JobState};
 use clap::Args;
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
+use crate::client::api_client::{ApiClient, report};
+use crate::client::args::{Output, ServerArgs};
 use crate::print::{Cell, Column, Page, Table, Tone, local_time, print};
 
 /// Flags of `why`.

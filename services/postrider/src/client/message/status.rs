@@ -8,8 +8,8 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use tonic::Status;
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
+use crate::client::api_client::{ApiClient, report};
+use crate::client::args::{Output, ServerArgs};
 use crate::print::event::{event_details, event_kind};
 use crate::print::{Cell, Column, Page, Table, Tone, print, time_in};
 

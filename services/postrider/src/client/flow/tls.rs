@@ -11,8 +11,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tonic::Status;
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
+use crate::client::api_client::{ApiClient, report};
+use crate::client::args::{Output, ServerArgs};
 use crate::print::{Cell, Column, Page, Table, local_time, print};
 
 /// Flags of `tls`.
@@ -97,7 +97,7 @@ pub async fn run(args: &TlsArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-pub(super) async fn list(client: &ApiClient) -> Result<ListTlsExemptionsResponse, Status> {
+pub(crate) async fn list(client: &ApiClient) -> Result<ListTlsExemptionsResponse, Status> {
     let listed = client
         .tls()
         .list_tls_exemptions(ListTlsExemptionsRequest {})
@@ -105,7 +105,7 @@ pub(super) async fn list(client: &ApiClient) -> Result<ListTlsExemptionsResponse
     Ok(listed?.into_inner())
 }
 
-pub(super) async fn remove(client: &ApiClient, domain: String) -> Result<(), Status> {
+pub(crate) async fn remove(client: &ApiClient, domain: String) -> Result<(), Status> {
     let request = RemoveTlsExemptionRequest { domain };
     client.tls().remove_tls_exemption(request).await.map(drop)
 }

@@ -6,9 +6,9 @@ use api::json::to_json;
 use api::v1::{CancelRequest, CancelSelectedRequest};
 use clap::Args;
 
-use super::api_client::{ApiClient, report};
-use super::args::selection::SelectionArgs;
-use super::args::{Output, ServerArgs};
+use crate::client::api_client::{ApiClient, report};
+use crate::client::args::selection::SelectionArgs;
+use crate::client::args::{Output, ServerArgs};
 use crate::print::{plural, print};
 
 /// Flags of `cancel`.

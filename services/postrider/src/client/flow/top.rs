@@ -12,8 +12,8 @@ use clap::{Args, ValueEnum};
 use model::{Clock as _, SystemClock};
 use tonic::{Response, Status};
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
+use crate::client::api_client::{ApiClient, report};
+use crate::client::args::{Output, ServerArgs};
 use crate::print::{Page, Tone, print};
 
 /// Flags of `top`.

@@ -13,9 +13,9 @@ use model::Rates;
 use serde_json::json;
 use tonic::Status;
 
-pub(super) use self::print::settings_line;
-use super::api_client::{ApiClient, refuse_flags, report};
-use super::args::{Output, ServerArgs};
+pub(crate) use self::print::settings_line;
+use crate::client::api_client::{ApiClient, refuse_flags, report};
+use crate::client::args::{Output, ServerArgs};
 use crate::print::print;
 
 /// Flags of `limit`.

@@ -10,9 +10,9 @@ use api::v1::{
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
 
-use super::api_client::{ApiClient, report};
-use super::args::selection::{SelectionArgs, suspension_line};
-use super::args::{Output, ServerArgs};
+use crate::client::api_client::{ApiClient, report};
+use crate::client::args::selection::{SelectionArgs, suspension_line};
+use crate::client::args::{Output, ServerArgs};
 use crate::print::{Page, plural, print, print_stderr};
 
 /// Flags of `suspend`.

@@ -12,9 +12,9 @@ use api::v1::{
 use clap::Args;
 use tonic::Code;
 
-use super::api_client::{ApiClient, refuse_flags, report};
-use super::args::time::{parse_time, time_or_duration};
-use super::args::{ClassArg, Output, ServerArgs};
+use crate::client::api_client::{ApiClient, refuse_flags, report};
+use crate::client::args::time::{parse_time, time_or_duration};
+use crate::client::args::{ClassArg, Output, ServerArgs};
 use crate::print::{EXIT_LATER, EXIT_REFUSED, print, print_stderr};
 
 /// Flags of `send`.

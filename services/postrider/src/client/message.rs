@@ -1,0 +1,6 @@
+//! The commands for one message: send it, follow it, and cancel it.
+
+pub mod cancel;
+pub mod send;
+pub mod status;
+pub mod why;
