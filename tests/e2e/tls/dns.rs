@@ -17,7 +17,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::process::Command;
 
 /// Each zone before its parent, with its algorithm and the flags that sign it. `-n` is NSEC3, and `-p` is opt-out.
-const ZONES: [(&str, Option<(&str, &str)>); 8] = [
+const ZONES: [(&str, Option<(&str, &str)>); 9] = [
     ("signed.example.", Some(("ECDSAP256SHA256", ""))),
     ("hashed.example.", Some(("ED25519", "-n -t 1 -s ab"))),
     (
@@ -28,6 +28,7 @@ const ZONES: [(&str, Option<(&str, &str)>); 8] = [
         "expired.example.",
         Some(("ECDSAP256SHA256", "-i 20200101 -e 20200201")),
     ),
+    ("disowned.example.", Some(("ECDSAP256SHA256", ""))),
     ("plain.example.", None),
     ("example.", Some(("ECDSAP256SHA256", "-n -t 0 -p"))),
     ("test.", None),
@@ -139,7 +140,7 @@ fn tamper(answer: &mut Message, attack: &Attack) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A validating resolver that has all zones itself.
+/// A validating resolver that has all zones itself. It leaves the expired signatures for the workers to find.
 pub(super) struct Unbound {
     pub(super) address: SocketAddr,
     /// The file with the root zone's key.
@@ -183,7 +184,8 @@ impl Unbound {
         }
         let config = format!(
             "server:\n interface: 127.0.0.1@{}\n directory: \"{}\"\n chroot: \"\"\n username: \"\"\n pidfile: \"\"\n use-syslog: no\n \
-             do-ip6: no\n outgoing-interface: 127.0.0.1\n local-zone: \"test.\" nodefault\n trust-anchor-file: \"{}\"\n{zones}",
+             do-ip6: no\n outgoing-interface: 127.0.0.1\n local-zone: \"test.\" nodefault\n \
+             domain-insecure: \"expired.example.\"\n trust-anchor-file: \"{}\"\n{zones}",
             address.port(),
             dir.display(),
             anchor.display(),
