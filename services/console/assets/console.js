@@ -1,11 +1,11 @@
 // What the server cannot do for its pages: dialogs, copying, local times, and loading parts of a page again.
 
 const REFRESH_MS = 4000;
-const TAIL_MS = 1500;
+const TAIL_MS = 1000;
 const TAIL_ROWS = 200;
 
 const find = (selector, root = document) => root.querySelector(selector);
-const read = async (response) => new DOMParser().parseFromString(await response.text(), "text/html");
+const parse = (text) => new DOMParser().parseFromString(text, "text/html");
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 const brief = new Intl.DateTimeFormat("en", { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
@@ -43,7 +43,7 @@ async function send(form) {
   form.ariaBusy = "true";
   try {
     const response = await fetch(form.getAttribute("action"), { method: "POST", body: new URLSearchParams(new FormData(form)) });
-    const page = await read(response);
+    const page = parse(await response.text());
     if (!response.ok && !response.redirected) return complain((find(".empty p, [role=alert]", page) ?? page.body).textContent);
     if (response.redirected && response.url !== location.href) {
       history.pushState(null, "", response.url);
@@ -67,23 +67,35 @@ async function refresh() {
   if (!main || isInUse()) return;
   const response = await fetch(location.href);
   if (response.redirected) return location.reload();
-  const fresh = find("main", await read(response));
+  const fresh = find("main", parse(await response.text()));
   if (response.ok && !isInUse()) main.replaceWith(withLocalTimes(fresh));
 }
 
-// Puts new events on top of the live tail.
+// Puts new events on top of the live tail, until it is paused or its stream ends.
 async function tail() {
   const list = find("[data-tail]");
-  if (!list || find("[name=paused]").checked) return;
-  const response = await fetch(list.dataset.tail);
-  if (response.redirected) return location.reload();
-  const answer = withLocalTimes(await read(response));
-  if (!response.ok) return announce(find(".empty p", answer).textContent);
+  const isPaused = () => find("[name=paused]").checked;
+  if (!list || isPaused()) return;
+  const source = new EventSource(list.dataset.tail);
+  const wasRefused = await new Promise((resolve) => {
+    source.onerror = () => resolve(source.readyState === EventSource.CLOSED);
+    source.onmessage = ({ data }) => (isPaused() || document.hidden ? resolve(false) : addEvents(list, withLocalTimes(parse(data))));
+  });
+  source.close();
+  if (!wasRefused) return;
+  // The session has ended, or the API has refused the call. A new page says which, or begins at the present.
+  announce("The live tail was interrupted. It starts again in a moment.");
+  await sleep(REFRESH_MS * 2);
+  location.reload();
+}
+
+function addEvents(list, batch) {
   const rows = find("tbody", list);
-  const known = new Set([...rows.querySelectorAll("[data-event]")].map((mark) => mark.dataset.event));
-  rows.prepend(...[...answer.querySelectorAll("tbody tr")].filter((row) => !known.has(find("[data-event]", row).dataset.event)));
+  const id = (row) => find("[data-event]", row).dataset.event;
+  const known = new Set([...rows.children].map(id));
+  rows.prepend(...[...batch.querySelectorAll("tbody tr")].filter((row) => !known.has(id(row))));
   while (rows.children.length > TAIL_ROWS) rows.lastElementChild.remove();
-  Object.assign(list.dataset, find("[data-tail]", answer).dataset);
+  Object.assign(list.dataset, find("[data-tail]", batch).dataset);
 }
 
 async function repeat(task, ms) {

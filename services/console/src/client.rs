@@ -47,6 +47,14 @@ impl Client {
             },
         })
     }
+
+    /// The same caller on another connection.
+    pub(crate) fn on(&self, channel: Channel) -> Self {
+        Self {
+            channel,
+            credentials: self.credentials.clone(),
+        }
+    }
 }
 
 macro_rules! services {

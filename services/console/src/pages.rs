@@ -70,6 +70,6 @@ fn first_command(visit: &Visit, domain: &str) -> Html {
     snippet(&format!(
         "curl {}/v1/messages \\\n  -H \"Authorization: Bearer $POSTRIDER_API_KEY\" \\\n  \
          -d '{{\"from\": \"you@{domain}\", \"to\": \"ann@example.com\", \"subject\": \"Hello\", \"text\": \"Hello\"}}'",
-        visit.app.api_url
+        visit.app.endpoint.uri().to_string().trim_end_matches('/')
     ))
 }

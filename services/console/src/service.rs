@@ -23,7 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LIMITS: HttpLimits = HttpLimits {
     connections: 256,
     body_bytes: 32 << 10,
-    timeout: Duration::from_secs(30),
+    // The live tail then connects again. A slow client is replaced earlier, if its place is needed.
+    timeout: Duration::from_secs(30 * 60),
 };
 /// How long open requests may take at shutdown.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
@@ -58,7 +59,7 @@ impl Console {
         let app = App {
             channel: api.connect_lazy(),
             login_channel: api.connect_lazy(),
-            api_url: api.uri().to_string().trim_end_matches('/').to_owned(),
+            endpoint: api,
             sessions: Sessions::new(&config, Arc::clone(&deps.clock))?,
             trusted_proxies: config.trusted_proxies,
             classifier: Classifier::builtin().context("read the classification rules")?,

@@ -58,7 +58,7 @@ pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
     sentence(text)
 }
 
-/// The attempt and its connection: "Attempt 2 · mx.example.com [192.0.2.1] · TLSv1.3 · from the source eu-1".
+/// The attempt and its connection: "Attempt 2 · mx.example.com 192.0.2.1 · TLSv1.3 · from the source eu-1".
 pub(crate) fn circumstances(event: &Event) -> String {
     let mut parts = Vec::new();
     if event.attempt > 0 && event.hop.is_some() {
@@ -68,8 +68,12 @@ pub(crate) fn circumstances(event: &Event) -> String {
         parts.push("Reported by mail, after the delivery".into());
     }
     if let Some(hop) = event.hop.as_ref().filter(|hop| !hop.mx_host.is_empty()) {
-        parts.push(format!("{} [{}]", hop.mx_host, hop.address));
+        parts.push(format!("{} {}", hop.mx_host, hop.address));
         parts.extend(event.reply.is_some().then(|| encryption(hop)));
+        parts.extend(
+            (!hop.tls_policy.is_empty()).then(|| format!("TLS policy: {}", hop.tls_policy)),
+        );
+        parts.extend(Some(hop.tls_policy_failure.clone()).filter(|failure| !failure.is_empty()));
         parts.push(format!("from the source {}", hop.source));
     }
     parts.join(" · ")

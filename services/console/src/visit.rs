@@ -15,7 +15,7 @@ use classify::Classifier;
 use ipnet::IpNet;
 use model::{Clock, Timestamp};
 use tonic::Status;
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 
 use crate::client::Client;
 use crate::protection::browser;
@@ -27,11 +27,11 @@ const MENU_TENANTS: i32 = 20;
 
 /// What all requests share.
 pub(crate) struct App {
+    pub(crate) endpoint: Endpoint,
     pub(crate) channel: Channel,
     /// For keys that were just typed in. Ingest slows down a connection with many refused calls, and a stranger must
     /// not be able to do that to the sessions.
     pub(crate) login_channel: Channel,
-    pub(crate) api_url: String,
     pub(crate) sessions: Sessions,
     pub(crate) trusted_proxies: Vec<IpNet>,
     pub(crate) classifier: Classifier,

@@ -1,12 +1,13 @@
-//! The live tail. The script asks for new events again and again, so no connection stays open and the key is checked
-//! each time.
+//! The live tail: a page, and the stream of server-sent events that fills it.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use api::v1::watch_request::Start;
-use api::v1::{Event, WatchRequest};
+use api::v1::{Event, WatchRequest, WatchResponse};
 use axum::response::IntoResponse as _;
-use tokio::time::{Instant, timeout_at};
+use axum::response::sse::{self, KeepAlive, Sse};
+use tokio_stream::StreamExt as _;
 
 use super::{Answer, Outcome};
 use crate::report::at;
@@ -19,9 +20,11 @@ use crate::visit::Visit;
 
 /// The tail begins this far in the past.
 const LOOK_BACK_SECONDS: i64 = 10;
-/// If one answer would have more events, or take longer, the tail skips to the present.
-const MAX_EVENTS: usize = 200;
-const MAX_WAIT: Duration = Duration::from_secs(3);
+/// Events go to the browser in batches of this length of time, or of this size.
+const BATCH_TIME: Duration = Duration::from_millis(500);
+const BATCH_SIZE: usize = 5000;
+/// Only the newest events of a batch are shown.
+const MAX_ROWS: usize = 100;
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let since = visit.now.as_second() - LOOK_BACK_SECONDS;
@@ -31,45 +34,45 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let page = Page::new("Live tail")
         .lead("Events of this tenant's mail as they happen, the newest first.")
         .actions([pause])
-        .with(Card::new("").with(tail(&visit, &[], next, "false")));
+        .with(Card::new("").with(tail(&visit, &[], next)));
     Ok(page.into())
 }
 
+/// The API ends the stream when the key is revoked. Each batch has the URL at which the script continues.
 pub(crate) async fn events(visit: Visit) -> Outcome {
-    let since = visit.parse("since", "a number of seconds")?;
-    let since = since.unwrap_or(visit.now.as_second());
-    let mut cursor = visit.text("cursor");
+    let start = match visit.parse("since", "a number of seconds")? {
+        Some(since) => Start::Since(at(since)),
+        None => Start::AfterCursor(visit.text("cursor")),
+    };
     let request = WatchRequest {
         tenant: visit.tenant.clone(),
-        start: Some(match cursor.is_empty() {
-            true => Start::Since(at(since)),
-            false => Start::AfterCursor(cursor.clone()),
-        }),
-        until_now: true,
+        start: Some(start),
         ..Default::default()
     };
-    let mut answers = visit.api.messages().watch(request).await?.into_inner();
-    let (mut events, deadline) = (Vec::new(), Instant::now() + MAX_WAIT);
-    let url = visit.url("/live/events");
-    let from = |seconds: i64| url.clone().with("since", &seconds.to_string());
-    let (next, skips) = loop {
-        match timeout_at(deadline, answers.message()).await {
-            Ok(answer) if events.len() < MAX_EVENTS => {
-                let Some(answer) = answer? else {
-                    break (from(since).with_some("cursor", &cursor), "false");
-                };
-                cursor = answer.cursor;
-                events.extend(answer.event);
-            }
-            _ => break (from(visit.app.clock.now().as_second()), "true"),
-        }
-    };
-    let tail = tail(&visit, &events, next, skips).to_string();
-    Ok(Answer::Other(axum::response::Html(tail).into_response()))
+    // A connection has a limited number of calls, and those of the shared one are for pages.
+    let api = visit.api.on(visit.app.endpoint.connect_lazy());
+    let answers = api.messages().watch(request).await?.into_inner();
+    let batches = answers
+        .map_while(Result::ok)
+        .chunks_timeout(BATCH_SIZE, BATCH_TIME);
+    let parts = batches.map(move |batch: Vec<WatchResponse>| {
+        let cursor = batch.last().map_or("", |answer| &answer.cursor);
+        let next = visit.url("/live/events").with("cursor", cursor);
+        let events: Vec<Event> = batch
+            .into_iter()
+            .filter_map(|answer| answer.event)
+            .collect();
+        let part = tail(&visit, &events, next).to_string();
+        Ok::<_, Infallible>(sse::Event::default().data(part))
+    });
+    let stream = Sse::new(parts).keep_alive(KeepAlive::new());
+    // Without this field, nginx holds the batches back.
+    let unbuffered = [("x-accel-buffering", "no")];
+    Ok(Answer::Other((unbuffered, stream).into_response()))
 }
 
-fn tail(visit: &Visit, events: &[Event], next: Url, skips: &str) -> Html {
-    let rows = events.iter().rev().map(|event| {
+fn tail(visit: &Visit, events: &[Event], next: Url) -> Html {
+    let rows = events.iter().rev().take(MAX_ROWS).map(|event| {
         let subject = event
             .message
             .as_ref()
@@ -97,7 +100,7 @@ fn tail(visit: &Visit, events: &[Event], next: Url, skips: &str) -> Html {
     html!(
         r#"<div data-tail="{}" data-skips="{}"><p>Events arrive faster than they can be shown, so some are left out.</p>{}{}</div>"#,
         next,
-        skips,
+        (events.len() > MAX_ROWS).to_string(),
         Table::new(&columns, rows),
         empty(
             Icon::PULSE,

@@ -40,7 +40,10 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .actions(is_waiting.then(|| cancel_dialog(&visit)).flatten());
     let only_job = message.jobs.first().filter(|_| message.jobs.len() == 1);
     if let Some(job) = only_job {
-        let recipient = link(recipients::url(&visit, &job.recipient), &job.recipient);
+        let recipient = match job.recipient.as_str() {
+            "" => "a recipient who was erased".into(),
+            address => link(recipients::url(&visit, address), address),
+        };
         page = page.badge(state(job)).lead(html!("To {}", recipient));
         if is_waiting {
             page = page.with_all(explain(&visit, job).await);
