@@ -223,7 +223,8 @@ async fn tenants_see_only_their_own(
     assert_eq!(all.lines().count(), 1 + 2, "{all}");
 
     let id = found["entries"][0]["job_id"].as_str().context("no id")?;
-    assert_eq!(acme.get(id).await.unwrap_err().code(), Code::NotFound);
+    let refused = acme.get(id).await.err().map(|status| status.code());
+    assert_eq!(refused, Some(Code::NotFound));
     for command in ["log", "stats", "usage"] {
         let verbs = cluster.verbs_of(1)?;
         let refused = verbs.run(&[command, "--tenant", "acme"]).await?;
