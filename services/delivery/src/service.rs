@@ -189,19 +189,19 @@ async fn assemble(
     let sources = sources(&deps, &queue_state, connector.clone(), tasks);
     let limiter = limiter(config, &deps, &queue_state, tasks)?;
     let policies = policies(config, &deps, &queue_state, &connector, tasks)?;
+    let screen = screen(&deps, &queue_state);
     let Deps {
         queue,
         history,
         throttle,
         clock,
-        suppressions,
         sealer,
         return_path_keys,
         unsubscribe_url,
         hook,
-        health: _,
         metrics,
         traces,
+        ..
     } = deps;
     let blobs = queue.blobs().await.context("open the stores of bodies")?;
     let judge = Arc::new(judge(config)?);
@@ -219,13 +219,6 @@ async fn assemble(
         traffic: Arc::default(),
         shutdown: tasks.shutdown().clone(),
     });
-    let screen = Screen {
-        cancellations: queue_state.cancellations,
-        erasures: queue_state.erasures,
-        suppressions,
-        orders: Orders::new(queue_state.orders, Arc::clone(&clock)),
-        clock: Arc::clone(&clock),
-    };
     let signatures = Signatures::new(queue_state.directory, sealer, tasks.clone());
     signatures.check_secret();
     let duplicates = Duplicates::default();
@@ -292,6 +285,16 @@ fn sources(
     );
     tasks.spawn("try sources", until.run_until_cancelled_owned(trials));
     sources
+}
+
+fn screen(deps: &Deps, queue_state: &QueueState) -> Screen {
+    Screen {
+        cancellations: queue_state.cancellations.clone(),
+        erasures: queue_state.erasures.clone(),
+        suppressions: deps.suppressions.clone(),
+        orders: Orders::new(queue_state.orders.clone(), Arc::clone(&deps.clock)),
+        clock: Arc::clone(&deps.clock),
+    }
 }
 
 /// Probes DNSSEC, and keeps the MTA-STS policies fresh.

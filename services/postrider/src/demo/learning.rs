@@ -6,7 +6,8 @@ use model::describe_rate;
 use tokio::sync::mpsc::Sender;
 
 use super::world::HIDDEN_RATE;
-use crate::client::{ApiClient, limit};
+use crate::client::ApiClient;
+use crate::client::flow::limit;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
