@@ -11,6 +11,7 @@ type Cases = Vec<(String, &'static str)>;
 const BY_DANE: &str = "Delivered [dane]";
 const UNPROTECTED: &str = "Delivered []";
 const MISMATCH: &str = "Deferred [dane] .. matches no TLSA record";
+const MISNAMED: &str = "Deferred [dane] .. not for this host";
 const KEYLESS: &str = "Deferred [dane] the TLS handshake failed .. BadSignature";
 const NOT_VALIDATED: &str = "Deferred [dane] DNSSEC validation failed";
 const NO_ANSWER: &str = "Deferred [dane] DNS gave no answer .. (TLSA)";
@@ -19,7 +20,8 @@ const NO_ANSWER: &str = "Deferred [dane] DNS gave no answer .. (TLSA)";
 async fn dane_is_obeyed() -> anyhow::Result<()> {
     let mut world = World::new().await?;
     let private = Authority::new("private")?;
-    let mut cases = certificates(&mut world, &private).await?;
+    let mut cases = keys(&mut world, &private).await?;
+    cases.extend(issuers(&mut world, &private).await?);
     for zone in ["signed.example", "hashed.example"] {
         cases.extend(aliases(&mut world, &private, zone).await?);
         cases.extend(attacks(&mut world, &private, zone).await?);
@@ -47,10 +49,7 @@ async fn dane_is_obeyed() -> anyhow::Result<()> {
     // The first attempt has shown that this exchanger's certificate lacks its own name. It has the name of one domain.
     let second = [
         ("customer.signed.example", BY_DANE),
-        (
-            "neighbour.signed.example",
-            "Deferred [dane] .. not for this host",
-        ),
+        ("neighbour.signed.example", MISNAMED),
     ];
     world.expect(&second).await?;
     let required = [
@@ -120,96 +119,49 @@ async fn doctor(world: &mut World) -> anyhow::Result<String> {
     Ok(world.cluster.verbs()?.run(&args).await?.out)
 }
 
-/// What each usage accepts, and what an attacker can show instead.
-async fn certificates(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
-    let own = |name: &str| private.issue(&format!("mx.{name}.signed.example"));
+/// A domain's first label, what its exchanger shows, its TLSA record, and the expected outcome.
+type Row<'a> = (&'a str, Option<Identity>, &'a str, &'static str);
+
+async fn publish(world: &mut World, rows: Vec<Row<'_>>) -> anyhow::Result<Cases> {
+    let mut cases = Cases::new();
+    for (name, identity, tlsa, expected) in rows {
+        let domain = format!("{name}.signed.example");
+        let host = world.domain(&domain, identity.as_ref()).await?;
+        world.publish_tlsa(&host, tlsa);
+        cases.push((domain, expected));
+    }
+    Ok(cases)
+}
+
+/// What DANE-EE and unusable records accept, and what an attacker can show instead.
+async fn keys(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
     let (odd, old) = (
         private.issue_until("nobody.example", 2020)?,
         Identity::of_version_1()?,
     );
     let (authority, stolen) = (private.itself()?, odd.stolen()?);
-    let (by_key, by_issuer) = (odd.tlsa(3, 0), odd.tlsa(2, 1));
-    let unusable = odd.tlsa(1, 0);
-    let public = |name: &str| world.public.issue(&format!("mx.{name}.signed.example"));
-    let late = private.issue_until("mx.ta-expired.signed.example", 2020)?;
-    let table = [
-        ("ee", Some(odd.clone()), by_key.clone(), BY_DANE),
-        ("ee-tls12", Some(odd.by_tls_1_2()), by_key.clone(), BY_DANE),
-        ("ee-v1", Some(old.clone()), old.tlsa(3, 0), BY_DANE),
-        (
-            "ee-v1-tls12",
-            Some(old.by_tls_1_2()),
-            old.tlsa(3, 0),
-            BY_DANE,
-        ),
-        (
-            "ee-ca",
-            Some(authority.clone()),
-            authority.tlsa(3, 0),
-            BY_DANE,
-        ),
-        (
-            "stripped",
-            None,
-            by_key.clone(),
-            "Deferred [dane] the peer does not offer STARTTLS",
-        ),
-        ("other", Some(public("other")?), by_key.clone(), MISMATCH),
-        ("stolen", Some(stolen.clone()), by_key.clone(), KEYLESS),
-        ("stolen-tls12", Some(stolen.by_tls_1_2()), by_key, KEYLESS),
-        ("stolen-v1", Some(old.stolen()?), old.tlsa(3, 0), KEYLESS),
-        ("ta", Some(own("ta")?), by_issuer.clone(), BY_DANE),
-        (
-            "ta-domain",
-            Some(private.issue("ta-domain.signed.example")?),
-            by_issuer.clone(),
-            BY_DANE,
-        ),
-        (
-            "ta-name",
-            Some(own("ta")?),
-            by_issuer.clone(),
-            "Deferred [dane] .. not for this host",
-        ),
-        (
-            "ta-expired",
-            Some(late),
-            by_issuer.clone(),
-            "Deferred [dane] .. has expired",
-        ),
-        (
-            "ta-public",
-            Some(public("ta-public")?),
-            by_issuer.clone(),
-            MISMATCH,
-        ),
-        ("ta-itself", Some(odd.clone()), odd.tlsa(2, 0), MISMATCH),
-        (
-            "unusable",
-            Some(own("ta")?),
-            unusable.clone(),
-            "Delivered [dane-encryption]",
-        ),
-        (
-            "unusable-stripped",
-            None,
-            unusable.clone(),
-            "Deferred [dane-encryption] .. STARTTLS",
-        ),
-        (
-            "unusable-stolen",
-            Some(stolen),
-            unusable,
-            "Deferred [dane-encryption] .. BadSignature",
-        ),
+    let (key, old_key, unusable) = (odd.tlsa(3, 0), old.tlsa(3, 0), odd.tlsa(1, 0));
+    let (authoritys_key, other) = (
+        authority.tlsa(3, 0),
+        world.public.issue("mx.other.signed.example")?,
+    );
+    #[rustfmt::skip]
+    let rows: Vec<Row<'_>> = vec![
+        ("ee",                Some(odd.clone()),         &key,            BY_DANE),
+        ("ee-tls12",          Some(odd.by_tls_1_2()),    &key,            BY_DANE),
+        ("ee-v1",             Some(old.clone()),         &old_key,        BY_DANE),
+        ("ee-v1-tls12",       Some(old.by_tls_1_2()),    &old_key,        BY_DANE),
+        ("ee-ca",             Some(authority),           &authoritys_key, BY_DANE),
+        ("stripped",          None,                      &key,            "Deferred [dane] the peer does not offer STARTTLS"),
+        ("other",             Some(other),               &key,            MISMATCH),
+        ("stolen",            Some(stolen.clone()),      &key,            KEYLESS),
+        ("stolen-tls12",      Some(stolen.by_tls_1_2()), &key,            KEYLESS),
+        ("stolen-v1",         Some(old.stolen()?),       &old_key,        KEYLESS),
+        ("unusable",          Some(old),                 &unusable,       "Delivered [dane-encryption]"),
+        ("unusable-stripped", None,                      &unusable,       "Deferred [dane-encryption] .. STARTTLS"),
+        ("unusable-stolen",   Some(stolen),              &unusable,       "Deferred [dane-encryption] .. BadSignature"),
     ];
-    let mut cases = Cases::new();
-    for (name, identity, tlsa, expected) in table {
-        let domain = format!("{name}.signed.example");
-        let host = world.domain(&domain, identity.as_ref()).await?;
-        world.publish_tlsa(&host, &tlsa);
-        cases.push((domain, expected));
-    }
+    let mut cases = publish(world, rows).await?;
     for (preference, host) in [(1, "other"), (2, "stolen"), (3, "stripped"), (4, "ee")] {
         world.publish(
             "backup.signed.example",
@@ -217,19 +169,34 @@ async fn certificates(world: &mut World, private: &Authority) -> anyhow::Result<
         );
     }
     cases.push(("backup.signed.example".into(), BY_DANE));
+    Ok(cases)
+}
+
+/// What DANE-TA accepts.
+async fn issuers(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
+    let good = private
+        .issue("mx.ta.signed.example mx.ta-itself.signed.example ta-domain.signed.example")?;
+    let late = private.issue_until("mx.ta-expired.signed.example", 2020)?;
+    let public = world.public.issue("mx.ta-public.signed.example")?;
+    let (issuer, itself) = (good.tlsa(2, 1), good.tlsa(2, 0));
+    #[rustfmt::skip]
+    let rows: Vec<Row<'_>> = vec![
+        ("ta",         Some(good.clone()), &issuer, BY_DANE),
+        ("ta-domain",  Some(good.clone()), &issuer, BY_DANE),
+        ("ta-name",    Some(good.clone()), &issuer, MISNAMED),
+        ("ta-expired", Some(late),         &issuer, "Deferred [dane] .. has expired"),
+        ("ta-public",  Some(public),       &issuer, MISMATCH),
+        ("ta-itself",  Some(good),         &itself, MISMATCH),
+    ];
+    let mut cases = publish(world, rows).await?;
+    let customers = private.issue("customer.signed.example")?;
     world
-        .exchanger(
-            "hoster.signed.example",
-            Some(&private.issue("customer.signed.example")?),
-        )
+        .exchanger("hoster.signed.example", Some(&customers))
         .await?;
-    world.publish_tlsa("hoster.signed.example", &by_issuer);
+    world.publish_tlsa("hoster.signed.example", &issuer);
     world.publish("customer.signed.example", "MX 10 hoster.signed.example.");
     world.publish("neighbour.signed.example", "MX 10 hoster.signed.example.");
-    cases.push((
-        "neighbour.signed.example".into(),
-        "Deferred [dane] .. not for this host",
-    ));
+    cases.push(("neighbour.signed.example".into(), MISNAMED));
     Ok(cases)
 }
 
