@@ -271,27 +271,26 @@ async fn a_listing_is_explained(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn each_change_is_one_event(cluster: &Cluster) -> anyhow::Result<()> {
     let command = "events --kind blocklist_listed --kind blocklist_delisted --since 1h -o json";
-    let of_sources = cluster.administer(command).await?;
+    let of_admin = cluster.administer(command).await?;
     let of_tenant = cluster
         .verbs()?
         .run(&command.split(' ').collect::<Vec<_>>())
         .await?
         .out;
-    let events = of_sources
-        .lines()
-        .chain(of_tenant.lines())
-        .map(serde_json::from_str);
+    assert_eq!(of_tenant.lines().count(), 2, "{of_tenant}");
+    assert!(!of_tenant.contains("spamhaus"), "{of_tenant}");
+    let events = of_admin.lines().map(serde_json::from_str);
     let events: Vec<Value> = events.collect::<Result<_, _>>()?;
     let details: Vec<&str> = events
         .iter()
         .filter_map(|event| event["detail"].as_str())
         .collect();
     expect_test::expect![[r#"
-        spamhaus lists 127.0.0.7 of the source default (127.0.0.3); reason: See https://lists.example/remove?ip=127.0.0.7&key={key}; refusals that name it: 1 from wary; attempts by tenant: acme (2); ask for removal at: https://lists.example/remove?ip=127.0.0.7&key={key}
+        spamhaus lists 127.0.0.7 of the source default (127.0.0.3); reason: See https://lists.example/remove?ip=127.0.0.7&key={key}; refusals that name it: 1 from mx1.wary.example; attempts by tenant: acme (2); ask for removal at: https://lists.example/remove?ip=127.0.0.7&key={key}
         spamhaus lists 2001:db8::25 of the source six (127.0.0.2)
+        dbl lists acme.example (127.0.1.2); reason: Seen in spam; ask for removal at: https://lists.example/domains
         spamhaus no longer lists 127.0.0.7 of the source default
         spamhaus no longer lists 2001:db8::25 of the source six
-        dbl lists acme.example (127.0.1.2); reason: Seen in spam; ask for removal at: https://lists.example/domains
         dbl no longer lists acme.example"#]]
     .assert_eq(&details.join("\n"));
     Ok(())
