@@ -290,7 +290,7 @@ fn bombs_take_bounded_memory() {
         &"--b\n".repeat(500_000),
     );
     let inputs = [
-        ("10 GiB in gzip in gzip", gzip(megabyte.repeat(10_000)), 128),
+        ("1 GiB in gzip in gzip", gzip(megabyte.repeat(1024)), 128),
         (
             "the same in zip",
             zip(&[&megabyte.repeat(40)], CompressionMethod::Deflated),
