@@ -79,6 +79,8 @@ tests:
       - { series: 'postrider_ingest_recipients_total{job="PostriderNothingDelivered-0/postrider",class="bulk",outcome="accepted"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderNothingDelivered-0/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="PostriderMailIsStuck-0/postrider",provider="google",class="transactional",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_ingest_guard_pauses{job="PostriderMailPaused-0/postrider",tenant="acme"}', values: '0x5 1x150' }
+      - { series: 'postrider_ingest_guard_expiry_seconds{job="PostriderMailPaused-0/postrider",tenant="acme"}', values: '0x5 1800000000x150' }
       - { series: 'postrider_events_reader_losing{job="PostriderEventsLost-0/postrider",reader="suppressions"}', values: '0x110 1 0x40' }
       - { series: 'postrider_queue_usage_ratio{job="PostriderStorageFills-0/postrider",instance="a"}', values: '0.75x150' }
       - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider",stream="B-default-h0"}', values: '0.9x150' }
@@ -101,6 +103,9 @@ tests:
       - { series: 'postrider_delivery_source_up{job="PostriderSourceDown-0/postrider",source="mta-1"}', values: '1x5 0x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider",source="mta-1",provider="google",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0+1x150' }
+      - { series: 'postrider_blocklist_listed_addresses{job="PostriderSourceListed-0/postrider",source="mta-1",list="spamhaus"}', values: '0x5 1x150' }
+      - { series: 'postrider_blocklist_listed_domains{job="PostriderDomainListed-0/postrider",tenant="acme",list="dbl"}', values: '1x150' }
+      - { series: 'postrider_blocklist_up{job="PostriderBlocklistDown-0/postrider",list="spamhaus"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider",tenant="acme",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider",tenant="acme",outcome="bounced"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider",tenant="acme",outcome="delivered"}', values: '0+10x150' }
@@ -108,11 +113,14 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider",tenant="acme",outcome="deferred"}', values: '0+1000x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="PostriderComplaints-0/postrider",tenant="acme",kind="complained"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderComplaints-0/postrider",tenant="acme",outcome="delivered"}', values: '0+100x150' }
+      - { series: 'postrider_ingest_guard_warnings{job="PostriderGuardWarns-0/postrider",tenant="acme"}', values: '1x150' }
       - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider",stream="EVENTS"}', values: '1x150' }
       - { series: 'postrider_throttle_local{job="PostriderLimitsNotShared-0/postrider",instance="a"}', values: '1x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderJobQuarantined-0/postrider",provider="other",class="bulk",outcome="quarantined"}', values: '0x60 1x90' }
       - { series: 'postrider_webhooks_endpoints{job="PostriderWebhooksFail-0/postrider",state="failing"}', values: '1x150' }
       - { series: 'postrider_webhooks_dropped_total{job="PostriderWebhooksFail-1/postrider",instance="a"}', values: '0+10x150' }
+      - { series: 'postrider_log_lag_seconds{job="PostriderLogIsBehind-0/postrider",instance="a"}', values: '0+60x150' }
+      - { series: 'postrider_log_gaps_total{job="PostriderLogHasGap-0/postrider",instance="a"}', values: '0x70 1x80' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderRestarts-0/postrider",service="delivery",instance="a"}', values: '1x150' }
     promql_expr_test:
@@ -124,6 +132,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoIngest",job="PostriderNoIngest-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNothingDelivered",job="PostriderNothingDelivered-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderMailIsStuck",job="PostriderMailIsStuck-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderMailPaused",job="PostriderMailPaused-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderEventsLost",job="PostriderEventsLost-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStorageFills",job="PostriderStorageFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStreamFills",job="PostriderStreamFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -141,14 +150,20 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceDown",job="PostriderSourceDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceListed",job="PostriderSourceListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainListed",job="PostriderDomainListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBlocklistDown",job="PostriderBlocklistDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderComplaints",job="PostriderComplaints-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderGuardWarns",job="PostriderGuardWarns-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCopiesMissing",job="PostriderCopiesMissing-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLimitsNotShared",job="PostriderLimitsNotShared-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderJobQuarantined",job="PostriderJobQuarantined-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsBehind",job="PostriderLogIsBehind-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogHasGap",job="PostriderLogHasGap-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
   - name: Scrape, each incident fires its alerts and no others
@@ -687,6 +702,8 @@ tests:
       - { series: 'postrider_ingest_recipients_total{job="PostriderNothingDelivered-0/postrider-ingest",class="bulk",outcome="accepted"}', values: '0+10x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderNothingDelivered-0/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="PostriderMailIsStuck-0/postrider-ingest",provider="google",class="transactional",reason="rate"}', values: '0+60x150' }
+      - { series: 'postrider_ingest_guard_pauses{job="PostriderMailPaused-0/postrider-ingest",tenant="acme"}', values: '0x5 1x150' }
+      - { series: 'postrider_ingest_guard_expiry_seconds{job="PostriderMailPaused-0/postrider-ingest",tenant="acme"}', values: '0x5 1800000000x150' }
       - { series: 'postrider_events_reader_losing{job="PostriderEventsLost-0/postrider-ingest",reader="suppressions"}', values: '0x110 1 0x40' }
       - { series: 'postrider_queue_usage_ratio{job="PostriderStorageFills-0/postrider-ingest",instance="a"}', values: '0.75x150' }
       - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider-ingest",stream="B-default-h0"}', values: '0.9x150' }
@@ -707,6 +724,9 @@ tests:
       - { series: 'postrider_delivery_source_up{job="PostriderSourceDown-0/postrider-delivery",source="mta-1"}', values: '1x5 0x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider-delivery",source="mta-1",provider="google",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider-delivery",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0+1x150' }
+      - { series: 'postrider_blocklist_listed_addresses{job="PostriderSourceListed-0/postrider-delivery",source="mta-1",list="spamhaus"}', values: '0x5 1x150' }
+      - { series: 'postrider_blocklist_listed_domains{job="PostriderDomainListed-0/postrider-delivery",tenant="acme",list="dbl"}', values: '1x150' }
+      - { series: 'postrider_blocklist_up{job="PostriderBlocklistDown-0/postrider-delivery",list="spamhaus"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+10x150' }
@@ -714,11 +734,14 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider-delivery",tenant="acme",outcome="deferred"}', values: '0+1000x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="PostriderComplaints-0/postrider-feedback",tenant="acme",kind="complained"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderComplaints-0/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+100x150' }
+      - { series: 'postrider_ingest_guard_warnings{job="PostriderGuardWarns-0/postrider-ingest",tenant="acme"}', values: '1x150' }
       - { series: 'postrider_queue_missing_copies{job="PostriderCopiesMissing-0/postrider-ingest",stream="EVENTS"}', values: '1x150' }
       - { series: 'postrider_throttle_local{job="PostriderLimitsNotShared-0/postrider-delivery",instance="a"}', values: '1x150' }
       - { series: 'postrider_delivery_outcomes_total{job="PostriderJobQuarantined-0/postrider-delivery",provider="other",class="bulk",outcome="quarantined"}', values: '0x60 1x90' }
       - { series: 'postrider_webhooks_endpoints{job="PostriderWebhooksFail-0/postrider-delivery",state="failing"}', values: '1x150' }
       - { series: 'postrider_webhooks_dropped_total{job="PostriderWebhooksFail-1/postrider-delivery",instance="a"}', values: '0+10x150' }
+      - { series: 'postrider_log_lag_seconds{job="PostriderLogIsBehind-0/postrider-delivery",instance="a"}', values: '0+60x150' }
+      - { series: 'postrider_log_gaps_total{job="PostriderLogHasGap-0/postrider-delivery",instance="a"}', values: '0x70 1x80' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider-delivery",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderRestarts-0/postrider-delivery",service="delivery",instance="a"}', values: '1x150' }
     promql_expr_test:
@@ -730,6 +753,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNoIngest",job="PostriderNoIngest-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderNothingDelivered",job="PostriderNothingDelivered-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderMailIsStuck",job="PostriderMailIsStuck-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderMailPaused",job="PostriderMailPaused-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderEventsLost",job="PostriderEventsLost-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStorageFills",job="PostriderStorageFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderStreamFills",job="PostriderStreamFills-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -746,14 +770,20 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceDown",job="PostriderSourceDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceListed",job="PostriderSourceListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainListed",job="PostriderDomainListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBlocklistDown",job="PostriderBlocklistDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderComplaints",job="PostriderComplaints-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderGuardWarns",job="PostriderGuardWarns-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCopiesMissing",job="PostriderCopiesMissing-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLimitsNotShared",job="PostriderLimitsNotShared-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderJobQuarantined",job="PostriderJobQuarantined-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsBehind",job="PostriderLogIsBehind-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogHasGap",job="PostriderLogHasGap-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
   - name: Otlp, each incident fires its alerts and no others

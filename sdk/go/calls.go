@@ -89,6 +89,91 @@ type Attachment struct {
 	Filename    string `json:"filename,omitzero"`
 }
 
+// A call that changed something, exported addresses or read the content of a message, or that tried to.
+type AuditEntry struct {
+	// The IP address that the call came from.
+	ClientAddress string `json:"client_address,omitzero"`
+	// The IP address of the person that the client acted for, as the client has named it.
+	ForwardedFor string `json:"forwarded_for,omitzero"`
+	// Whether it is an admin key.
+	IsAdmin bool `json:"is_admin,omitzero"`
+	// The name of the key that made the call.
+	KeyName string `json:"key_name,omitzero"`
+	// The service and the method: "Admin.RevokeKey".
+	Method string `json:"method,omitzero"`
+	// If not 0, this entry also stands for so many earlier calls of this method by the tenant, which came too fast to be listed.
+	Omitted uint64 `json:"omitted,omitzero"`
+	// The fields of the request by their paths, such as "quotas.messages_per_day".
+	Request map[string]string `json:"request,omitzero"`
+	// "OK", or the gRPC status code of the error, such as "PERMISSION_DENIED".
+	Result string `json:"result,omitzero"`
+	// The tenant of the key.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type BlockLinksParams struct {
+	Blocked bool `json:"blocked,omitzero"`
+}
+
+// A list that the operator has named.
+type Blocklist struct {
+	Kind BlocklistKind `json:"kind,omitzero"`
+	// The operator's name for it.
+	Name string `json:"name,omitzero"`
+	// Why the list's answers cannot be trusted: "it does not list its test entry 127.0.0.2".
+	Problem string `json:"problem,omitzero"`
+}
+
+type BlocklistKind string
+
+const (
+	BlocklistKindAddresses BlocklistKind = "addresses"
+	BlocklistKindDomains   BlocklistKind = "domains"
+)
+
+// What all lists say about one source, or one tenant's sending domain.
+type BlocklistResult struct {
+	// The address of a source.
+	Address string `json:"address,omitzero"`
+	// A listing ends only when its list works and says so.
+	Listings []Listing `json:"listings,omitzero"`
+	// The name of the source, or the domain.
+	Name  string         `json:"name,omitzero"`
+	State BlocklistState `json:"state,omitzero"`
+	// The tenant of a domain.
+	Tenant string `json:"tenant,omitzero"`
+	// Each list without a usable answer, with the reason: "spamhaus: DNS did not answer".
+	Unknown []string `json:"unknown,omitzero"`
+}
+
+type BlocklistState string
+
+const (
+	BlocklistStateClean   BlocklistState = "clean"
+	BlocklistStateListed  BlocklistState = "listed"
+	BlocklistStateUnknown BlocklistState = "unknown"
+)
+
+// The results of one round of checks.
+type BlocklistStatus struct {
+	// When the round began.
+	CheckedAt time.Time `json:"checked_at,omitzero"`
+	// The verified sending domains that are listed, or whose own queries have failed, sorted by name.
+	Domains []BlocklistResult `json:"domains,omitzero"`
+	// Whether a round is due or running.
+	IsDue bool `json:"is_due,omitzero"`
+	// In the order of the configuration.
+	Lists []Blocklist `json:"lists,omitzero"`
+	// When the next round is due.
+	NextCheckAt time.Time `json:"next_check_at,omitzero"`
+	// The number of verified sending domains that are not in `domains`.
+	OtherDomains int `json:"other_domains,omitzero"`
+	// Clean, or unknown if a list of domains does not work or `domains` is too long to be complete.
+	OtherDomainsState BlocklistState `json:"other_domains_state,omitzero"`
+	// Every source except relays, sorted by name.
+	Sources []BlocklistResult `json:"sources,omitzero"`
+}
+
 // The reason for a failure.
 type BounceClass string
 
@@ -112,6 +197,24 @@ const (
 	BounceClassRemoteSystem     BounceClass = "remote_system"
 	BounceClassUndetermined     BounceClass = "undetermined"
 )
+
+type BounceCount struct {
+	BounceClass BounceClass `json:"bounce_class,omitzero"`
+	Recipients  uint64      `json:"recipients,omitzero"`
+}
+
+// The owner of a key.
+type Caller struct {
+	// The key is refused from this time on.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Whether it is an admin key.
+	IsAdmin bool   `json:"is_admin,omitzero"`
+	KeyName string `json:"key_name,omitzero"`
+	// Empty for an admin key.
+	Scopes []Scope `json:"scopes,omitzero"`
+	// Empty for an admin key.
+	Tenant string `json:"tenant,omitzero"`
+}
 
 type CancelResponse struct {
 	// The jobs that are being cancelled.
@@ -166,6 +269,8 @@ type ChangeWebhookParams struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
+type CheckBlocklistsRequest struct{}
+
 type CheckResult string
 
 const (
@@ -196,6 +301,39 @@ const (
 	ClassBulk          Class = "bulk"
 )
 
+// Numbers of recipients.
+type Counts struct {
+	// All but those that were suppressed at submission.
+	Accepted uint64 `json:"accepted,omitzero"`
+	// `bounced` by reason, the most frequent first.
+	BounceReasons []BounceCount `json:"bounce_reasons,omitzero"`
+	Bounced       uint64        `json:"bounced,omitzero"`
+	// The part of `bounced` that the recipient's server accepted first, and returned later.
+	BouncedLate uint64 `json:"bounced_late,omitzero"`
+	Cancelled   uint64 `json:"cancelled,omitzero"`
+	// Recipients with at least one click.
+	Clicked uint64 `json:"clicked,omitzero"`
+	// All clicks, including repeated ones.
+	Clicks     uint64 `json:"clicks,omitzero"`
+	Complained uint64 `json:"complained,omitzero"`
+	// Waiting for another attempt.
+	Deferred uint64 `json:"deferred,omitzero"`
+	// Without those that bounced later.
+	Delivered uint64 `json:"delivered,omitzero"`
+	// `delivered` by the time from acceptance, or from `send_at`, to delivery.
+	DeliveryTimes []DeliveryTimeCount `json:"delivery_times,omitzero"`
+	Expired       uint64              `json:"expired,omitzero"`
+	// Recipients with at least one open.
+	Opened uint64 `json:"opened,omitzero"`
+	// All opens, including repeated ones.
+	Opens        uint64 `json:"opens,omitzero"`
+	Quarantined  uint64 `json:"quarantined,omitzero"`
+	Queued       uint64 `json:"queued,omitzero"`
+	Recipients   uint64 `json:"recipients,omitzero"`
+	Suppressed   uint64 `json:"suppressed,omitzero"`
+	Unsubscribed uint64 `json:"unsubscribed,omitzero"`
+}
+
 type CreateKeyRequest struct {
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	Name      string    `json:"name,omitzero"`
@@ -215,6 +353,25 @@ type CreateKeyResponse struct {
 	Secret string `json:"secret,omitzero"`
 }
 
+// The recipients whose delivery took longer than the bound before, and at most this long.
+type DeliveryTimeCount struct {
+	Recipients uint64 `json:"recipients,omitzero"`
+	// 1, 2, 5, 10, 30, 60, 300, 900, 3600, 21600 or 86400. 0: longer than a day.
+	WithinSeconds int `json:"within_seconds,omitzero"`
+}
+
+// What statistics can be grouped by.
+type Dimension string
+
+const (
+	DimensionTenant     Dimension = "tenant"
+	DimensionFromDomain Dimension = "from_domain"
+	DimensionCampaign   Dimension = "campaign"
+	DimensionProvider   Dimension = "provider"
+	DimensionSource     Dimension = "source"
+	DimensionClass      Dimension = "class"
+)
+
 type DKIMAlgorithm string
 
 const (
@@ -230,6 +387,69 @@ type DKIMOptions struct {
 	PrivateKey string `json:"private_key,omitzero"`
 	// The selector of the imported key: "s1" for s1._domainkey.shop.example.
 	Selector string `json:"selector,omitzero"`
+}
+
+type DmarcCounts struct {
+	Messages uint64 `json:"messages,omitzero"`
+	// Messages that passed DMARC, by DKIM or by SPF.
+	Passed uint64 `json:"passed,omitzero"`
+}
+
+type DmarcOrigin string
+
+const (
+	DmarcOriginOurs      DmarcOrigin = "ours"
+	DmarcOriginForwarded DmarcOrigin = "forwarded"
+	DmarcOriginOther     DmarcOrigin = "other"
+)
+
+type DmarcReporter struct {
+	Messages uint64 `json:"messages,omitzero"`
+	Name     string `json:"name,omitzero"`
+	Reports  uint64 `json:"reports,omitzero"`
+}
+
+// The mail from one IP address.
+type DmarcSender struct {
+	// Empty if the report had no valid address.
+	Address string       `json:"address,omitzero"`
+	Counts  *DmarcCounts `json:"counts,omitzero"`
+	// A hint at who it is: the name of our source, or else a domain that DKIM or SPF has authenticated.
+	Name   string      `json:"name,omitzero"`
+	Origin DmarcOrigin `json:"origin,omitzero"`
+}
+
+// The DMARC reports about one sending domain.
+type DmarcSummary struct {
+	// The reasons for `readiness`, and what to do next.
+	Advice []string `json:"advice,omitzero"`
+	// The number of days that were asked for.
+	Days int `json:"days,omitzero"`
+	// On how many different days the periods of the reports begin, at most 30.
+	DaysWithReports int    `json:"days_with_reports,omitzero"`
+	Domain          string `json:"domain,omitzero"`
+	// Mail that another server has passed on.
+	Forwarded *DmarcCounts `json:"forwarded,omitzero"`
+	// When the last report arrived.
+	LastReportAt time.Time `json:"last_report_at,omitzero"`
+	// Mail of other senders: your other services, or forgeries.
+	Others *DmarcCounts `json:"others,omitzero"`
+	// Mail that came from this installation.
+	Ours *DmarcCounts `json:"ours,omitzero"`
+	// The policy that the newest report saw: "none", "quarantine" or "reject".
+	Policy    string          `json:"policy,omitzero"`
+	Readiness RejectReadiness `json:"readiness,omitzero"`
+	// The address for the `rua` tag of the domain's DMARC record, without "mailto:".
+	ReportAddress string `json:"report_address,omitzero"`
+	// Who wrote the reports, by their own account.
+	Reporters []DmarcReporter `json:"reporters,omitzero"`
+	// The number of reports, without repeats.
+	Reports uint64 `json:"reports,omitzero"`
+	// Up to 20 senders of each origin: those with the most failures, then those with the most messages.
+	Senders []DmarcSender `json:"senders,omitzero"`
+	Tenant  string        `json:"tenant,omitzero"`
+	// Mail to the address that was not counted, the newest first.
+	Unread []UnreadDmarcReport `json:"unread,omitzero"`
 }
 
 // One record to publish.
@@ -248,10 +468,17 @@ type DNSRecord struct {
 	RemoveAfter time.Time `json:"remove_after,omitzero"`
 	// Only VerifyDomain sets `status`, `found` and `advice`.
 	Status RecordStatus `json:"status,omitzero"`
-	// "TXT" or "MX".
+	// "TXT", "MX" or "CNAME".
 	Type string `json:"type,omitzero"`
 	// For TXT, the whole text without quotes.
 	Value string `json:"value,omitzero"`
+}
+
+// A sending domain, with the mail from it and its subdomains.
+type DomainReputation struct {
+	Checks  []ReputationCheck `json:"checks,omitzero"`
+	Name    string            `json:"name,omitzero"`
+	Results *SendingResults   `json:"results,omitzero"`
 }
 
 type DomainState string
@@ -262,6 +489,45 @@ const (
 	DomainStateDegraded DomainState = "degraded"
 )
 
+// An open or a click.
+type Engagement struct {
+	// Whether only totals are counted.
+	IsAnonymous bool `json:"is_anonymous,omitzero"`
+	// Whether this is the job's first event of this kind by a person.
+	IsFirst bool `json:"is_first,omitzero"`
+	// Why a program seems to have made the request, such as "head_request" or "gmail_prefetch".
+	Machine string `json:"machine,omitzero"`
+	// The target of the link.
+	URL string `json:"url,omitzero"`
+	// The header field User-Agent of the request, cut off after 256 bytes.
+	UserAgent string `json:"user_agent,omitzero"`
+}
+
+type EraseRequest struct {
+	// From 1 to 100 addresses.
+	Addresses []string `json:"addresses,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+// What became of the addresses in each store.
+type ErasureReceipt struct {
+	// Mail that was accepted until this time is erased.
+	ErasedAt time.Time `json:"erased_at,omitzero"`
+	// The key of each address, in the order of the request, in 16 hexadecimal digits.
+	RecipientKeys []string       `json:"recipient_keys,omitzero"`
+	Stores        []StoreReceipt `json:"stores,omitzero"`
+	Tenant        string         `json:"tenant,omitzero"`
+}
+
+type ErasureState string
+
+const (
+	ErasureStateGone    ErasureState = "gone"
+	ErasureStateExpires ErasureState = "expires"
+	ErasureStatePending ErasureState = "pending"
+)
+
 // Something that happened to one job, to a sending domain or to a webhook.
 type Event struct {
 	// When the job was accepted.
@@ -270,14 +536,20 @@ type Event struct {
 	AtSubmission bool `json:"at_submission,omitzero"`
 	// The number of the attempt, from 1.
 	Attempt int `json:"attempt,omitzero"`
+	// The call, for EVENT_KIND_AUDIT.
+	Audit *AuditEntry `json:"audit,omitzero"`
 	// The reason for a failure.
 	BounceClass BounceClass `json:"bounce_class,omitzero"`
 	Campaign    string      `json:"campaign,omitzero"`
 	Class       Class       `json:"class,omitzero"`
+	// With a `report_id`: when the message was delivered.
+	DeliveredAt time.Time `json:"delivered_at,omitzero"`
 	// A description of a failure without a reply: "no address of mx.example.net answered".
 	Detail string `json:"detail,omitzero"`
 	// The sending domain, for events about one.
 	Domain string `json:"domain,omitzero"`
+	// Set for EVENT_KIND_OPENED and EVENT_KIND_CLICKED.
+	Engagement *Engagement `json:"engagement,omitzero"`
 	// The domain of the message's From address.
 	FromDomain string `json:"from_domain,omitzero"`
 	// The connection of the attempt.
@@ -285,10 +557,12 @@ type Event struct {
 	// `<job_id>:<attempt>:<kind>`.
 	ID string `json:"id,omitzero"`
 	// For EVENT_KIND_BOUNCED: whether the address does not exist any more, and so is suppressed.
-	IsDeadAddress bool      `json:"is_dead_address,omitzero"`
-	JobID         string    `json:"job_id,omitzero"`
-	Kind          EventKind `json:"kind,omitzero"`
-	List          string    `json:"list,omitzero"`
+	IsDeadAddress bool `json:"is_dead_address,omitzero"`
+	// Whether the recipient was erased.
+	IsErased bool      `json:"is_erased,omitzero"`
+	JobID    string    `json:"job_id,omitzero"`
+	Kind     EventKind `json:"kind,omitzero"`
+	List     string    `json:"list,omitzero"`
 	// Set in the first event of a job: EVENT_KIND_ACCEPTED, or EVENT_KIND_SUPPRESSED with `at_submission`.
 	Message   *MessageSummary `json:"message,omitzero"`
 	MessageID string          `json:"message_id,omitzero"`
@@ -315,21 +589,28 @@ type Event struct {
 type EventKind string
 
 const (
-	EventKindAccepted        EventKind = "accepted"
-	EventKindDeferred        EventKind = "deferred"
-	EventKindDelivered       EventKind = "delivered"
-	EventKindBounced         EventKind = "bounced"
-	EventKindExpired         EventKind = "expired"
-	EventKindQuarantined     EventKind = "quarantined"
-	EventKindCancelled       EventKind = "cancelled"
-	EventKindComplained      EventKind = "complained"
-	EventKindUnsubscribed    EventKind = "unsubscribed"
-	EventKindSuppressed      EventKind = "suppressed"
-	EventKindDomainVerified  EventKind = "domain_verified"
-	EventKindDomainDegraded  EventKind = "domain_degraded"
-	EventKindWebhookDisabled EventKind = "webhook_disabled"
-	EventKindWebhookTest     EventKind = "webhook_test"
-	EventKindWarmUpChanged   EventKind = "warm_up_changed"
+	EventKindAccepted          EventKind = "accepted"
+	EventKindDeferred          EventKind = "deferred"
+	EventKindDelivered         EventKind = "delivered"
+	EventKindBounced           EventKind = "bounced"
+	EventKindExpired           EventKind = "expired"
+	EventKindQuarantined       EventKind = "quarantined"
+	EventKindCancelled         EventKind = "cancelled"
+	EventKindComplained        EventKind = "complained"
+	EventKindUnsubscribed      EventKind = "unsubscribed"
+	EventKindSuppressed        EventKind = "suppressed"
+	EventKindOpened            EventKind = "opened"
+	EventKindClicked           EventKind = "clicked"
+	EventKindDomainVerified    EventKind = "domain_verified"
+	EventKindDomainDegraded    EventKind = "domain_degraded"
+	EventKindWebhookDisabled   EventKind = "webhook_disabled"
+	EventKindWebhookTest       EventKind = "webhook_test"
+	EventKindWarmUpChanged     EventKind = "warm_up_changed"
+	EventKindAudit             EventKind = "audit"
+	EventKindGuardPaused       EventKind = "guard_paused"
+	EventKindGuardWarned       EventKind = "guard_warned"
+	EventKindBlocklistListed   EventKind = "blocklist_listed"
+	EventKindBlocklistDelisted EventKind = "blocklist_delisted"
 )
 
 type ExplainMessageParams struct {
@@ -373,14 +654,31 @@ type FieldError struct {
 	Field string `json:"field,omitzero"`
 }
 
+type GetDmarcSummaryParams struct {
+	// Optional if only one tenant has the domain.
+	Tenant string `json:"tenant,omitzero"`
+	// Count the reports that have arrived in this many days (UTC), with today: 1 to 30.
+	Days int `json:"days,omitzero"`
+}
+
 type GetDomainParams struct {
 	// Optional if only one tenant has the domain.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type GetMessageContentParams struct {
+	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
 }
 
 type GetMessageParams struct {
 	// The `next_page_token` of the previous answer.
 	PageToken string `json:"page_token,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type GetOptOutParams struct {
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
 }
@@ -396,6 +694,28 @@ type GetQueueParams struct {
 	Limit int `json:"limit,omitzero"`
 }
 
+type GetReputationParams struct {
+	// Only this tenant, and no sources.
+	Tenant string `json:"tenant,omitzero"`
+	// The `next_page_token` of the previous answer.
+	PageToken string `json:"page_token,omitzero"`
+	// The maximum number of tenants on a page.
+	PageSize int32 `json:"page_size,omitzero"`
+}
+
+type GetReputationResponse struct {
+	// When the results were last counted, usually within 5 seconds.
+	CountedAt time.Time `json:"counted_at,omitzero"`
+	// Empty on the last page.
+	NextPageToken string `json:"next_page_token,omitzero"`
+	// Problems of the whole installation, each as a sentence: the guard does not run.
+	Problems []string `json:"problems,omitzero"`
+	// Sorted by name.
+	Sources []SourceReputation `json:"sources,omitzero"`
+	// Sorted by name.
+	Tenants []TenantReputation `json:"tenants,omitzero"`
+}
+
 type GetResponse struct {
 	// In the order in which they were accepted.
 	Jobs      []JobStatus `json:"jobs,omitzero"`
@@ -404,8 +724,36 @@ type GetResponse struct {
 	NextPageToken string `json:"next_page_token,omitzero"`
 }
 
+type GetStatisticsParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+	// Rounded down to the hour.
+	Since time.Time `json:"since,omitzero"`
+	// Rounded up to the hour.
+	Until    time.Time   `json:"until,omitzero"`
+	Interval Interval    `json:"interval,omitzero"`
+	GroupBy  []Dimension `json:"group_by,omitzero"`
+	// Names of tags to group by.
+	GroupByTags []string `json:"group_by_tags,omitzero"`
+	// The maximum number of rows.
+	Limit int32 `json:"limit,omitzero"`
+	// This filter and the following ones are the same as in `SearchRequest`.
+	FromDomain string `json:"from_domain,omitzero"`
+	Campaign   string `json:"campaign,omitzero"`
+	Provider   string `json:"provider,omitzero"`
+	Source     string `json:"source,omitzero"`
+	Class      Class  `json:"class,omitzero"`
+	// They must be among the tenant's `counted_tags`.
+	Tags []string `json:"tags,omitzero"`
+}
+
 type GetSuppressionParams struct {
 	// Needed with the admin key.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type GetUsageParams struct {
+	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
 }
 
@@ -416,6 +764,46 @@ const (
 	GroupingDomain   Grouping = "domain"
 	GroupingTenant   Grouping = "tenant"
 )
+
+// What the guard does with mail above a line.
+type GuardAction string
+
+const (
+	GuardActionPause GuardAction = "pause"
+	GuardActionWarn  GuardAction = "warn"
+	GuardActionOff   GuardAction = "off"
+)
+
+// Mail that is above a line.
+type GuardFinding struct {
+	// When the first of them expires.
+	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// Whether the mail is paused.
+	IsPaused bool `json:"is_paused,omitzero"`
+	// The figures: "312 of 1040 addresses are dead (30.0 %); the line is 5 %".
+	Reason string `json:"reason,omitzero"`
+	// The tenant, the class, and the campaign if the mail has one.
+	Selection *Selection `json:"selection,omitzero"`
+	Since     time.Time  `json:"since,omitzero"`
+	// The paused messages.
+	Waiting uint64 `json:"waiting,omitzero"`
+}
+
+// When the guard acts.
+type GuardPolicy struct {
+	// Default: GUARD_ACTION_PAUSE.
+	Action GuardAction `json:"action,omitzero"`
+	// The line for complaints, likewise.
+	ComplaintPercent *float64 `json:"complaint_percent,omitzero"`
+	// The line for dead addresses in bulk mail, from 0.01 to 100.
+	DeadAddressPercent *float64 `json:"dead_address_percent,omitzero"`
+	// How many messages of a new campaign are sent before the rest waits for their results: from 200, or 0 for no wait.
+	FirstPortion *int `json:"first_portion,omitzero"`
+	// How long the rest waits at most, from 5 seconds to 1 hour.
+	FirstPortionWait Duration `json:"first_portion_wait,omitzero"`
+	// Empty: the default policy.
+	Tenant string `json:"tenant,omitzero"`
+}
 
 type HeaderField struct {
 	Name  string `json:"name,omitzero"`
@@ -434,6 +822,10 @@ type Hop struct {
 	Source string `json:"source,omitzero"`
 	// TLS version and cipher suite; empty for an unencrypted session.
 	TLS string `json:"tls,omitzero"`
+	// The TLS policy that applied: "required" (by the operator), "dane", "dane-encryption" (no TLSA record is usable, so any certificate is accepted), "mta-sts" or "mta-sts-testing".
+	TLSPolicy string `json:"tls_policy,omitzero"`
+	// What did not satisfy that policy.
+	TLSPolicyFailure string `json:"tls_policy_failure,omitzero"`
 	// Why the server's certificate is not valid.
 	TLSVerification string `json:"tls_verification,omitzero"`
 }
@@ -476,6 +868,14 @@ type ImportedAddress struct {
 	Since time.Time `json:"since,omitzero"`
 }
 
+// The length of the periods of statistics, in UTC.
+type Interval string
+
+const (
+	IntervalHour Interval = "hour"
+	IntervalDay  Interval = "day"
+)
+
 // The state of one recipient's copy.
 type JobState string
 
@@ -498,6 +898,39 @@ type JobStatus struct {
 	NextAttemptAt time.Time `json:"next_attempt_at,omitzero"`
 	Recipient     string    `json:"recipient,omitzero"`
 	State         JobState  `json:"state,omitzero"`
+}
+
+type KeptAttachment struct {
+	// What the HTML refers to after `cid:`.
+	ContentID string `json:"content_id,omitzero"`
+	// Such as "application/pdf".
+	ContentType string `json:"content_type,omitzero"`
+	// Empty if it has no name.
+	Filename string `json:"filename,omitzero"`
+	// After decoding.
+	SizeBytes int `json:"size_bytes,omitzero"`
+}
+
+// A message and its parts.
+type KeptContent struct {
+	AcceptedAt time.Time `json:"accepted_at,omitzero"`
+	// The first 100 attachments, including inline images.
+	Attachments []KeptAttachment `json:"attachments,omitzero"`
+	// The decoded HTML.
+	Html string `json:"html,omitzero"`
+	// Whether `raw` is only the beginning of the message.
+	IsTruncated bool `json:"is_truncated,omitzero"`
+	// When the content is removed.
+	KeptUntil time.Time `json:"kept_until,omitzero"`
+	MessageID string    `json:"message_id,omitzero"`
+	// The message in the format of RFC 5322.
+	Raw []byte `json:"raw,omitzero"`
+	// The size of the whole message.
+	SizeBytes int `json:"size_bytes,omitzero"`
+	// The decoded subject.
+	Subject string `json:"subject,omitzero"`
+	// The decoded text.
+	Text string `json:"text,omitzero"`
 }
 
 // What is known about one source, or one sending domain, at a provider.
@@ -575,6 +1008,30 @@ type LimitValue struct {
 	Value string `json:"value,omitzero"`
 }
 
+type ListAuditEntriesParams struct {
+	// Only calls by this tenant, and for an admin key also calls that name it.
+	Tenant string `json:"tenant,omitzero"`
+	// Only calls with a key of this name.
+	KeyName string `json:"key_name,omitzero"`
+	// Only calls of this method, such as "Admin.RevokeKey", or of this service, such as "Admin".
+	Method string `json:"method,omitzero"`
+	// Only calls at or after this time.
+	Since time.Time `json:"since,omitzero"`
+	// Only calls before this time.
+	Until time.Time `json:"until,omitzero"`
+	// The `next_page_token` of the previous answer.
+	PageToken string `json:"page_token,omitzero"`
+	// The maximum number of entries on a page.
+	PageSize int32 `json:"page_size,omitzero"`
+}
+
+type ListAuditEntriesResponse struct {
+	// Events of EVENT_KIND_AUDIT.
+	Entries []Event `json:"entries,omitzero"`
+	// Empty on the last page.
+	NextPageToken string `json:"next_page_token,omitzero"`
+}
+
 type ListDomainsParams struct {
 	// Empty: all tenants that the key has access to.
 	Tenant string `json:"tenant,omitzero"`
@@ -588,6 +1045,13 @@ type ListDomainsResponse struct {
 	Domains []SendingDomain `json:"domains,omitzero"`
 	// Empty on the last page.
 	NextPageToken string `json:"next_page_token,omitzero"`
+}
+
+type ListGuardPoliciesResponse struct {
+	// The policy in force for tenants without their own, with every field set.
+	DefaultInForce *GuardPolicy `json:"default_in_force,omitzero"`
+	// As they were set.
+	Policies []GuardPolicy `json:"policies,omitzero"`
 }
 
 type ListKeysParams struct {
@@ -662,6 +1126,10 @@ type ListTenantsResponse struct {
 	Tenants       []Tenant `json:"tenants,omitzero"`
 }
 
+type ListTLSExemptionsResponse struct {
+	Exemptions []TLSExemption `json:"exemptions,omitzero"`
+}
+
 type ListWarmUpsResponse struct {
 	WarmUps []WarmUp `json:"warm_ups,omitzero"`
 }
@@ -690,6 +1158,110 @@ type ListWebhooksResponse struct {
 	Webhooks      []Webhook `json:"webhooks,omitzero"`
 }
 
+// An entry of a blocklist.
+type Listing struct {
+	// The list's answers: "127.0.0.2".
+	Codes []string `json:"codes,omitzero"`
+	// When the list last confirmed it.
+	ConfirmedAt time.Time `json:"confirmed_at,omitzero"`
+	// `refusals` and `tenants` count the events from this time until the last round: 24 hours, or less if there are too many events.
+	CountedSince time.Time `json:"counted_since,omitzero"`
+	// The name of the list.
+	List string `json:"list,omitzero"`
+	// The list's own explanation (its TXT record), if it has one.
+	Reason string `json:"reason,omitzero"`
+	// The refusals that name the list, by provider, the most frequent first.
+	Refusals []ListingRefusals `json:"refusals,omitzero"`
+	// Where to ask for removal.
+	RemovalURL string `json:"removal_url,omitzero"`
+	// When it was first found.
+	Since time.Time `json:"since,omitzero"`
+	// The tenants that used the source, the busiest first.
+	Tenants []ListingTenant `json:"tenants,omitzero"`
+}
+
+// The refusals of one provider that name a list.
+type ListingRefusals struct {
+	Count uint64 `json:"count,omitzero"`
+	// The latest of them.
+	Example  string `json:"example,omitzero"`
+	Provider string `json:"provider,omitzero"`
+}
+
+// What one tenant has sent from a listed source.
+type ListingTenant struct {
+	// Attempts that got a reply.
+	Attempts   uint64 `json:"attempts,omitzero"`
+	Complaints uint64 `json:"complaints,omitzero"`
+	// Bounces of addresses that do not exist.
+	DeadAddresses uint64 `json:"dead_addresses,omitzero"`
+	Tenant        string `json:"tenant,omitzero"`
+}
+
+// Which events an answer includes.
+type LogCoverage struct {
+	// Set if the log was switched on after events had already expired.
+	BeganAt time.Time `json:"began_at,omitzero"`
+	// Mail that was accepted earlier cannot be searched any more, and is counted by day instead of by hour.
+	DetailsSince time.Time `json:"details_since,omitzero"`
+	// The gaps that can affect this answer, oldest first.
+	Gaps []LogGap `json:"gaps,omitzero"`
+	// Later events are not in the log yet.
+	WrittenUntil time.Time `json:"written_until,omitzero"`
+}
+
+// One recipient's copy of a message.
+type LogEntry struct {
+	AcceptedAt time.Time `json:"accepted_at,omitzero"`
+	Campaign   string    `json:"campaign,omitzero"`
+	Class      Class     `json:"class,omitzero"`
+	// Without those of machines.
+	Clicks     int    `json:"clicks,omitzero"`
+	Complained bool   `json:"complained,omitzero"`
+	FromDomain string `json:"from_domain,omitzero"`
+	JobID      string `json:"job_id,omitzero"`
+	List       string `json:"list,omitzero"`
+	// Not set if the event `accepted` was lost.
+	Message   *MessageSummary `json:"message,omitzero"`
+	MessageID string          `json:"message_id,omitzero"`
+	// Without those of machines.
+	Opens     int      `json:"opens,omitzero"`
+	Recipient string   `json:"recipient,omitzero"`
+	State     JobState `json:"state,omitzero"`
+	// The event that decided `state`, with the server's reply and the connection.
+	StateEvent   *Event            `json:"state_event,omitzero"`
+	Tags         map[string]string `json:"tags,omitzero"`
+	Unsubscribed bool              `json:"unsubscribed,omitzero"`
+}
+
+// A time whose events expired before the log could store them.
+type LogGap struct {
+	Since time.Time `json:"since,omitzero"`
+	Until time.Time `json:"until,omitzero"`
+}
+
+type LogInRequest struct{}
+
+// What has happened to a recipient's mail.
+type LogStatus string
+
+const (
+	LogStatusQueued       LogStatus = "queued"
+	LogStatusDeferred     LogStatus = "deferred"
+	LogStatusDelivered    LogStatus = "delivered"
+	LogStatusBounced      LogStatus = "bounced"
+	LogStatusExpired      LogStatus = "expired"
+	LogStatusQuarantined  LogStatus = "quarantined"
+	LogStatusCancelled    LogStatus = "cancelled"
+	LogStatusSuppressed   LogStatus = "suppressed"
+	LogStatusAccepted     LogStatus = "accepted"
+	LogStatusBouncedLate  LogStatus = "bounced_late"
+	LogStatusComplained   LogStatus = "complained"
+	LogStatusUnsubscribed LogStatus = "unsubscribed"
+	LogStatusOpened       LogStatus = "opened"
+	LogStatusClicked      LogStatus = "clicked"
+)
+
 // What was submitted, and by whom.
 type MessageSummary struct {
 	// The name of the API key.
@@ -702,6 +1274,22 @@ type MessageSummary struct {
 	SizeBytes uint64 `json:"size_bytes,omitzero"`
 	// Decoded, without control characters, and cut off after 256 bytes.
 	Subject string `json:"subject,omitzero"`
+}
+
+// Open and click tracking for one message.
+type MessageTracking struct {
+	// Count only totals, even if the tenant tracks by recipient.
+	Anonymous bool `json:"anonymous,omitzero"`
+	// Whether the links in its HTML lead through Postrider.
+	Clicks *bool `json:"clicks,omitzero"`
+	// Whether its HTML gets a tracking pixel.
+	Opens *bool `json:"opens,omitzero"`
+}
+
+// Whether a recipient has opted out of tracking.
+type OptOut struct {
+	Address  string `json:"address,omitzero"`
+	OptedOut bool   `json:"opted_out,omitzero"`
 }
 
 // Sources that are used together.
@@ -775,6 +1363,7 @@ const (
 	RecordPurposeReturnPathMX  RecordPurpose = "return_path_mx"
 	RecordPurposeReturnPathSpf RecordPurpose = "return_path_spf"
 	RecordPurposeDmarc         RecordPurpose = "dmarc"
+	RecordPurposeTracking      RecordPurpose = "tracking"
 )
 
 type RecordStatus string
@@ -790,6 +1379,16 @@ type RefusedAddress struct {
 	Line    uint64 `json:"line,omitzero"`
 	Problem string `json:"problem,omitzero"`
 }
+
+// Whether the policy `p=reject` would lose wanted mail.
+type RejectReadiness string
+
+const (
+	RejectReadinessTooEarly    RejectReadiness = "too_early"
+	RejectReadinessNotSafe     RejectReadiness = "not_safe"
+	RejectReadinessCheckOthers RejectReadiness = "check_others"
+	RejectReadinessSafe        RejectReadiness = "safe"
+)
 
 type RelayTLS string
 
@@ -807,6 +1406,13 @@ type RemoveDomainParams struct {
 }
 
 type RemoveDomainResponse struct{}
+
+type RemoveGuardPolicyParams struct {
+	// Empty: the default policy.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type RemoveGuardPolicyResponse struct{}
 
 type RemoveLimitsResponse struct{}
 
@@ -839,6 +1445,8 @@ type RemoveTenantParams struct {
 
 type RemoveTenantResponse struct{}
 
+type RemoveTLSExemptionResponse struct{}
+
 type RemoveWebhookParams struct {
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
@@ -866,6 +1474,17 @@ type Reply struct {
 	EnhancedCode string `json:"enhanced_code,omitzero"`
 	// The text, lines joined with a space, control characters escaped, at most 512 characters.
 	Text string `json:"text,omitzero"`
+}
+
+// How a source, a domain or a tenant meets one rule.
+type ReputationCheck struct {
+	// The rule: "spf", "dkim", "dmarc", "reverse dns", "ehlo name", "tls", "one-click unsubscribe", "complaints", "dead addresses", "blocklists" or "dmarc reports".
+	Check string `json:"check,omitzero"`
+	// What was found, for people.
+	Found string `json:"found,omitzero"`
+	// What to do about it.
+	Remedy string      `json:"remedy,omitzero"`
+	Result CheckResult `json:"result,omitzero"`
 }
 
 type ResumeRequest struct {
@@ -932,12 +1551,62 @@ const (
 	ScopeDomains  Scope = "domains"
 	ScopeKeys     Scope = "keys"
 	ScopeWebhooks Scope = "webhooks"
+	ScopeContent  Scope = "content"
+	ScopeErase    Scope = "erase"
 )
+
+type SearchLogParams struct {
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
+	// Only mail that was accepted at or after this time.
+	Since time.Time `json:"since,omitzero"`
+	// Only mail that was accepted before this time.
+	Until time.Time `json:"until,omitzero"`
+	// A recipient's address, or "@example.com" for all recipients at a domain.
+	Recipient string `json:"recipient,omitzero"`
+	// The address in From.
+	From string `json:"from,omitzero"`
+	// A part of the subject.
+	Subject string `json:"subject,omitzero"`
+	// The header field Message-ID, with or without its angle brackets.
+	HeaderMessageID string `json:"header_message_id,omitzero"`
+	// Only mail with at least one of these.
+	Statuses []LogStatus `json:"statuses,omitzero"`
+	// Only mail that bounced for this reason.
+	BounceClass BounceClass `json:"bounce_class,omitzero"`
+	// The name of the API key that submitted the mail.
+	APIKey string `json:"api_key,omitzero"`
+	// The domain in From.
+	FromDomain string `json:"from_domain,omitzero"`
+	// The campaign.
+	Campaign string `json:"campaign,omitzero"`
+	// The provider of the last attempt. "other": all providers that Postrider has no name for.
+	Provider string `json:"provider,omitzero"`
+	// The source of the last attempt.
+	Source string `json:"source,omitzero"`
+	// Default: both classes.
+	Class Class `json:"class,omitzero"`
+	// Tags as "name=value". "name=" matches mail without this tag.
+	Tags []string `json:"tags,omitzero"`
+	// The `next_page_token` of the previous answer.
+	PageToken string `json:"page_token,omitzero"`
+	// The maximum number of results on a page.
+	PageSize int32 `json:"page_size,omitzero"`
+}
+
+type SearchResponse struct {
+	Coverage *LogCoverage `json:"coverage,omitzero"`
+	Entries  []LogEntry   `json:"entries,omitzero"`
+	// Empty on the last page.
+	NextPageToken string `json:"next_page_token,omitzero"`
+}
 
 // Selects mail.
 type Selection struct {
 	// The campaign, as it was submitted.
 	Campaign string `json:"campaign,omitzero"`
+	// Only bulk or only transactional mail.
+	Class Class `json:"class,omitzero"`
 	// The recipients' domain.
 	Domain string `json:"domain,omitzero"`
 	// The provider of the recipients' mailboxes, with its name in `Top`.
@@ -962,8 +1631,24 @@ type SendingDomain struct {
 	Since  time.Time   `json:"since,omitzero"`
 	State  DomainState `json:"state,omitzero"`
 	Tenant string      `json:"tenant,omitzero"`
+	// The first label of its host for tracked links: "links".
+	TrackingLabel string `json:"tracking_label,omitzero"`
 	// Set by VerifyDomain: broken records that Postrider does not need, with `found` and `advice` but no `value`.
 	Warnings []DNSRecord `json:"warnings,omitzero"`
+}
+
+// What became of the mail of today and the 6 days before, in UTC.
+type SendingResults struct {
+	// Their share is of `delivered_with_feedback`.
+	Complaints uint64 `json:"complaints,omitzero"`
+	// Addresses that a server has refused as dead, at once or by a bounce.
+	DeadAddresses uint64 `json:"dead_addresses,omitzero"`
+	Delivered     uint64 `json:"delivered,omitzero"`
+	// Deliveries without those to Gmail, iCloud and Microsoft 365, which report no complaints.
+	DeliveredWithFeedback uint64 `json:"delivered_with_feedback,omitzero"`
+	DeliveredWithoutTLS   uint64 `json:"delivered_without_tls,omitzero"`
+	// Messages that a server has accepted or refused permanently.
+	Tried uint64 `json:"tried,omitzero"`
 }
 
 type SetBounceMailParams struct {
@@ -972,10 +1657,34 @@ type SetBounceMailParams struct {
 	WithoutBounceMail bool   `json:"without_bounce_mail,omitzero"`
 }
 
+type SetCountedTagsParams struct {
+	// The names of at most three tags.
+	Tags []string `json:"tags,omitzero"`
+}
+
+type SetGuardPolicyRequest struct {
+	Policy *GuardPolicy `json:"policy,omitzero"`
+}
+
+type SetGuardPolicyResponse struct {
+	// The policy that is now in force, with every field set.
+	InForce *GuardPolicy `json:"in_force,omitzero"`
+}
+
+type SetKeepContentParams struct {
+	KeepContent bool `json:"keep_content,omitzero"`
+}
+
 type SetLimitsRequest struct {
 	Settings *LimitSettings `json:"settings,omitzero"`
 	// Only check the settings, and change nothing.
 	ValidateOnly bool `json:"validate_only,omitzero"`
+}
+
+type SetOptOutParams struct {
+	OptedOut bool `json:"opted_out,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
 }
 
 type SetPoolRequest struct {
@@ -1026,6 +1735,24 @@ type SetSourceResponse struct {
 
 type SetSubjectsParams struct {
 	WithoutSubjects bool `json:"without_subjects,omitzero"`
+}
+
+type SetTLSExemptionParams struct {
+	// A note for other operators: one line of up to 200 bytes.
+	Reason string `json:"reason,omitzero"`
+}
+
+type SetTrackingHostParams struct {
+	// The first label of the host: "links" for links.shop.example.
+	Label string `json:"label,omitzero"`
+	// Optional if only one tenant has the domain.
+	Tenant string `json:"tenant,omitzero"`
+}
+
+type SetTrackingRequest struct {
+	Settings *TrackingSettings `json:"settings,omitzero"`
+	// The tenant.
+	Tenant string `json:"tenant,omitzero"`
 }
 
 type SetWarmUpParams struct {
@@ -1103,7 +1830,58 @@ type SourceOutage struct {
 	Since   time.Time `json:"since,omitzero"`
 }
 
+// A source, with the mail of all tenants.
+type SourceReputation struct {
+	// The address that mail leaves from.
+	Address string            `json:"address,omitzero"`
+	Checks  []ReputationCheck `json:"checks,omitzero"`
+	// "default" is the source in the workers' configuration.
+	Name    string          `json:"name,omitzero"`
+	Results *SendingResults `json:"results,omitzero"`
+}
+
+type StatisticsResponse struct {
+	Coverage *LogCoverage `json:"coverage,omitzero"`
+	// Whether there are more rows than the limit.
+	IsTruncated bool `json:"is_truncated,omitzero"`
+	// With an interval: the oldest period first, and within it the most recipients.
+	Rows []StatisticsRow `json:"rows,omitzero"`
+	// The time range after rounding. `since` is not set if the request had none.
+	Since time.Time `json:"since,omitzero"`
+	// The sum of all rows, including those beyond the limit.
+	Total *Counts   `json:"total,omitzero"`
+	Until time.Time `json:"until,omitzero"`
+}
+
+// The counts of one period and group.
+type StatisticsRow struct {
+	Campaign string  `json:"campaign,omitzero"`
+	Class    Class   `json:"class,omitzero"`
+	Counts   *Counts `json:"counts,omitzero"`
+	// The first and the last hour in which mail of this row was accepted.
+	FirstHour  time.Time `json:"first_hour,omitzero"`
+	FromDomain string    `json:"from_domain,omitzero"`
+	LastHour   time.Time `json:"last_hour,omitzero"`
+	// The start of the period.
+	Period   time.Time `json:"period,omitzero"`
+	Provider string    `json:"provider,omitzero"`
+	Source   string    `json:"source,omitzero"`
+	// The values of `group_by_tags`.
+	Tags   map[string]string `json:"tags,omitzero"`
+	Tenant string            `json:"tenant,omitzero"`
+}
+
 type StopWarmUpResponse struct{}
+
+type StoreReceipt struct {
+	// A sentence for people.
+	Detail string `json:"detail,omitzero"`
+	// For ERASURE_STATE_EXPIRES: the latest time at which the store still has the addresses.
+	GoneBy time.Time    `json:"gone_by,omitzero"`
+	State  ErasureState `json:"state,omitzero"`
+	// "log", "content", "timelines", "suppressions", "queue", "events", "webhooks" or "reports".
+	Store string `json:"store,omitzero"`
+}
 
 type SubmitBatchRequest struct {
 	// 1 to 500.
@@ -1157,7 +1935,7 @@ type SubmitRequest struct {
 	Recipients []string `json:"recipients,omitzero"`
 	// The Reply-To field; may be empty.
 	ReplyTo string `json:"reply_to,omitzero"`
-	// REQUIRETLS (RFC 8689): send the message only over TLS, to a mail exchanger with a valid certificate that also supports REQUIRETLS.
+	// REQUIRETLS (RFC 8689): send the message only over TLS, to a mail exchanger that has a valid certificate, supports REQUIRETLS, and is named by a signed MX record (DNSSEC) or by the domain's MTA-STS policy.
 	RequireTLS bool `json:"require_tls,omitzero"`
 	// Send the message at this time, at most 30 days ahead by default. `lifetime_seconds` counts from it.
 	SendAt time.Time `json:"send_at,omitzero"`
@@ -1171,6 +1949,8 @@ type SubmitRequest struct {
 	Text string `json:"text,omitzero"`
 	// The To field, at most 5,000 addresses.
 	To []string `json:"to,omitzero"`
+	// What is tracked in this message.
+	Tracking *MessageTracking `json:"tracking,omitzero"`
 }
 
 type SubmitResponse struct {
@@ -1280,23 +2060,54 @@ type Suspension struct {
 // A customer of the installation.
 type Tenant struct {
 	AddedAt time.Time `json:"added_at,omitzero"`
+	// The names of the tags that its statistics are counted by.
+	CountedTags []string `json:"counted_tags,omitzero"`
 	// The names of its sending domains.
 	Domains []string `json:"domains,omitzero"`
+	// Whether the message log keeps the content of its messages.
+	KeepContent bool `json:"keep_content,omitzero"`
 	// The names of its API keys.
-	Keys   []string `json:"keys,omitzero"`
-	Name   string   `json:"name,omitzero"`
-	Quotas *Quotas  `json:"quotas,omitzero"`
+	Keys []string `json:"keys,omitzero"`
+	// Whether the administrator has stopped its tracked links from redirecting.
+	LinksAreBlocked bool    `json:"links_are_blocked,omitzero"`
+	Name            string  `json:"name,omitzero"`
+	Quotas          *Quotas `json:"quotas,omitzero"`
 	// Increases with every change of its settings. 0 for a tenant that was never added, but has a domain or an API key in the configuration.
 	Revision uint64 `json:"revision,omitzero"`
+	// What is tracked in its mail.
+	Tracking *TrackingSettings `json:"tracking,omitzero"`
 	// Whether bounce mail is turned off.
 	WithoutBounceMail bool `json:"without_bounce_mail,omitzero"`
 	// Whether its events leave out the subjects of messages.
 	WithoutSubjects bool `json:"without_subjects,omitzero"`
 }
 
+// A tenant, with all its mail.
+type TenantReputation struct {
+	Checks []ReputationCheck `json:"checks,omitzero"`
+	// Sorted by name.
+	Domains []DomainReputation `json:"domains,omitzero"`
+	// The mail that the guard has paused, or warns of.
+	Findings []GuardFinding `json:"findings,omitzero"`
+	Name     string         `json:"name,omitzero"`
+	// The policy in force, with every field set.
+	Policy  *GuardPolicy    `json:"policy,omitzero"`
+	Results *SendingResults `json:"results,omitzero"`
+}
+
 type TestWebhookParams struct {
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
+}
+
+// A recipients' domain whose DANE records and MTA-STS policy are ignored.
+type TLSExemption struct {
+	// The domain, in lower-case ASCII.
+	Domain string `json:"domain,omitzero"`
+	// The operator's note.
+	Reason string `json:"reason,omitzero"`
+	// When it was set.
+	SetAt time.Time `json:"set_at,omitzero"`
 }
 
 type TopOrder string
@@ -1353,6 +2164,45 @@ type TopRow struct {
 	Sent uint64 `json:"sent,omitzero"`
 	// Messages that wait for any reason, including scheduled ones and those that are being sent.
 	Waiting uint64 `json:"waiting,omitzero"`
+}
+
+// Whether the events OPENED and CLICKED name the recipient.
+type TrackingMode string
+
+const (
+	TrackingModeAnonymous  TrackingMode = "anonymous"
+	TrackingModeIndividual TrackingMode = "individual"
+)
+
+// What is tracked in the HTML mail of a tenant.
+type TrackingSettings struct {
+	// Whether its links lead through Postrider.
+	Clicks bool `json:"clicks,omitzero"`
+	// Links to these hosts and their subdomains stay unchanged: "app.shop.example".
+	ExemptHosts []string `json:"exempt_hosts,omitzero"`
+	// Default: anonymous.
+	Mode TrackingMode `json:"mode,omitzero"`
+	// Whether mail gets a tracking pixel.
+	Opens bool `json:"opens,omitzero"`
+}
+
+// A mail to the report address that was not counted.
+type UnreadDmarcReport struct {
+	// The IP address that it came from.
+	Client string `json:"client,omitzero"`
+	// Why it was not counted: "it is about another domain".
+	Reason     string    `json:"reason,omitzero"`
+	ReceivedAt time.Time `json:"received_at,omitzero"`
+}
+
+// A tenant's quotas and their use.
+type Usage struct {
+	// The messages that count against `quotas.messages_per_day`.
+	MessagesToday uint64  `json:"messages_today,omitzero"`
+	Quotas        *Quotas `json:"quotas,omitzero"`
+	// When `messages_today` returns to 0: the next midnight in UTC.
+	ResetsAt time.Time `json:"resets_at,omitzero"`
+	Tenant   string    `json:"tenant,omitzero"`
 }
 
 type VerifyDomainParams struct {
@@ -1509,6 +2359,21 @@ type WhySuppressedResponse struct {
 	Suppressions []Suppression `json:"suppressions,omitzero"`
 }
 
+// ListAuditEntries returns entries in pages, the newest first.
+func (c *Client) ListAuditEntries(ctx context.Context, fields ListAuditEntriesParams) iter.Seq2[Event, error] {
+	return pages[Event](ctx, c, "/v1/audit", fields, "entries")
+}
+
+// GetBlocklistStatus returns the results of the last round of checks.
+func (c *Client) GetBlocklistStatus(ctx context.Context) (*BlocklistStatus, error) {
+	return call[BlocklistStatus](ctx, c, "GET", "/v1/blocklists", struct{}{})
+}
+
+// CheckBlocklists asks for a round of checks now, and returns its results.
+func (c *Client) CheckBlocklists(ctx context.Context, fields CheckBlocklistsRequest) (*BlocklistStatus, error) {
+	return call[BlocklistStatus](ctx, c, "POST", "/v1/blocklists/check", fields)
+}
+
 // ListDomains returns sending domains in pages.
 func (c *Client) ListDomains(ctx context.Context, fields ListDomainsParams) iter.Seq2[SendingDomain, error] {
 	return pages[SendingDomain](ctx, c, "/v1/domains", fields, "domains")
@@ -1528,6 +2393,11 @@ func (c *Client) GetDomain(ctx context.Context, name string, fields GetDomainPar
 	return call[SendingDomain](ctx, c, "GET", "/v1/domains/"+url.PathEscape(name), fields)
 }
 
+// GetDmarcSummary returns the figures of the last days, and whether `p=reject` is safe yet.
+func (c *Client) GetDmarcSummary(ctx context.Context, name string, fields GetDmarcSummaryParams) (*DmarcSummary, error) {
+	return call[DmarcSummary](ctx, c, "GET", "/v1/domains/"+url.PathEscape(name)+"/reports", fields)
+}
+
 // SetReturnPath changes the label of the return path, and checks the DNS records.
 func (c *Client) SetReturnPath(ctx context.Context, name string, fields SetReturnPathParams) (*SendingDomain, error) {
 	return call[SendingDomain](ctx, c, "PUT", "/v1/domains/"+url.PathEscape(name)+"/return-path", fields)
@@ -1538,9 +2408,44 @@ func (c *Client) RotateDKIM(ctx context.Context, name string, fields RotateDKIMP
 	return call[SendingDomain](ctx, c, "POST", "/v1/domains/"+url.PathEscape(name)+"/rotate-dkim", fields)
 }
 
+// SetTrackingHost gives a sending domain a host of its own for tracked links, and checks it.
+func (c *Client) SetTrackingHost(ctx context.Context, name string, fields SetTrackingHostParams) (*SendingDomain, error) {
+	return call[SendingDomain](ctx, c, "PUT", "/v1/domains/"+url.PathEscape(name)+"/tracking-host", fields)
+}
+
 // VerifyDomain checks every DNS record, and returns what was found and what to change.
 func (c *Client) VerifyDomain(ctx context.Context, name string, fields VerifyDomainParams) (*SendingDomain, error) {
 	return call[SendingDomain](ctx, c, "POST", "/v1/domains/"+url.PathEscape(name)+"/verify", fields)
+}
+
+// Erase erases addresses from one tenant's data.
+func (c *Client) Erase(ctx context.Context, fields EraseRequest) (*ErasureReceipt, error) {
+	return call[ErasureReceipt](ctx, c, "POST", "/v1/erasures", fields)
+}
+
+// RemoveGuardPolicy removes the policy of a tenant, or the default.
+func (c *Client) RemoveGuardPolicy(ctx context.Context, fields RemoveGuardPolicyParams) (*RemoveGuardPolicyResponse, error) {
+	return call[RemoveGuardPolicyResponse](ctx, c, "DELETE", "/v1/guard-policies", fields)
+}
+
+// ListGuardPolicies returns the policies that were set: the default first, then by tenant.
+func (c *Client) ListGuardPolicies(ctx context.Context) (*ListGuardPoliciesResponse, error) {
+	return call[ListGuardPoliciesResponse](ctx, c, "GET", "/v1/guard-policies", struct{}{})
+}
+
+// SetGuardPolicy replaces the policy of a tenant, or the default.
+func (c *Client) SetGuardPolicy(ctx context.Context, fields SetGuardPolicyRequest) (*SetGuardPolicyResponse, error) {
+	return call[SetGuardPolicyResponse](ctx, c, "POST", "/v1/guard-policies", fields)
+}
+
+// GetIdentity returns whose key this is, and what it may do.
+func (c *Client) GetIdentity(ctx context.Context) (*Caller, error) {
+	return call[Caller](ctx, c, "GET", "/v1/identity", struct{}{})
+}
+
+// LogIn as `WhoAmI`, but recorded in the audit trail.
+func (c *Client) LogIn(ctx context.Context, fields LogInRequest) (*Caller, error) {
+	return call[Caller](ctx, c, "POST", "/v1/identity/log-in", fields)
 }
 
 // ListKeys returns API keys in pages, including those in the configuration.
@@ -1578,6 +2483,11 @@ func (c *Client) RemoveLimits(ctx context.Context, provider string) (*RemoveLimi
 	return call[RemoveLimitsResponse](ctx, c, "DELETE", "/v1/limits/"+url.PathEscape(provider), struct{}{})
 }
 
+// SearchLog finds mail, newest first.
+func (c *Client) SearchLog(ctx context.Context, fields SearchLogParams) (*SearchResponse, error) {
+	return call[SearchResponse](ctx, c, "GET", "/v1/log", fields)
+}
+
 // CancelMessages cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet.
 func (c *Client) CancelMessages(ctx context.Context, fields CancelSelectedRequest) (*CancelSelectedResponse, error) {
 	return call[CancelSelectedResponse](ctx, c, "POST", "/v1/messages/cancel", fields)
@@ -1596,6 +2506,11 @@ func (c *Client) GetMessage(ctx context.Context, id string, fields GetMessagePar
 // CancelMessage cancels a message for all its recipients, or one recipient's job, if it is not sent yet.
 func (c *Client) CancelMessage(ctx context.Context, id string) (*CancelResponse, error) {
 	return call[CancelResponse](ctx, c, "POST", "/v1/messages/"+url.PathEscape(id)+"/cancel", struct{}{})
+}
+
+// GetMessageContent returns a message as it was accepted, without the fields that are added for each recipient, such as its signature.
+func (c *Client) GetMessageContent(ctx context.Context, id string, fields GetMessageContentParams) (*KeptContent, error) {
+	return call[KeptContent](ctx, c, "GET", "/v1/messages/"+url.PathEscape(id)+"/content", fields)
 }
 
 // ExplainMessage explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up.
@@ -1628,6 +2543,11 @@ func (c *Client) GetQueue(ctx context.Context, fields GetQueueParams) (*TopRespo
 	return call[TopResponse](ctx, c, "GET", "/v1/queue", fields)
 }
 
+// GetReputation returns the results of the last 7 days for each source, sending domain and tenant, and checks them against the rules of Gmail, Yahoo and Microsoft for bulk senders.
+func (c *Client) GetReputation(ctx context.Context, fields GetReputationParams) (*GetReputationResponse, error) {
+	return call[GetReputationResponse](ctx, c, "GET", "/v1/reputation", fields)
+}
+
 // ListSources returns all sources, sorted by name.
 func (c *Client) ListSources(ctx context.Context) iter.Seq2[Source, error] {
 	return pages[Source](ctx, c, "/v1/sources", struct{}{}, "sources")
@@ -1646,6 +2566,11 @@ func (c *Client) RemoveSource(ctx context.Context, name string) (*RemoveSourceRe
 // CheckSource checks what receivers check: the reverse DNS name, the EHLO name and SPF.
 func (c *Client) CheckSource(ctx context.Context, name string, fields CheckSourceParams) (*CheckSourceResponse, error) {
 	return call[CheckSourceResponse](ctx, c, "POST", "/v1/sources/"+url.PathEscape(name)+"/check", fields)
+}
+
+// GetStatistics counts recipients by what happened to their mail.
+func (c *Client) GetStatistics(ctx context.Context, fields GetStatisticsParams) (*StatisticsResponse, error) {
+	return call[StatisticsResponse](ctx, c, "GET", "/v1/statistics", fields)
 }
 
 // ListSuppressions returns the current suppressions in pages, in no particular order.
@@ -1708,6 +2633,21 @@ func (c *Client) SetBounceMail(ctx context.Context, tenant string, fields SetBou
 	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/bounce-mail", fields)
 }
 
+// SetKeepContent chooses whether the content of new messages is kept.
+func (c *Client) SetKeepContent(ctx context.Context, tenant string, fields SetKeepContentParams) (*Tenant, error) {
+	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/content", fields)
+}
+
+// SetCountedTags chooses the tags that `Log.Statistics` can group and filter by, for mail from now on.
+func (c *Client) SetCountedTags(ctx context.Context, tenant string, fields SetCountedTagsParams) (*Tenant, error) {
+	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/counted-tags", fields)
+}
+
+// BlockLinks stops all tracked links of a tenant from redirecting, also in mail that was already sent, or lets them redirect again.
+func (c *Client) BlockLinks(ctx context.Context, tenant string, fields BlockLinksParams) (*Tenant, error) {
+	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/links", fields)
+}
+
 // SetQuotas sets the quotas of a tenant.
 func (c *Client) SetQuotas(ctx context.Context, tenant string, fields SetQuotasParams) (*Tenant, error) {
 	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/quotas", fields)
@@ -1716,6 +2656,41 @@ func (c *Client) SetQuotas(ctx context.Context, tenant string, fields SetQuotasP
 // SetSubjects chooses whether new events have the subjects of messages.
 func (c *Client) SetSubjects(ctx context.Context, tenant string, fields SetSubjectsParams) (*Tenant, error) {
 	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/subjects", fields)
+}
+
+// ListTLSExemptions returns all exemptions, sorted by domain.
+func (c *Client) ListTLSExemptions(ctx context.Context) iter.Seq2[TLSExemption, error] {
+	return pages[TLSExemption](ctx, c, "/v1/tls-exemptions", struct{}{}, "exemptions")
+}
+
+// RemoveTLSExemption removes an exemption, so that the domain's policies apply again.
+func (c *Client) RemoveTLSExemption(ctx context.Context, domain string) (*RemoveTLSExemptionResponse, error) {
+	return call[RemoveTLSExemptionResponse](ctx, c, "DELETE", "/v1/tls-exemptions/"+url.PathEscape(domain), struct{}{})
+}
+
+// SetTLSExemption exempts a domain, or replaces the reason of its exemption.
+func (c *Client) SetTLSExemption(ctx context.Context, domain string, fields SetTLSExemptionParams) (*TLSExemption, error) {
+	return call[TLSExemption](ctx, c, "PUT", "/v1/tls-exemptions/"+url.PathEscape(domain), fields)
+}
+
+// SetTracking replaces the tracking settings of a tenant.
+func (c *Client) SetTracking(ctx context.Context, fields SetTrackingRequest) (*TrackingSettings, error) {
+	return call[TrackingSettings](ctx, c, "PUT", "/v1/tracking", fields)
+}
+
+// GetOptOut returns whether a recipient has opted out of tracking.
+func (c *Client) GetOptOut(ctx context.Context, address string, fields GetOptOutParams) (*OptOut, error) {
+	return call[OptOut](ctx, c, "GET", "/v1/tracking/opt-outs/"+url.PathEscape(address), fields)
+}
+
+// SetOptOut records that a recipient does not want to be tracked, or takes that back.
+func (c *Client) SetOptOut(ctx context.Context, address string, fields SetOptOutParams) (*OptOut, error) {
+	return call[OptOut](ctx, c, "PUT", "/v1/tracking/opt-outs/"+url.PathEscape(address), fields)
+}
+
+// GetUsage returns a tenant's quotas, and how much of the daily quota it has used.
+func (c *Client) GetUsage(ctx context.Context, fields GetUsageParams) (*Usage, error) {
+	return call[Usage](ctx, c, "GET", "/v1/usage", fields)
 }
 
 // ListWarmUps returns all warm-ups with their progress, sorted by source.

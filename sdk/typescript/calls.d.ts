@@ -80,8 +80,100 @@ export interface Attachment {
   filename?: string;
 }
 
+/** A call that changed something, exported addresses or read the content of a message, or that tried to. */
+export interface AuditEntry {
+  /** The IP address that the call came from. */
+  client_address: string;
+  /** The IP address of the person that the client acted for, as the client has named it. */
+  forwarded_for: string;
+  /** Whether it is an admin key. */
+  is_admin: boolean;
+  /** The name of the key that made the call. */
+  key_name: string;
+  /** The service and the method: "Admin.RevokeKey". */
+  method: string;
+  /** If not 0, this entry also stands for so many earlier calls of this method by the tenant, which came too fast to be listed. */
+  omitted: number;
+  /** The fields of the request by their paths, such as "quotas.messages_per_day". */
+  request: Record<string, string>;
+  /** "OK", or the gRPC status code of the error, such as "PERMISSION_DENIED". */
+  result: string;
+  /** The tenant of the key. */
+  tenant: string;
+}
+
+export interface BlockLinksParams {
+  blocked?: boolean;
+}
+
+/** A list that the operator has named. */
+export interface Blocklist {
+  kind: BlocklistKind | null;
+  /** The operator's name for it. */
+  name: string;
+  /** Why the list's answers cannot be trusted: "it does not list its test entry 127.0.0.2". */
+  problem: string;
+}
+
+export type BlocklistKind = "addresses" | "domains";
+
+/** What all lists say about one source, or one tenant's sending domain. */
+export interface BlocklistResult {
+  /** The address of a source. */
+  address: string;
+  /** A listing ends only when its list works and says so. */
+  listings: Array<Listing>;
+  /** The name of the source, or the domain. */
+  name: string;
+  state: BlocklistState | null;
+  /** The tenant of a domain. */
+  tenant: string;
+  /** Each list without a usable answer, with the reason: "spamhaus: DNS did not answer". */
+  unknown: Array<string>;
+}
+
+export type BlocklistState = "clean" | "listed" | "unknown";
+
+/** The results of one round of checks. */
+export interface BlocklistStatus {
+  /** When the round began. */
+  checked_at: string | null;
+  /** The verified sending domains that are listed, or whose own queries have failed, sorted by name. */
+  domains: Array<BlocklistResult>;
+  /** Whether a round is due or running. */
+  is_due: boolean;
+  /** In the order of the configuration. */
+  lists: Array<Blocklist>;
+  /** When the next round is due. */
+  next_check_at: string | null;
+  /** The number of verified sending domains that are not in `domains`. */
+  other_domains: number;
+  /** Clean, or unknown if a list of domains does not work or `domains` is too long to be complete. */
+  other_domains_state: BlocklistState | null;
+  /** Every source except relays, sorted by name. */
+  sources: Array<BlocklistResult>;
+}
+
 /** The reason for a failure. */
 export type BounceClass = "invalid_recipient" | "inactive_mailbox" | "bad_domain" | "mailbox_full" | "auth_failure" | "reputation" | "rate_limited" | "greylisted" | "content" | "message_too_large" | "policy" | "dns" | "connect" | "tls" | "protocol" | "timeout" | "remote_system" | "undetermined";
+
+export interface BounceCount {
+  bounce_class: BounceClass | null;
+  recipients: number;
+}
+
+/** The owner of a key. */
+export interface Caller {
+  /** The key is refused from this time on. */
+  expires_at: string | null;
+  /** Whether it is an admin key. */
+  is_admin: boolean;
+  key_name: string;
+  /** Empty for an admin key. */
+  scopes: Array<Scope>;
+  /** Empty for an admin key. */
+  tenant: string;
+}
 
 export interface CancelResponse {
   /** The jobs that are being cancelled. */
@@ -125,6 +217,9 @@ export interface ChangeWebhookParams {
   tenant?: string;
 }
 
+export interface CheckBlocklistsRequest {
+}
+
 export type CheckResult = "passed" | "failed" | "unknown";
 
 export interface CheckSourceParams {
@@ -143,6 +238,39 @@ export interface CheckSourceResponse {
 
 /** The class of a message. */
 export type Class = "transactional" | "bulk";
+
+/** Numbers of recipients. */
+export interface Counts {
+  /** All but those that were suppressed at submission. */
+  accepted: number;
+  /** `bounced` by reason, the most frequent first. */
+  bounce_reasons: Array<BounceCount>;
+  bounced: number;
+  /** The part of `bounced` that the recipient's server accepted first, and returned later. */
+  bounced_late: number;
+  cancelled: number;
+  /** Recipients with at least one click. */
+  clicked: number;
+  /** All clicks, including repeated ones. */
+  clicks: number;
+  complained: number;
+  /** Waiting for another attempt. */
+  deferred: number;
+  /** Without those that bounced later. */
+  delivered: number;
+  /** `delivered` by the time from acceptance, or from `send_at`, to delivery. */
+  delivery_times: Array<DeliveryTimeCount>;
+  expired: number;
+  /** Recipients with at least one open. */
+  opened: number;
+  /** All opens, including repeated ones. */
+  opens: number;
+  quarantined: number;
+  queued: number;
+  recipients: number;
+  suppressed: number;
+  unsubscribed: number;
+}
 
 export interface CreateKeyRequest {
   expires_at?: string | Date | null;
@@ -163,6 +291,16 @@ export interface CreateKeyResponse {
   secret: string;
 }
 
+/** The recipients whose delivery took longer than the bound before, and at most this long. */
+export interface DeliveryTimeCount {
+  recipients: number;
+  /** 1, 2, 5, 10, 30, 60, 300, 900, 3600, 21600 or 86400. 0: longer than a day. */
+  within_seconds: number;
+}
+
+/** What statistics can be grouped by. */
+export type Dimension = "tenant" | "from_domain" | "campaign" | "provider" | "source" | "class";
+
 export type DkimAlgorithm = "rsa" | "ed25519";
 
 /** The DKIM keys for a domain. */
@@ -173,6 +311,63 @@ export interface DkimOptions {
   private_key?: string;
   /** The selector of the imported key: "s1" for s1._domainkey.shop.example. */
   selector?: string;
+}
+
+export interface DmarcCounts {
+  messages: number;
+  /** Messages that passed DMARC, by DKIM or by SPF. */
+  passed: number;
+}
+
+export type DmarcOrigin = "ours" | "forwarded" | "other";
+
+export interface DmarcReporter {
+  messages: number;
+  name: string;
+  reports: number;
+}
+
+/** The mail from one IP address. */
+export interface DmarcSender {
+  /** Empty if the report had no valid address. */
+  address: string;
+  counts: DmarcCounts | null;
+  /** A hint at who it is: the name of our source, or else a domain that DKIM or SPF has authenticated. */
+  name: string;
+  origin: DmarcOrigin | null;
+}
+
+/** The DMARC reports about one sending domain. */
+export interface DmarcSummary {
+  /** The reasons for `readiness`, and what to do next. */
+  advice: Array<string>;
+  /** The number of days that were asked for. */
+  days: number;
+  /** On how many different days the periods of the reports begin, at most 30. */
+  days_with_reports: number;
+  domain: string;
+  /** Mail that another server has passed on. */
+  forwarded: DmarcCounts | null;
+  /** When the last report arrived. */
+  last_report_at: string | null;
+  /** Mail of other senders: your other services, or forgeries. */
+  others: DmarcCounts | null;
+  /** Mail that came from this installation. */
+  ours: DmarcCounts | null;
+  /** The policy that the newest report saw: "none", "quarantine" or "reject". */
+  policy: string;
+  readiness: RejectReadiness | null;
+  /** The address for the `rua` tag of the domain's DMARC record, without "mailto:". */
+  report_address: string;
+  /** Who wrote the reports, by their own account. */
+  reporters: Array<DmarcReporter>;
+  /** The number of reports, without repeats. */
+  reports: number;
+  /** Up to 20 senders of each origin: those with the most failures, then those with the most messages. */
+  senders: Array<DmarcSender>;
+  tenant: string;
+  /** Mail to the address that was not counted, the newest first. */
+  unread: Array<UnreadDmarcReport>;
 }
 
 /** One record to publish. */
@@ -191,13 +386,53 @@ export interface DnsRecord {
   remove_after: string | null;
   /** Only VerifyDomain sets `status`, `found` and `advice`. */
   status: RecordStatus | null;
-  /** "TXT" or "MX". */
+  /** "TXT", "MX" or "CNAME". */
   type: string;
   /** For TXT, the whole text without quotes. */
   value: string;
 }
 
+/** A sending domain, with the mail from it and its subdomains. */
+export interface DomainReputation {
+  checks: Array<ReputationCheck>;
+  name: string;
+  results: SendingResults | null;
+}
+
 export type DomainState = "pending" | "verified" | "degraded";
+
+/** An open or a click. */
+export interface Engagement {
+  /** Whether only totals are counted. */
+  is_anonymous: boolean;
+  /** Whether this is the job's first event of this kind by a person. */
+  is_first: boolean;
+  /** Why a program seems to have made the request, such as "head_request" or "gmail_prefetch". */
+  machine: string;
+  /** The target of the link. */
+  url: string;
+  /** The header field User-Agent of the request, cut off after 256 bytes. */
+  user_agent: string;
+}
+
+export interface EraseRequest {
+  /** From 1 to 100 addresses. */
+  addresses?: Array<string>;
+  /** The tenant. */
+  tenant?: string;
+}
+
+/** What became of the addresses in each store. */
+export interface ErasureReceipt {
+  /** Mail that was accepted until this time is erased. */
+  erased_at: string | null;
+  /** The key of each address, in the order of the request, in 16 hexadecimal digits. */
+  recipient_keys: Array<string>;
+  stores: Array<StoreReceipt>;
+  tenant: string;
+}
+
+export type ErasureState = "gone" | "expires" | "pending";
 
 /** Something that happened to one job, to a sending domain or to a webhook. */
 export interface Event {
@@ -207,14 +442,20 @@ export interface Event {
   at_submission: boolean;
   /** The number of the attempt, from 1. */
   attempt: number;
+  /** The call, for EVENT_KIND_AUDIT. */
+  audit: AuditEntry | null;
   /** The reason for a failure. */
   bounce_class: BounceClass | null;
   campaign: string;
   class: Class | null;
+  /** With a `report_id`: when the message was delivered. */
+  delivered_at: string | null;
   /** A description of a failure without a reply: "no address of mx.example.net answered". */
   detail: string;
   /** The sending domain, for events about one. */
   domain: string;
+  /** Set for EVENT_KIND_OPENED and EVENT_KIND_CLICKED. */
+  engagement: Engagement | null;
   /** The domain of the message's From address. */
   from_domain: string;
   /** The connection of the attempt. */
@@ -223,6 +464,8 @@ export interface Event {
   id: string;
   /** For EVENT_KIND_BOUNCED: whether the address does not exist any more, and so is suppressed. */
   is_dead_address: boolean;
+  /** Whether the recipient was erased. */
+  is_erased: boolean;
   job_id: string;
   kind: EventKind | null;
   list: string;
@@ -249,7 +492,7 @@ export interface Event {
   webhook: string;
 }
 
-export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "domain_verified" | "domain_degraded" | "webhook_disabled" | "webhook_test" | "warm_up_changed";
+export type EventKind = "accepted" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "complained" | "unsubscribed" | "suppressed" | "opened" | "clicked" | "domain_verified" | "domain_degraded" | "webhook_disabled" | "webhook_test" | "warm_up_changed" | "audit" | "guard_paused" | "guard_warned" | "blocklist_listed" | "blocklist_delisted";
 
 export interface ExplainMessageParams {
   /** The tenant of the message. */
@@ -292,14 +535,31 @@ export interface FieldError {
   field: string;
 }
 
+export interface GetDmarcSummaryParams {
+  /** Optional if only one tenant has the domain. */
+  tenant?: string;
+  /** Count the reports that have arrived in this many days (UTC), with today: 1 to 30. */
+  days?: number;
+}
+
 export interface GetDomainParams {
   /** Optional if only one tenant has the domain. */
+  tenant?: string;
+}
+
+export interface GetMessageContentParams {
+  /** The tenant. */
   tenant?: string;
 }
 
 export interface GetMessageParams {
   /** The `next_page_token` of the previous answer. */
   page_token?: string;
+  /** The tenant. */
+  tenant?: string;
+}
+
+export interface GetOptOutParams {
   /** The tenant. */
   tenant?: string;
 }
@@ -315,6 +575,28 @@ export interface GetQueueParams {
   limit?: number;
 }
 
+export interface GetReputationParams {
+  /** Only this tenant, and no sources. */
+  tenant?: string;
+  /** The `next_page_token` of the previous answer. */
+  page_token?: string;
+  /** The maximum number of tenants on a page. */
+  page_size?: number;
+}
+
+export interface GetReputationResponse {
+  /** When the results were last counted, usually within 5 seconds. */
+  counted_at: string | null;
+  /** Empty on the last page. */
+  next_page_token: string;
+  /** Problems of the whole installation, each as a sentence: the guard does not run. */
+  problems: Array<string>;
+  /** Sorted by name. */
+  sources: Array<SourceReputation>;
+  /** Sorted by name. */
+  tenants: Array<TenantReputation>;
+}
+
 export interface GetResponse {
   /** In the order in which they were accepted. */
   jobs: Array<JobStatus>;
@@ -323,12 +605,74 @@ export interface GetResponse {
   next_page_token: string;
 }
 
+export interface GetStatisticsParams {
+  /** The tenant. */
+  tenant?: string;
+  /** Rounded down to the hour. */
+  since?: string | Date;
+  /** Rounded up to the hour. */
+  until?: string | Date;
+  interval?: Interval;
+  group_by?: Array<Dimension>;
+  /** Names of tags to group by. */
+  group_by_tags?: Array<string>;
+  /** The maximum number of rows. */
+  limit?: number;
+  /** This filter and the following ones are the same as in `SearchRequest`. */
+  from_domain?: string;
+  campaign?: string;
+  provider?: string;
+  source?: string;
+  class?: Class;
+  /** They must be among the tenant's `counted_tags`. */
+  tags?: Array<string>;
+}
+
 export interface GetSuppressionParams {
   /** Needed with the admin key. */
   tenant?: string;
 }
 
+export interface GetUsageParams {
+  /** The tenant. */
+  tenant?: string;
+}
+
 export type Grouping = "provider" | "domain" | "tenant";
+
+/** What the guard does with mail above a line. */
+export type GuardAction = "pause" | "warn" | "off";
+
+/** Mail that is above a line. */
+export interface GuardFinding {
+  /** When the first of them expires. */
+  expires_at: string | null;
+  /** Whether the mail is paused. */
+  is_paused: boolean;
+  /** The figures: "312 of 1040 addresses are dead (30.0 %); the line is 5 %". */
+  reason: string;
+  /** The tenant, the class, and the campaign if the mail has one. */
+  selection: Selection | null;
+  since: string | null;
+  /** The paused messages. */
+  waiting: number;
+}
+
+/** When the guard acts. */
+export interface GuardPolicy {
+  /** Default: GUARD_ACTION_PAUSE. */
+  action?: GuardAction | null;
+  /** The line for complaints, likewise. */
+  complaint_percent?: number | null;
+  /** The line for dead addresses in bulk mail, from 0.01 to 100. */
+  dead_address_percent?: number | null;
+  /** How many messages of a new campaign are sent before the rest waits for their results: from 200, or 0 for no wait. */
+  first_portion?: number | null;
+  /** How long the rest waits at most, from 5 seconds to 1 hour. */
+  first_portion_wait?: string | null;
+  /** Empty: the default policy. */
+  tenant?: string;
+}
 
 export interface HeaderField {
   name?: string;
@@ -347,6 +691,10 @@ export interface Hop {
   source: string;
   /** TLS version and cipher suite; empty for an unencrypted session. */
   tls: string;
+  /** The TLS policy that applied: "required" (by the operator), "dane", "dane-encryption" (no TLSA record is usable, so any certificate is accepted), "mta-sts" or "mta-sts-testing". */
+  tls_policy: string;
+  /** What did not satisfy that policy. */
+  tls_policy_failure: string;
   /** Why the server's certificate is not valid. */
   tls_verification: string;
 }
@@ -389,6 +737,9 @@ export interface ImportedAddress {
   since?: string | Date | null;
 }
 
+/** The length of the periods of statistics, in UTC. */
+export type Interval = "hour" | "day";
+
 /** The state of one recipient's copy. */
 export type JobState = "queued" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "suppressed";
 
@@ -400,6 +751,39 @@ export interface JobStatus {
   next_attempt_at: string | null;
   recipient: string;
   state: JobState | null;
+}
+
+export interface KeptAttachment {
+  /** What the HTML refers to after `cid:`. */
+  content_id: string;
+  /** Such as "application/pdf". */
+  content_type: string;
+  /** Empty if it has no name. */
+  filename: string;
+  /** After decoding. */
+  size_bytes: number;
+}
+
+/** A message and its parts. */
+export interface KeptContent {
+  accepted_at: string | null;
+  /** The first 100 attachments, including inline images. */
+  attachments: Array<KeptAttachment>;
+  /** The decoded HTML. */
+  html: string;
+  /** Whether `raw` is only the beginning of the message. */
+  is_truncated: boolean;
+  /** When the content is removed. */
+  kept_until: string | null;
+  message_id: string;
+  /** The message in the format of RFC 5322. */
+  raw: string;
+  /** The size of the whole message. */
+  size_bytes: number;
+  /** The decoded subject. */
+  subject: string;
+  /** The decoded text. */
+  text: string;
 }
 
 /** What is known about one source, or one sending domain, at a provider. */
@@ -450,6 +834,30 @@ export interface LimitValue {
   value: string;
 }
 
+export interface ListAuditEntriesParams {
+  /** Only calls by this tenant, and for an admin key also calls that name it. */
+  tenant?: string;
+  /** Only calls with a key of this name. */
+  key_name?: string;
+  /** Only calls of this method, such as "Admin.RevokeKey", or of this service, such as "Admin". */
+  method?: string;
+  /** Only calls at or after this time. */
+  since?: string | Date;
+  /** Only calls before this time. */
+  until?: string | Date;
+  /** The `next_page_token` of the previous answer. */
+  page_token?: string;
+  /** The maximum number of entries on a page. */
+  page_size?: number;
+}
+
+export interface ListAuditEntriesResponse {
+  /** Events of EVENT_KIND_AUDIT. */
+  entries: Array<Event>;
+  /** Empty on the last page. */
+  next_page_token: string;
+}
+
 export interface ListDomainsParams {
   /** Empty: all tenants that the key has access to. */
   tenant?: string;
@@ -463,6 +871,13 @@ export interface ListDomainsResponse {
   domains: Array<SendingDomain>;
   /** Empty on the last page. */
   next_page_token: string;
+}
+
+export interface ListGuardPoliciesResponse {
+  /** The policy in force for tenants without their own, with every field set. */
+  default_in_force: GuardPolicy | null;
+  /** As they were set. */
+  policies: Array<GuardPolicy>;
 }
 
 export interface ListKeysParams {
@@ -537,6 +952,10 @@ export interface ListTenantsResponse {
   tenants: Array<Tenant>;
 }
 
+export interface ListTlsExemptionsResponse {
+  exemptions: Array<TlsExemption>;
+}
+
 export interface ListWarmUpsResponse {
   warm_ups: Array<WarmUp>;
 }
@@ -565,6 +984,94 @@ export interface ListWebhooksResponse {
   webhooks: Array<Webhook>;
 }
 
+/** An entry of a blocklist. */
+export interface Listing {
+  /** The list's answers: "127.0.0.2". */
+  codes: Array<string>;
+  /** When the list last confirmed it. */
+  confirmed_at: string | null;
+  /** `refusals` and `tenants` count the events from this time until the last round: 24 hours, or less if there are too many events. */
+  counted_since: string | null;
+  /** The name of the list. */
+  list: string;
+  /** The list's own explanation (its TXT record), if it has one. */
+  reason: string;
+  /** The refusals that name the list, by provider, the most frequent first. */
+  refusals: Array<ListingRefusals>;
+  /** Where to ask for removal. */
+  removal_url: string;
+  /** When it was first found. */
+  since: string | null;
+  /** The tenants that used the source, the busiest first. */
+  tenants: Array<ListingTenant>;
+}
+
+/** The refusals of one provider that name a list. */
+export interface ListingRefusals {
+  count: number;
+  /** The latest of them. */
+  example: string;
+  provider: string;
+}
+
+/** What one tenant has sent from a listed source. */
+export interface ListingTenant {
+  /** Attempts that got a reply. */
+  attempts: number;
+  complaints: number;
+  /** Bounces of addresses that do not exist. */
+  dead_addresses: number;
+  tenant: string;
+}
+
+/** Which events an answer includes. */
+export interface LogCoverage {
+  /** Set if the log was switched on after events had already expired. */
+  began_at: string | null;
+  /** Mail that was accepted earlier cannot be searched any more, and is counted by day instead of by hour. */
+  details_since: string | null;
+  /** The gaps that can affect this answer, oldest first. */
+  gaps: Array<LogGap>;
+  /** Later events are not in the log yet. */
+  written_until: string | null;
+}
+
+/** One recipient's copy of a message. */
+export interface LogEntry {
+  accepted_at: string | null;
+  campaign: string;
+  class: Class | null;
+  /** Without those of machines. */
+  clicks: number;
+  complained: boolean;
+  from_domain: string;
+  job_id: string;
+  list: string;
+  /** Not set if the event `accepted` was lost. */
+  message: MessageSummary | null;
+  message_id: string;
+  /** Without those of machines. */
+  opens: number;
+  recipient: string;
+  state: JobState | null;
+  /** The event that decided `state`, with the server's reply and the connection. */
+  state_event: Event | null;
+  tags: Record<string, string>;
+  unsubscribed: boolean;
+}
+
+/** A time whose events expired before the log could store them. */
+export interface LogGap {
+  since: string | null;
+  until: string | null;
+}
+
+export interface LogInRequest {
+}
+
+/** What has happened to a recipient's mail. */
+export type LogStatus = "queued" | "deferred" | "delivered" | "bounced" | "expired" | "quarantined" | "cancelled" | "suppressed" | "accepted" | "bounced_late" | "complained" | "unsubscribed" | "opened" | "clicked";
+
 /** What was submitted, and by whom. */
 export interface MessageSummary {
   /** The name of the API key. */
@@ -577,6 +1084,22 @@ export interface MessageSummary {
   size_bytes: number;
   /** Decoded, without control characters, and cut off after 256 bytes. */
   subject: string;
+}
+
+/** Open and click tracking for one message. */
+export interface MessageTracking {
+  /** Count only totals, even if the tenant tracks by recipient. */
+  anonymous?: boolean;
+  /** Whether the links in its HTML lead through Postrider. */
+  clicks?: boolean | null;
+  /** Whether its HTML gets a tracking pixel. */
+  opens?: boolean | null;
+}
+
+/** Whether a recipient has opted out of tracking. */
+export interface OptOut {
+  address: string;
+  opted_out: boolean;
 }
 
 /** Sources that are used together. */
@@ -642,7 +1165,7 @@ export interface Quotas {
   messages_per_second?: number;
 }
 
-export type RecordPurpose = "dkim" | "spf" | "return_path_mx" | "return_path_spf" | "dmarc";
+export type RecordPurpose = "dkim" | "spf" | "return_path_mx" | "return_path_spf" | "dmarc" | "tracking";
 
 export type RecordStatus = "ok" | "missing" | "wrong" | "unknown";
 
@@ -650,6 +1173,9 @@ export interface RefusedAddress {
   line: number;
   problem: string;
 }
+
+/** Whether the policy `p=reject` would lose wanted mail. */
+export type RejectReadiness = "too_early" | "not_safe" | "check_others" | "safe";
 
 export type RelayTls = "starttls" | "implicit" | "opportunistic";
 
@@ -661,6 +1187,14 @@ export interface RemoveDomainParams {
 }
 
 export interface RemoveDomainResponse {
+}
+
+export interface RemoveGuardPolicyParams {
+  /** Empty: the default policy. */
+  tenant?: string;
+}
+
+export interface RemoveGuardPolicyResponse {
 }
 
 export interface RemoveLimitsResponse {
@@ -698,6 +1232,9 @@ export interface RemoveTenantParams {
 export interface RemoveTenantResponse {
 }
 
+export interface RemoveTlsExemptionResponse {
+}
+
 export interface RemoveWebhookParams {
   /** The tenant. */
   tenant?: string;
@@ -726,6 +1263,17 @@ export interface Reply {
   enhanced_code: string;
   /** The text, lines joined with a space, control characters escaped, at most 512 characters. */
   text: string;
+}
+
+/** How a source, a domain or a tenant meets one rule. */
+export interface ReputationCheck {
+  /** The rule: "spf", "dkim", "dmarc", "reverse dns", "ehlo name", "tls", "one-click unsubscribe", "complaints", "dead addresses", "blocklists" or "dmarc reports". */
+  check: string;
+  /** What was found, for people. */
+  found: string;
+  /** What to do about it. */
+  remedy: string;
+  result: CheckResult | null;
 }
 
 export interface ResumeRequest {
@@ -785,12 +1333,60 @@ export interface RotateWebhookSecretResponse {
 }
 
 /** What an API key may do. */
-export type Scope = "send" | "read" | "domains" | "keys" | "webhooks";
+export type Scope = "send" | "read" | "domains" | "keys" | "webhooks" | "content" | "erase";
+
+export interface SearchLogParams {
+  /** The tenant. */
+  tenant?: string;
+  /** Only mail that was accepted at or after this time. */
+  since?: string | Date;
+  /** Only mail that was accepted before this time. */
+  until?: string | Date;
+  /** A recipient's address, or "@example.com" for all recipients at a domain. */
+  recipient?: string;
+  /** The address in From. */
+  from?: string;
+  /** A part of the subject. */
+  subject?: string;
+  /** The header field Message-ID, with or without its angle brackets. */
+  header_message_id?: string;
+  /** Only mail with at least one of these. */
+  statuses?: Array<LogStatus>;
+  /** Only mail that bounced for this reason. */
+  bounce_class?: BounceClass;
+  /** The name of the API key that submitted the mail. */
+  api_key?: string;
+  /** The domain in From. */
+  from_domain?: string;
+  /** The campaign. */
+  campaign?: string;
+  /** The provider of the last attempt. "other": all providers that Postrider has no name for. */
+  provider?: string;
+  /** The source of the last attempt. */
+  source?: string;
+  /** Default: both classes. */
+  class?: Class;
+  /** Tags as "name=value". "name=" matches mail without this tag. */
+  tags?: Array<string>;
+  /** The `next_page_token` of the previous answer. */
+  page_token?: string;
+  /** The maximum number of results on a page. */
+  page_size?: number;
+}
+
+export interface SearchResponse {
+  coverage: LogCoverage | null;
+  entries: Array<LogEntry>;
+  /** Empty on the last page. */
+  next_page_token: string;
+}
 
 /** Selects mail. */
 export interface Selection {
   /** The campaign, as it was submitted. */
   campaign?: string;
+  /** Only bulk or only transactional mail. */
+  class?: Class | null;
   /** The recipients' domain. */
   domain?: string;
   /** The provider of the recipients' mailboxes, with its name in `Top`. */
@@ -815,8 +1411,24 @@ export interface SendingDomain {
   since: string | null;
   state: DomainState | null;
   tenant: string;
+  /** The first label of its host for tracked links: "links". */
+  tracking_label: string;
   /** Set by VerifyDomain: broken records that Postrider does not need, with `found` and `advice` but no `value`. */
   warnings: Array<DnsRecord>;
+}
+
+/** What became of the mail of today and the 6 days before, in UTC. */
+export interface SendingResults {
+  /** Their share is of `delivered_with_feedback`. */
+  complaints: number;
+  /** Addresses that a server has refused as dead, at once or by a bounce. */
+  dead_addresses: number;
+  delivered: number;
+  /** Deliveries without those to Gmail, iCloud and Microsoft 365, which report no complaints. */
+  delivered_with_feedback: number;
+  delivered_without_tls: number;
+  /** Messages that a server has accepted or refused permanently. */
+  tried: number;
 }
 
 export interface SetBounceMailParams {
@@ -825,10 +1437,34 @@ export interface SetBounceMailParams {
   without_bounce_mail?: boolean;
 }
 
+export interface SetCountedTagsParams {
+  /** The names of at most three tags. */
+  tags?: Array<string>;
+}
+
+export interface SetGuardPolicyRequest {
+  policy?: GuardPolicy | null;
+}
+
+export interface SetGuardPolicyResponse {
+  /** The policy that is now in force, with every field set. */
+  in_force: GuardPolicy | null;
+}
+
+export interface SetKeepContentParams {
+  keep_content?: boolean;
+}
+
 export interface SetLimitsRequest {
   settings?: LimitSettings | null;
   /** Only check the settings, and change nothing. */
   validate_only?: boolean;
+}
+
+export interface SetOptOutParams {
+  opted_out?: boolean;
+  /** The tenant. */
+  tenant?: string;
 }
 
 export interface SetPoolRequest {
@@ -879,6 +1515,24 @@ export interface SetSourceResponse {
 
 export interface SetSubjectsParams {
   without_subjects?: boolean;
+}
+
+export interface SetTlsExemptionParams {
+  /** A note for other operators: one line of up to 200 bytes. */
+  reason?: string;
+}
+
+export interface SetTrackingHostParams {
+  /** The first label of the host: "links" for links.shop.example. */
+  label?: string;
+  /** Optional if only one tenant has the domain. */
+  tenant?: string;
+}
+
+export interface SetTrackingRequest {
+  settings?: TrackingSettings | null;
+  /** The tenant. */
+  tenant?: string;
 }
 
 export interface SetWarmUpParams {
@@ -956,7 +1610,58 @@ export interface SourceOutage {
   since?: string | Date | null;
 }
 
+/** A source, with the mail of all tenants. */
+export interface SourceReputation {
+  /** The address that mail leaves from. */
+  address: string;
+  checks: Array<ReputationCheck>;
+  /** "default" is the source in the workers' configuration. */
+  name: string;
+  results: SendingResults | null;
+}
+
+export interface StatisticsResponse {
+  coverage: LogCoverage | null;
+  /** Whether there are more rows than the limit. */
+  is_truncated: boolean;
+  /** With an interval: the oldest period first, and within it the most recipients. */
+  rows: Array<StatisticsRow>;
+  /** The time range after rounding. `since` is not set if the request had none. */
+  since: string | null;
+  /** The sum of all rows, including those beyond the limit. */
+  total: Counts | null;
+  until: string | null;
+}
+
+/** The counts of one period and group. */
+export interface StatisticsRow {
+  campaign: string;
+  class: Class | null;
+  counts: Counts | null;
+  /** The first and the last hour in which mail of this row was accepted. */
+  first_hour: string | null;
+  from_domain: string;
+  last_hour: string | null;
+  /** The start of the period. */
+  period: string | null;
+  provider: string;
+  source: string;
+  /** The values of `group_by_tags`. */
+  tags: Record<string, string>;
+  tenant: string;
+}
+
 export interface StopWarmUpResponse {
+}
+
+export interface StoreReceipt {
+  /** A sentence for people. */
+  detail: string;
+  /** For ERASURE_STATE_EXPIRES: the latest time at which the store still has the addresses. */
+  gone_by: string | null;
+  state: ErasureState | null;
+  /** "log", "content", "timelines", "suppressions", "queue", "events", "webhooks" or "reports". */
+  store: string;
 }
 
 export interface SubmitBatchRequest {
@@ -1011,7 +1716,7 @@ export interface SubmitRequest {
   recipients?: Array<string>;
   /** The Reply-To field; may be empty. */
   reply_to?: string;
-  /** REQUIRETLS (RFC 8689): send the message only over TLS, to a mail exchanger with a valid certificate that also supports REQUIRETLS. */
+  /** REQUIRETLS (RFC 8689): send the message only over TLS, to a mail exchanger that has a valid certificate, supports REQUIRETLS, and is named by a signed MX record (DNSSEC) or by the domain's MTA-STS policy. */
   require_tls?: boolean;
   /** Send the message at this time, at most 30 days ahead by default. `lifetime_seconds` counts from it. */
   send_at?: string | Date | null;
@@ -1025,6 +1730,8 @@ export interface SubmitRequest {
   text?: string;
   /** The To field, at most 5,000 addresses. */
   to?: string | Array<string>;
+  /** What is tracked in this message. */
+  tracking?: MessageTracking | null;
 }
 
 export interface SubmitResponse {
@@ -1114,23 +1821,54 @@ export interface Suspension {
 /** A customer of the installation. */
 export interface Tenant {
   added_at: string | null;
+  /** The names of the tags that its statistics are counted by. */
+  counted_tags: Array<string>;
   /** The names of its sending domains. */
   domains: Array<string>;
+  /** Whether the message log keeps the content of its messages. */
+  keep_content: boolean;
   /** The names of its API keys. */
   keys: Array<string>;
+  /** Whether the administrator has stopped its tracked links from redirecting. */
+  links_are_blocked: boolean;
   name: string;
   quotas: Quotas | null;
   /** Increases with every change of its settings. 0 for a tenant that was never added, but has a domain or an API key in the configuration. */
   revision: number;
+  /** What is tracked in its mail. */
+  tracking: TrackingSettings | null;
   /** Whether bounce mail is turned off. */
   without_bounce_mail: boolean;
   /** Whether its events leave out the subjects of messages. */
   without_subjects: boolean;
 }
 
+/** A tenant, with all its mail. */
+export interface TenantReputation {
+  checks: Array<ReputationCheck>;
+  /** Sorted by name. */
+  domains: Array<DomainReputation>;
+  /** The mail that the guard has paused, or warns of. */
+  findings: Array<GuardFinding>;
+  name: string;
+  /** The policy in force, with every field set. */
+  policy: GuardPolicy | null;
+  results: SendingResults | null;
+}
+
 export interface TestWebhookParams {
   /** The tenant. */
   tenant?: string;
+}
+
+/** A recipients' domain whose DANE records and MTA-STS policy are ignored. */
+export interface TlsExemption {
+  /** The domain, in lower-case ASCII. */
+  domain: string;
+  /** The operator's note. */
+  reason: string;
+  /** When it was set. */
+  set_at: string | null;
 }
 
 export type TopOrder = "waiting" | "oldest" | "sent" | "deferred" | "connections" | "name";
@@ -1178,6 +1916,40 @@ export interface TopRow {
   sent: number;
   /** Messages that wait for any reason, including scheduled ones and those that are being sent. */
   waiting: number;
+}
+
+/** Whether the events OPENED and CLICKED name the recipient. */
+export type TrackingMode = "anonymous" | "individual";
+
+/** What is tracked in the HTML mail of a tenant. */
+export interface TrackingSettings {
+  /** Whether its links lead through Postrider. */
+  clicks?: boolean;
+  /** Links to these hosts and their subdomains stay unchanged: "app.shop.example". */
+  exempt_hosts?: Array<string>;
+  /** Default: anonymous. */
+  mode?: TrackingMode | null;
+  /** Whether mail gets a tracking pixel. */
+  opens?: boolean;
+}
+
+/** A mail to the report address that was not counted. */
+export interface UnreadDmarcReport {
+  /** The IP address that it came from. */
+  client: string;
+  /** Why it was not counted: "it is about another domain". */
+  reason: string;
+  received_at: string | null;
+}
+
+/** A tenant's quotas and their use. */
+export interface Usage {
+  /** The messages that count against `quotas.messages_per_day`. */
+  messages_today: number;
+  quotas: Quotas | null;
+  /** When `messages_today` returns to 0: the next midnight in UTC. */
+  resets_at: string | null;
+  tenant: string;
 }
 
 export interface VerifyDomainParams {
@@ -1323,6 +2095,12 @@ export interface WhySuppressedResponse {
 }
 
 export declare class Calls {
+  /** Returns entries in pages, the newest first. */
+  listAuditEntries(fields?: ListAuditEntriesParams): AsyncGenerator<Event>;
+  /** Returns the results of the last round of checks. */
+  getBlocklistStatus(): Promise<BlocklistStatus>;
+  /** Asks for a round of checks now, and returns its results. */
+  checkBlocklists(fields?: CheckBlocklistsRequest): Promise<BlocklistStatus>;
   /** Returns sending domains in pages. */
   listDomains(fields?: ListDomainsParams): AsyncGenerator<SendingDomain>;
   /** Adds a sending domain with a new or an imported DKIM key, and returns the DNS records to publish. */
@@ -1330,12 +2108,28 @@ export declare class Calls {
   /** Removes a domain and its keys. */
   removeDomain(name: string, fields?: RemoveDomainParams): Promise<RemoveDomainResponse>;
   getDomain(name: string, fields?: GetDomainParams): Promise<SendingDomain>;
+  /** Returns the figures of the last days, and whether `p=reject` is safe yet. */
+  getDmarcSummary(name: string, fields?: GetDmarcSummaryParams): Promise<DmarcSummary>;
   /** Changes the label of the return path, and checks the DNS records. */
   setReturnPath(name: string, fields?: SetReturnPathParams): Promise<SendingDomain>;
   /** Creates or imports new DKIM keys, and returns the records to publish. */
   rotateDkim(name: string, fields?: RotateDkimParams): Promise<SendingDomain>;
+  /** Gives a sending domain a host of its own for tracked links, and checks it. */
+  setTrackingHost(name: string, fields?: SetTrackingHostParams): Promise<SendingDomain>;
   /** Checks every DNS record, and returns what was found and what to change. */
   verifyDomain(name: string, fields?: VerifyDomainParams): Promise<SendingDomain>;
+  /** Erases addresses from one tenant's data. */
+  erase(fields?: EraseRequest): Promise<ErasureReceipt>;
+  /** Removes the policy of a tenant, or the default. */
+  removeGuardPolicy(fields?: RemoveGuardPolicyParams): Promise<RemoveGuardPolicyResponse>;
+  /** Returns the policies that were set: the default first, then by tenant. */
+  listGuardPolicies(): Promise<ListGuardPoliciesResponse>;
+  /** Replaces the policy of a tenant, or the default. */
+  setGuardPolicy(fields?: SetGuardPolicyRequest): Promise<SetGuardPolicyResponse>;
+  /** Returns whose key this is, and what it may do. */
+  getIdentity(): Promise<Caller>;
+  /** As `WhoAmI`, but recorded in the audit trail. */
+  logIn(fields?: LogInRequest): Promise<Caller>;
   /** Returns API keys in pages, including those in the configuration. */
   listKeys(fields?: ListKeysParams): AsyncGenerator<ApiKey>;
   /** Creates an API key, and returns its secret, which cannot be read again. */
@@ -1350,6 +2144,8 @@ export declare class Calls {
   setLimits(fields?: SetLimitsRequest): Promise<LimitSettings>;
   /** Removes the settings of a provider, so that the configuration and the defaults apply again. */
   removeLimits(provider: string): Promise<RemoveLimitsResponse>;
+  /** Finds mail, newest first. */
+  searchLog(fields?: SearchLogParams): Promise<SearchResponse>;
   /** Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet. */
   cancelMessages(fields?: CancelSelectedRequest): Promise<CancelSelectedResponse>;
   /** Makes the selected mail due now, if it is deferred or was put off because its provider is slow. */
@@ -1358,6 +2154,8 @@ export declare class Calls {
   getMessage(id: string, fields?: GetMessageParams): Promise<GetResponse>;
   /** Cancels a message for all its recipients, or one recipient's job, if it is not sent yet. */
   cancelMessage(id: string): Promise<CancelResponse>;
+  /** Returns a message as it was accepted, without the fields that are added for each recipient, such as its signature. */
+  getMessageContent(id: string, fields?: GetMessageContentParams): Promise<KeptContent>;
   /** Explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up. */
   explainMessage(id: string, fields?: ExplainMessageParams): Promise<ExplainResponse>;
   /** Replaces all rules. */
@@ -1370,6 +2168,8 @@ export declare class Calls {
   removePool(name: string): Promise<RemovePoolResponse>;
   /** Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant. */
   getQueue(fields?: GetQueueParams): Promise<TopResponse>;
+  /** Returns the results of the last 7 days for each source, sending domain and tenant, and checks them against the rules of Gmail, Yahoo and Microsoft for bulk senders. */
+  getReputation(fields?: GetReputationParams): Promise<GetReputationResponse>;
   /** Returns all sources, sorted by name. */
   listSources(): AsyncGenerator<Source>;
   /** Adds a source, or replaces the one with this name. */
@@ -1378,6 +2178,8 @@ export declare class Calls {
   removeSource(name: string): Promise<RemoveSourceResponse>;
   /** Checks what receivers check: the reverse DNS name, the EHLO name and SPF. */
   checkSource(name: string, fields?: CheckSourceParams): Promise<CheckSourceResponse>;
+  /** Counts recipients by what happened to their mail. */
+  getStatistics(fields?: GetStatisticsParams): Promise<StatisticsResponse>;
   /** Returns the current suppressions in pages, in no particular order. */
   listSuppressions(fields?: ListSuppressionsParams): AsyncGenerator<Suppression>;
   /** Suppresses an address, and returns the suppression. */
@@ -1402,10 +2204,30 @@ export declare class Calls {
   removeTenant(name: string, fields?: RemoveTenantParams): Promise<RemoveTenantResponse>;
   /** Turns bounce mail on or off. */
   setBounceMail(tenant: string, fields?: SetBounceMailParams): Promise<Tenant>;
+  /** Chooses whether the content of new messages is kept. */
+  setKeepContent(tenant: string, fields?: SetKeepContentParams): Promise<Tenant>;
+  /** Chooses the tags that `Log.Statistics` can group and filter by, for mail from now on. */
+  setCountedTags(tenant: string, fields?: SetCountedTagsParams): Promise<Tenant>;
+  /** Stops all tracked links of a tenant from redirecting, also in mail that was already sent, or lets them redirect again. */
+  blockLinks(tenant: string, fields?: BlockLinksParams): Promise<Tenant>;
   /** Sets the quotas of a tenant. */
   setQuotas(tenant: string, fields?: SetQuotasParams): Promise<Tenant>;
   /** Chooses whether new events have the subjects of messages. */
   setSubjects(tenant: string, fields?: SetSubjectsParams): Promise<Tenant>;
+  /** Returns all exemptions, sorted by domain. */
+  listTlsExemptions(): AsyncGenerator<TlsExemption>;
+  /** Removes an exemption, so that the domain's policies apply again. */
+  removeTlsExemption(domain: string): Promise<RemoveTlsExemptionResponse>;
+  /** Exempts a domain, or replaces the reason of its exemption. */
+  setTlsExemption(domain: string, fields?: SetTlsExemptionParams): Promise<TlsExemption>;
+  /** Replaces the tracking settings of a tenant. */
+  setTracking(fields?: SetTrackingRequest): Promise<TrackingSettings>;
+  /** Returns whether a recipient has opted out of tracking. */
+  getOptOut(address: string, fields?: GetOptOutParams): Promise<OptOut>;
+  /** Records that a recipient does not want to be tracked, or takes that back. */
+  setOptOut(address: string, fields?: SetOptOutParams): Promise<OptOut>;
+  /** Returns a tenant's quotas, and how much of the daily quota it has used. */
+  getUsage(fields?: GetUsageParams): Promise<Usage>;
   /** Returns all warm-ups with their progress, sorted by source. */
   listWarmUps(): AsyncGenerator<WarmUp>;
   /** Ends the warm-up of a source, and forgets its progress. */

@@ -2,13 +2,24 @@
 import { Transport } from "./transport.js";
 
 export class Calls extends Transport {
+  listAuditEntries(fields) { return this._pages(`/v1/audit`, fields, "entries"); }
+  getBlocklistStatus(fields) { return this._call("GET", `/v1/blocklists`, fields); }
+  checkBlocklists(fields) { return this._call("POST", `/v1/blocklists/check`, fields); }
   listDomains(fields) { return this._pages(`/v1/domains`, fields, "domains"); }
   addDomain(fields) { return this._call("POST", `/v1/domains`, fields); }
   removeDomain(name, fields) { return this._call("DELETE", `/v1/domains/${encodeURIComponent(name)}`, fields); }
   getDomain(name, fields) { return this._call("GET", `/v1/domains/${encodeURIComponent(name)}`, fields); }
+  getDmarcSummary(name, fields) { return this._call("GET", `/v1/domains/${encodeURIComponent(name)}/reports`, fields); }
   setReturnPath(name, fields) { return this._call("PUT", `/v1/domains/${encodeURIComponent(name)}/return-path`, fields); }
   rotateDkim(name, fields) { return this._call("POST", `/v1/domains/${encodeURIComponent(name)}/rotate-dkim`, fields); }
+  setTrackingHost(name, fields) { return this._call("PUT", `/v1/domains/${encodeURIComponent(name)}/tracking-host`, fields); }
   verifyDomain(name, fields) { return this._call("POST", `/v1/domains/${encodeURIComponent(name)}/verify`, fields); }
+  erase(fields) { return this._call("POST", `/v1/erasures`, fields); }
+  removeGuardPolicy(fields) { return this._call("DELETE", `/v1/guard-policies`, fields); }
+  listGuardPolicies(fields) { return this._call("GET", `/v1/guard-policies`, fields); }
+  setGuardPolicy(fields) { return this._call("POST", `/v1/guard-policies`, fields); }
+  getIdentity(fields) { return this._call("GET", `/v1/identity`, fields); }
+  logIn(fields) { return this._call("POST", `/v1/identity/log-in`, fields); }
   listKeys(fields) { return this._pages(`/v1/keys`, fields, "keys"); }
   createKey(fields) { return this._call("POST", `/v1/keys`, fields); }
   revokeKey(name, fields) { return this._call("DELETE", `/v1/keys/${encodeURIComponent(name)}`, fields); }
@@ -16,20 +27,24 @@ export class Calls extends Transport {
   listLimits(fields) { return this._call("GET", `/v1/limits`, fields); }
   setLimits(fields) { return this._call("POST", `/v1/limits`, fields); }
   removeLimits(provider, fields) { return this._call("DELETE", `/v1/limits/${encodeURIComponent(provider)}`, fields); }
+  searchLog(fields) { return this._call("GET", `/v1/log`, fields); }
   cancelMessages(fields) { return this._call("POST", `/v1/messages/cancel`, fields); }
   retryMessages(fields) { return this._call("POST", `/v1/messages/retry`, fields); }
   getMessage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}`, fields); }
   cancelMessage(id, fields) { return this._call("POST", `/v1/messages/${encodeURIComponent(id)}/cancel`, fields); }
+  getMessageContent(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}/content`, fields); }
   explainMessage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}/explain`, fields); }
   setPoolRules(fields) { return this._call("PUT", `/v1/pool-rules`, fields); }
   listPools(fields) { return this._call("GET", `/v1/pools`, fields); }
   setPool(fields) { return this._call("POST", `/v1/pools`, fields); }
   removePool(name, fields) { return this._call("DELETE", `/v1/pools/${encodeURIComponent(name)}`, fields); }
   getQueue(fields) { return this._call("GET", `/v1/queue`, fields); }
+  getReputation(fields) { return this._call("GET", `/v1/reputation`, fields); }
   listSources(fields) { return this._pages(`/v1/sources`, fields, "sources"); }
   setSource(fields) { return this._call("POST", `/v1/sources`, fields); }
   removeSource(name, fields) { return this._call("DELETE", `/v1/sources/${encodeURIComponent(name)}`, fields); }
   checkSource(name, fields) { return this._call("POST", `/v1/sources/${encodeURIComponent(name)}/check`, fields); }
+  getStatistics(fields) { return this._call("GET", `/v1/statistics`, fields); }
   listSuppressions(fields) { return this._pages(`/v1/suppressions`, fields, "suppressions"); }
   addSuppression(fields) { return this._call("POST", `/v1/suppressions`, fields); }
   importSuppressions(fields) { return this._call("POST", `/v1/suppressions/import`, fields); }
@@ -42,8 +57,18 @@ export class Calls extends Transport {
   addTenant(fields) { return this._call("POST", `/v1/tenants`, fields); }
   removeTenant(name, fields) { return this._call("DELETE", `/v1/tenants/${encodeURIComponent(name)}`, fields); }
   setBounceMail(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/bounce-mail`, fields); }
+  setKeepContent(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/content`, fields); }
+  setCountedTags(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/counted-tags`, fields); }
+  blockLinks(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/links`, fields); }
   setQuotas(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/quotas`, fields); }
   setSubjects(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/subjects`, fields); }
+  listTlsExemptions(fields) { return this._pages(`/v1/tls-exemptions`, fields, "exemptions"); }
+  removeTlsExemption(domain, fields) { return this._call("DELETE", `/v1/tls-exemptions/${encodeURIComponent(domain)}`, fields); }
+  setTlsExemption(domain, fields) { return this._call("PUT", `/v1/tls-exemptions/${encodeURIComponent(domain)}`, fields); }
+  setTracking(fields) { return this._call("PUT", `/v1/tracking`, fields); }
+  getOptOut(address, fields) { return this._call("GET", `/v1/tracking/opt-outs/${encodeURIComponent(address)}`, fields); }
+  setOptOut(address, fields) { return this._call("PUT", `/v1/tracking/opt-outs/${encodeURIComponent(address)}`, fields); }
+  getUsage(fields) { return this._call("GET", `/v1/usage`, fields); }
   listWarmUps(fields) { return this._pages(`/v1/warm-ups`, fields, "warm_ups"); }
   stopWarmUp(source, fields) { return this._call("DELETE", `/v1/warm-ups/${encodeURIComponent(source)}`, fields); }
   setWarmUp(source, fields) { return this._call("PUT", `/v1/warm-ups/${encodeURIComponent(source)}`, fields); }

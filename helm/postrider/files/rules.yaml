@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}Transactional mail to {{ $labels.provider }} has waited for over 10 minutes: {{ $labels.reason }}'
           runbook_url: docs/runbooks/PostriderMailIsStuck.md
+      - alert: PostriderMailPaused
+        expr: 'max by (job, tenant) (label_replace(postrider_ingest_guard_expiry_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) and max by (job, tenant) (label_replace(postrider_ingest_guard_pauses, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The guard has paused mail of {{ $labels.tenant }}; {{ if $value }}it begins to expire at {{ $value | humanizeTimestamp }}{{ else }}none of it waits yet{{ end }}'
+          runbook_url: docs/runbooks/PostriderMailPaused.md
       - alert: PostriderEventsLost
         expr: 'max by (job, reader) (label_replace(max_over_time(postrider_events_reader_losing[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
         for: 0m
@@ -59,7 +67,7 @@ groups:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}A nats-server''s file storage is over 70 % full'
           runbook_url: docs/runbooks/PostriderStorageFills.md
       - alert: PostriderStreamFills
-        expr: 'max by (job, stream) (label_replace(postrider_stream_usage_ratio{stream!~"EVENTS|UNREAD_REPORTS"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.8'
+        expr: 'max by (job, stream) (label_replace(postrider_stream_usage_ratio{stream!~"DMARC|EVENTS|UNREAD_REPORTS"}, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.8'
         for: 5m
         labels:
           severity: warning
@@ -146,6 +154,30 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}Several providers refuse mail from {{ $labels.source }} because of its reputation'
           runbook_url: docs/runbooks/PostriderSourceBlocked.md
+      - alert: PostriderSourceListed
+        expr: 'max by (job, source, list) (label_replace(postrider_blocklist_listed_addresses, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The source {{ $labels.source }} is on the blocklist {{ $labels.list }}'
+          runbook_url: docs/runbooks/PostriderSourceListed.md
+      - alert: PostriderDomainListed
+        expr: 'max by (job, tenant, list) (label_replace(postrider_blocklist_listed_domains, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A sending domain of {{ $labels.tenant }} is on the blocklist {{ $labels.list }}'
+          runbook_url: docs/runbooks/PostriderDomainListed.md
+      - alert: PostriderBlocklistDown
+        expr: 'min by (job, list) (label_replace(postrider_blocklist_up, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) == 0'
+        for: 90m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The blocklist {{ $labels.list }} gives no usable answers'
+          runbook_url: docs/runbooks/PostriderBlocklistDown.md
       - alert: PostriderBounces
         expr: 'sum by (job, tenant) (label_replace(increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, tenant) (label_replace(increase(postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.1 and sum by (job, tenant) (label_replace(increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 20'
         for: 15m
@@ -162,6 +194,14 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}More than 0.3 % of the recipients of {{ $labels.tenant }} report its mail as spam'
           runbook_url: docs/runbooks/PostriderComplaints.md
+      - alert: PostriderGuardWarns
+        expr: 'max by (job, tenant) (label_replace(postrider_ingest_guard_warnings, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Mail of {{ $labels.tenant }} has too many dead addresses or complaints, and is still sent'
+          runbook_url: docs/runbooks/PostriderGuardWarns.md
       - alert: PostriderCopiesMissing
         expr: 'max by (job) (label_replace(postrider_queue_missing_copies, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
         for: 5m
@@ -194,6 +234,22 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}A webhook keeps failing, or its backlog is full'
           runbook_url: docs/runbooks/PostriderWebhooksFail.md
+      - alert: PostriderLogIsBehind
+        expr: 'min by (job) (label_replace(postrider_log_lag_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 300'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The message log is over 5 minutes behind'
+          runbook_url: docs/runbooks/PostriderLogIsBehind.md
+      - alert: PostriderLogHasGap
+        expr: 'sum by (job) (label_replace(increase(postrider_log_gaps_total[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Events expired before they were written to the message log'
+          runbook_url: docs/runbooks/PostriderLogHasGap.md
       - alert: PostriderRestarts
         expr: 'max by (job, instance) (label_replace(resets(process_uptime_seconds[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 2 and max by (job, instance) (label_replace(last_over_time(postrider_service_ready[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))'
         for: 0m

@@ -6,6 +6,18 @@ from ._transport import Transport, segment
 
 
 class Calls(Transport):
+    def list_audit_entries(self, **fields: Unpack[types.ListAuditEntriesParams]) -> Iterator[types.Event]:
+        """Returns entries in pages, the newest first."""
+        return self._pages("/v1/audit", fields, "entries")
+
+    def get_blocklist_status(self) -> types.BlocklistStatus:
+        """Returns the results of the last round of checks."""
+        return self._call("GET", "/v1/blocklists", {})
+
+    def check_blocklists(self, **fields: Unpack[types.CheckBlocklistsRequest]) -> types.BlocklistStatus:
+        """Asks for a round of checks now, and returns its results."""
+        return self._call("POST", "/v1/blocklists/check", fields)
+
     def list_domains(self, **fields: Unpack[types.ListDomainsParams]) -> Iterator[types.SendingDomain]:
         """Returns sending domains in pages."""
         return self._pages("/v1/domains", fields, "domains")
@@ -21,6 +33,10 @@ class Calls(Transport):
     def get_domain(self, name: str, **fields: Unpack[types.GetDomainParams]) -> types.SendingDomain:
         return self._call("GET", f"/v1/domains/{segment(name)}", fields)
 
+    def get_dmarc_summary(self, name: str, **fields: Unpack[types.GetDmarcSummaryParams]) -> types.DmarcSummary:
+        """Returns the figures of the last days, and whether `p=reject` is safe yet."""
+        return self._call("GET", f"/v1/domains/{segment(name)}/reports", fields)
+
     def set_return_path(self, name: str, **fields: Unpack[types.SetReturnPathParams]) -> types.SendingDomain:
         """Changes the label of the return path, and checks the DNS records."""
         return self._call("PUT", f"/v1/domains/{segment(name)}/return-path", fields)
@@ -29,9 +45,37 @@ class Calls(Transport):
         """Creates or imports new DKIM keys, and returns the records to publish."""
         return self._call("POST", f"/v1/domains/{segment(name)}/rotate-dkim", fields)
 
+    def set_tracking_host(self, name: str, **fields: Unpack[types.SetTrackingHostParams]) -> types.SendingDomain:
+        """Gives a sending domain a host of its own for tracked links, and checks it."""
+        return self._call("PUT", f"/v1/domains/{segment(name)}/tracking-host", fields)
+
     def verify_domain(self, name: str, **fields: Unpack[types.VerifyDomainParams]) -> types.SendingDomain:
         """Checks every DNS record, and returns what was found and what to change."""
         return self._call("POST", f"/v1/domains/{segment(name)}/verify", fields)
+
+    def erase(self, **fields: Unpack[types.EraseRequest]) -> types.ErasureReceipt:
+        """Erases addresses from one tenant's data."""
+        return self._call("POST", "/v1/erasures", fields)
+
+    def remove_guard_policy(self, **fields: Unpack[types.RemoveGuardPolicyParams]) -> types.RemoveGuardPolicyResponse:
+        """Removes the policy of a tenant, or the default."""
+        return self._call("DELETE", "/v1/guard-policies", fields)
+
+    def list_guard_policies(self) -> types.ListGuardPoliciesResponse:
+        """Returns the policies that were set: the default first, then by tenant."""
+        return self._call("GET", "/v1/guard-policies", {})
+
+    def set_guard_policy(self, **fields: Unpack[types.SetGuardPolicyRequest]) -> types.SetGuardPolicyResponse:
+        """Replaces the policy of a tenant, or the default."""
+        return self._call("POST", "/v1/guard-policies", fields)
+
+    def get_identity(self) -> types.Caller:
+        """Returns whose key this is, and what it may do."""
+        return self._call("GET", "/v1/identity", {})
+
+    def log_in(self, **fields: Unpack[types.LogInRequest]) -> types.Caller:
+        """As `WhoAmI`, but recorded in the audit trail."""
+        return self._call("POST", "/v1/identity/log-in", fields)
 
     def list_keys(self, **fields: Unpack[types.ListKeysParams]) -> Iterator[types.ApiKey]:
         """Returns API keys in pages, including those in the configuration."""
@@ -61,6 +105,10 @@ class Calls(Transport):
         """Removes the settings of a provider, so that the configuration and the defaults apply again."""
         return self._call("DELETE", f"/v1/limits/{segment(provider)}", {})
 
+    def search_log(self, **fields: Unpack[types.SearchLogParams]) -> types.SearchResponse:
+        """Finds mail, newest first."""
+        return self._call("GET", "/v1/log", fields)
+
     def cancel_messages(self, **fields: Unpack[types.CancelSelectedRequest]) -> types.CancelSelectedResponse:
         """Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet."""
         return self._call("POST", "/v1/messages/cancel", fields)
@@ -76,6 +124,10 @@ class Calls(Transport):
     def cancel_message(self, id: str) -> types.CancelResponse:
         """Cancels a message for all its recipients, or one recipient's job, if it is not sent yet."""
         return self._call("POST", f"/v1/messages/{segment(id)}/cancel", {})
+
+    def get_message_content(self, id: str, **fields: Unpack[types.GetMessageContentParams]) -> types.KeptContent:
+        """Returns a message as it was accepted, without the fields that are added for each recipient, such as its signature."""
+        return self._call("GET", f"/v1/messages/{segment(id)}/content", fields)
 
     def explain_message(self, id: str, **fields: Unpack[types.ExplainMessageParams]) -> types.ExplainResponse:
         """Explains for each recipient of a message, or for one recipient's job, what it waits for and what would speed it up."""
@@ -101,6 +153,10 @@ class Calls(Transport):
         """Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant."""
         return self._call("GET", "/v1/queue", fields)
 
+    def get_reputation(self, **fields: Unpack[types.GetReputationParams]) -> types.GetReputationResponse:
+        """Returns the results of the last 7 days for each source, sending domain and tenant, and checks them against the rules of Gmail, Yahoo and Microsoft for bulk senders."""
+        return self._call("GET", "/v1/reputation", fields)
+
     def list_sources(self) -> Iterator[types.Source]:
         """Returns all sources, sorted by name."""
         return self._pages("/v1/sources", {}, "sources")
@@ -116,6 +172,10 @@ class Calls(Transport):
     def check_source(self, name: str, **fields: Unpack[types.CheckSourceParams]) -> types.CheckSourceResponse:
         """Checks what receivers check: the reverse DNS name, the EHLO name and SPF."""
         return self._call("POST", f"/v1/sources/{segment(name)}/check", fields)
+
+    def get_statistics(self, **fields: Unpack[types.GetStatisticsParams]) -> types.StatisticsResponse:
+        """Counts recipients by what happened to their mail."""
+        return self._call("GET", "/v1/statistics", fields)
 
     def list_suppressions(self, **fields: Unpack[types.ListSuppressionsParams]) -> Iterator[types.Suppression]:
         """Returns the current suppressions in pages, in no particular order."""
@@ -165,6 +225,18 @@ class Calls(Transport):
         """Turns bounce mail on or off."""
         return self._call("PUT", f"/v1/tenants/{segment(tenant)}/bounce-mail", fields)
 
+    def set_keep_content(self, tenant: str, **fields: Unpack[types.SetKeepContentParams]) -> types.Tenant:
+        """Chooses whether the content of new messages is kept."""
+        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/content", fields)
+
+    def set_counted_tags(self, tenant: str, **fields: Unpack[types.SetCountedTagsParams]) -> types.Tenant:
+        """Chooses the tags that `Log.Statistics` can group and filter by, for mail from now on."""
+        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/counted-tags", fields)
+
+    def block_links(self, tenant: str, **fields: Unpack[types.BlockLinksParams]) -> types.Tenant:
+        """Stops all tracked links of a tenant from redirecting, also in mail that was already sent, or lets them redirect again."""
+        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/links", fields)
+
     def set_quotas(self, tenant: str, **fields: Unpack[types.SetQuotasParams]) -> types.Tenant:
         """Sets the quotas of a tenant."""
         return self._call("PUT", f"/v1/tenants/{segment(tenant)}/quotas", fields)
@@ -172,6 +244,34 @@ class Calls(Transport):
     def set_subjects(self, tenant: str, **fields: Unpack[types.SetSubjectsParams]) -> types.Tenant:
         """Chooses whether new events have the subjects of messages."""
         return self._call("PUT", f"/v1/tenants/{segment(tenant)}/subjects", fields)
+
+    def list_tls_exemptions(self) -> Iterator[types.TlsExemption]:
+        """Returns all exemptions, sorted by domain."""
+        return self._pages("/v1/tls-exemptions", {}, "exemptions")
+
+    def remove_tls_exemption(self, domain: str) -> types.RemoveTlsExemptionResponse:
+        """Removes an exemption, so that the domain's policies apply again."""
+        return self._call("DELETE", f"/v1/tls-exemptions/{segment(domain)}", {})
+
+    def set_tls_exemption(self, domain: str, **fields: Unpack[types.SetTlsExemptionParams]) -> types.TlsExemption:
+        """Exempts a domain, or replaces the reason of its exemption."""
+        return self._call("PUT", f"/v1/tls-exemptions/{segment(domain)}", fields)
+
+    def set_tracking(self, **fields: Unpack[types.SetTrackingRequest]) -> types.TrackingSettings:
+        """Replaces the tracking settings of a tenant."""
+        return self._call("PUT", "/v1/tracking", fields)
+
+    def get_opt_out(self, address: str, **fields: Unpack[types.GetOptOutParams]) -> types.OptOut:
+        """Returns whether a recipient has opted out of tracking."""
+        return self._call("GET", f"/v1/tracking/opt-outs/{segment(address)}", fields)
+
+    def set_opt_out(self, address: str, **fields: Unpack[types.SetOptOutParams]) -> types.OptOut:
+        """Records that a recipient does not want to be tracked, or takes that back."""
+        return self._call("PUT", f"/v1/tracking/opt-outs/{segment(address)}", fields)
+
+    def get_usage(self, **fields: Unpack[types.GetUsageParams]) -> types.Usage:
+        """Returns a tenant's quotas, and how much of the daily quota it has used."""
+        return self._call("GET", "/v1/usage", fields)
 
     def list_warm_ups(self) -> Iterator[types.WarmUp]:
         """Returns all warm-ups with their progress, sorted by source."""

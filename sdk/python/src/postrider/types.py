@@ -64,8 +64,72 @@ Attachment = TypedDict("Attachment", {
     "filename": "str",
 }, total=False)
 
+# A call that changed something, exported addresses or read the content of a message, or that tried to.
+AuditEntry = TypedDict("AuditEntry", {
+    "client_address": "str",
+    "forwarded_for": "str",
+    "is_admin": "bool",
+    "key_name": "str",
+    "method": "str",
+    "omitted": "int",
+    "request": "dict[str, str]",
+    "result": "str",
+    "tenant": "str",
+})
+
+BlockLinksParams = TypedDict("BlockLinksParams", {
+    "blocked": "bool",
+}, total=False)
+
+# A list that the operator has named.
+Blocklist = TypedDict("Blocklist", {
+    "kind": "BlocklistKind | None",
+    "name": "str",
+    "problem": "str",
+})
+
+BlocklistKind = Literal["addresses", "domains"]
+
+# What all lists say about one source, or one tenant's sending domain.
+BlocklistResult = TypedDict("BlocklistResult", {
+    "address": "str",
+    "listings": "list[Listing]",
+    "name": "str",
+    "state": "BlocklistState | None",
+    "tenant": "str",
+    "unknown": "list[str]",
+})
+
+BlocklistState = Literal["clean", "listed", "unknown"]
+
+# The results of one round of checks.
+BlocklistStatus = TypedDict("BlocklistStatus", {
+    "checked_at": "str | None",
+    "domains": "list[BlocklistResult]",
+    "is_due": "bool",
+    "lists": "list[Blocklist]",
+    "next_check_at": "str | None",
+    "other_domains": "int",
+    "other_domains_state": "BlocklistState | None",
+    "sources": "list[BlocklistResult]",
+})
+
 # The reason for a failure.
 BounceClass = Literal["invalid_recipient", "inactive_mailbox", "bad_domain", "mailbox_full", "auth_failure", "reputation", "rate_limited", "greylisted", "content", "message_too_large", "policy", "dns", "connect", "tls", "protocol", "timeout", "remote_system", "undetermined"]
+
+BounceCount = TypedDict("BounceCount", {
+    "bounce_class": "BounceClass | None",
+    "recipients": "int",
+})
+
+# The owner of a key.
+Caller = TypedDict("Caller", {
+    "expires_at": "str | None",
+    "is_admin": "bool",
+    "key_name": "str",
+    "scopes": "list[Scope]",
+    "tenant": "str",
+})
 
 CancelResponse = TypedDict("CancelResponse", {
     "cancelling_job_ids": "list[str]",
@@ -99,6 +163,9 @@ ChangeWebhookParams = TypedDict("ChangeWebhookParams", {
     "tenant": "str",
 }, total=False)
 
+CheckBlocklistsRequest = TypedDict("CheckBlocklistsRequest", {
+}, total=False)
+
 CheckResult = Literal["passed", "failed", "unknown"]
 
 CheckSourceParams = TypedDict("CheckSourceParams", {
@@ -115,6 +182,29 @@ CheckSourceResponse = TypedDict("CheckSourceResponse", {
 # The class of a message.
 Class = Literal["transactional", "bulk"]
 
+# Numbers of recipients.
+Counts = TypedDict("Counts", {
+    "accepted": "int",
+    "bounce_reasons": "list[BounceCount]",
+    "bounced": "int",
+    "bounced_late": "int",
+    "cancelled": "int",
+    "clicked": "int",
+    "clicks": "int",
+    "complained": "int",
+    "deferred": "int",
+    "delivered": "int",
+    "delivery_times": "list[DeliveryTimeCount]",
+    "expired": "int",
+    "opened": "int",
+    "opens": "int",
+    "quarantined": "int",
+    "queued": "int",
+    "recipients": "int",
+    "suppressed": "int",
+    "unsubscribed": "int",
+})
+
 CreateKeyRequest = TypedDict("CreateKeyRequest", {
     "expires_at": "str | datetime | None",
     "name": "str",
@@ -129,6 +219,15 @@ CreateKeyResponse = TypedDict("CreateKeyResponse", {
     "secret": "str",
 })
 
+# The recipients whose delivery took longer than the bound before, and at most this long.
+DeliveryTimeCount = TypedDict("DeliveryTimeCount", {
+    "recipients": "int",
+    "within_seconds": "int",
+})
+
+# What statistics can be grouped by.
+Dimension = Literal["tenant", "from_domain", "campaign", "provider", "source", "class"]
+
 DkimAlgorithm = Literal["rsa", "ed25519"]
 
 # The DKIM keys for a domain.
@@ -137,6 +236,47 @@ DkimOptions = TypedDict("DkimOptions", {
     "private_key": "str",
     "selector": "str",
 }, total=False)
+
+DmarcCounts = TypedDict("DmarcCounts", {
+    "messages": "int",
+    "passed": "int",
+})
+
+DmarcOrigin = Literal["ours", "forwarded", "other"]
+
+DmarcReporter = TypedDict("DmarcReporter", {
+    "messages": "int",
+    "name": "str",
+    "reports": "int",
+})
+
+# The mail from one IP address.
+DmarcSender = TypedDict("DmarcSender", {
+    "address": "str",
+    "counts": "DmarcCounts | None",
+    "name": "str",
+    "origin": "DmarcOrigin | None",
+})
+
+# The DMARC reports about one sending domain.
+DmarcSummary = TypedDict("DmarcSummary", {
+    "advice": "list[str]",
+    "days": "int",
+    "days_with_reports": "int",
+    "domain": "str",
+    "forwarded": "DmarcCounts | None",
+    "last_report_at": "str | None",
+    "others": "DmarcCounts | None",
+    "ours": "DmarcCounts | None",
+    "policy": "str",
+    "readiness": "RejectReadiness | None",
+    "report_address": "str",
+    "reporters": "list[DmarcReporter]",
+    "reports": "int",
+    "senders": "list[DmarcSender]",
+    "tenant": "str",
+    "unread": "list[UnreadDmarcReport]",
+})
 
 # One record to publish.
 DnsRecord = TypedDict("DnsRecord", {
@@ -151,22 +291,57 @@ DnsRecord = TypedDict("DnsRecord", {
     "value": "str",
 })
 
+# A sending domain, with the mail from it and its subdomains.
+DomainReputation = TypedDict("DomainReputation", {
+    "checks": "list[ReputationCheck]",
+    "name": "str",
+    "results": "SendingResults | None",
+})
+
 DomainState = Literal["pending", "verified", "degraded"]
+
+# An open or a click.
+Engagement = TypedDict("Engagement", {
+    "is_anonymous": "bool",
+    "is_first": "bool",
+    "machine": "str",
+    "url": "str",
+    "user_agent": "str",
+})
+
+EraseRequest = TypedDict("EraseRequest", {
+    "addresses": "list[str]",
+    "tenant": "str",
+}, total=False)
+
+# What became of the addresses in each store.
+ErasureReceipt = TypedDict("ErasureReceipt", {
+    "erased_at": "str | None",
+    "recipient_keys": "list[str]",
+    "stores": "list[StoreReceipt]",
+    "tenant": "str",
+})
+
+ErasureState = Literal["gone", "expires", "pending"]
 
 # Something that happened to one job, to a sending domain or to a webhook.
 Event = TypedDict("Event", {
     "accepted_at": "str | None",
     "at_submission": "bool",
     "attempt": "int",
+    "audit": "AuditEntry | None",
     "bounce_class": "BounceClass | None",
     "campaign": "str",
     "class": "Class | None",
+    "delivered_at": "str | None",
     "detail": "str",
     "domain": "str",
+    "engagement": "Engagement | None",
     "from_domain": "str",
     "hop": "Hop | None",
     "id": "str",
     "is_dead_address": "bool",
+    "is_erased": "bool",
     "job_id": "str",
     "kind": "EventKind | None",
     "list": "str",
@@ -185,7 +360,7 @@ Event = TypedDict("Event", {
     "webhook": "str",
 })
 
-EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "domain_verified", "domain_degraded", "webhook_disabled", "webhook_test", "warm_up_changed"]
+EventKind = Literal["accepted", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "complained", "unsubscribed", "suppressed", "opened", "clicked", "domain_verified", "domain_degraded", "webhook_disabled", "webhook_test", "warm_up_changed", "audit", "guard_paused", "guard_warned", "blocklist_listed", "blocklist_delisted"]
 
 ExplainMessageParams = TypedDict("ExplainMessageParams", {
     "tenant": "str",
@@ -216,12 +391,25 @@ FieldError = TypedDict("FieldError", {
     "field": "str",
 })
 
+GetDmarcSummaryParams = TypedDict("GetDmarcSummaryParams", {
+    "tenant": "str",
+    "days": "int",
+}, total=False)
+
 GetDomainParams = TypedDict("GetDomainParams", {
+    "tenant": "str",
+}, total=False)
+
+GetMessageContentParams = TypedDict("GetMessageContentParams", {
     "tenant": "str",
 }, total=False)
 
 GetMessageParams = TypedDict("GetMessageParams", {
     "page_token": "str",
+    "tenant": "str",
+}, total=False)
+
+GetOptOutParams = TypedDict("GetOptOutParams", {
     "tenant": "str",
 }, total=False)
 
@@ -233,17 +421,75 @@ GetQueueParams = TypedDict("GetQueueParams", {
     "limit": "int",
 }, total=False)
 
+GetReputationParams = TypedDict("GetReputationParams", {
+    "tenant": "str",
+    "page_token": "str",
+    "page_size": "int",
+}, total=False)
+
+GetReputationResponse = TypedDict("GetReputationResponse", {
+    "counted_at": "str | None",
+    "next_page_token": "str",
+    "problems": "list[str]",
+    "sources": "list[SourceReputation]",
+    "tenants": "list[TenantReputation]",
+})
+
 GetResponse = TypedDict("GetResponse", {
     "jobs": "list[JobStatus]",
     "message_id": "str",
     "next_page_token": "str",
 })
 
+GetStatisticsParams = TypedDict("GetStatisticsParams", {
+    "tenant": "str",
+    "since": "str | datetime",
+    "until": "str | datetime",
+    "interval": "Interval",
+    "group_by": "list[Dimension]",
+    "group_by_tags": "list[str]",
+    "limit": "int",
+    "from_domain": "str",
+    "campaign": "str",
+    "provider": "str",
+    "source": "str",
+    "class": "Class",
+    "class_": "Class",
+    "tags": "list[str]",
+}, total=False)
+
 GetSuppressionParams = TypedDict("GetSuppressionParams", {
     "tenant": "str",
 }, total=False)
 
+GetUsageParams = TypedDict("GetUsageParams", {
+    "tenant": "str",
+}, total=False)
+
 Grouping = Literal["provider", "domain", "tenant"]
+
+# What the guard does with mail above a line.
+GuardAction = Literal["pause", "warn", "off"]
+
+# Mail that is above a line.
+GuardFinding = TypedDict("GuardFinding", {
+    "expires_at": "str | None",
+    "is_paused": "bool",
+    "reason": "str",
+    "selection": "Selection | None",
+    "since": "str | None",
+    "waiting": "int",
+})
+
+# When the guard acts.
+GuardPolicy = TypedDict("GuardPolicy", {
+    "action": "GuardAction | None",
+    "complaint_percent": "float | None",
+    "dead_address_percent": "float | None",
+    "first_portion": "int | None",
+    "first_portion_wait": "str | timedelta | None",
+    "tenant": "str",
+}, total=False)
 
 HeaderField = TypedDict("HeaderField", {
     "name": "str",
@@ -257,6 +503,8 @@ Hop = TypedDict("Hop", {
     "provider": "str",
     "source": "str",
     "tls": "str",
+    "tls_policy": "str",
+    "tls_policy_failure": "str",
     "tls_verification": "str",
 })
 
@@ -286,6 +534,9 @@ ImportedAddress = TypedDict("ImportedAddress", {
     "since": "str | datetime | None",
 }, total=False)
 
+# The length of the periods of statistics, in UTC.
+Interval = Literal["hour", "day"]
+
 # The state of one recipient's copy.
 JobState = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed"]
 
@@ -295,6 +546,27 @@ JobStatus = TypedDict("JobStatus", {
     "next_attempt_at": "str | None",
     "recipient": "str",
     "state": "JobState | None",
+})
+
+KeptAttachment = TypedDict("KeptAttachment", {
+    "content_id": "str",
+    "content_type": "str",
+    "filename": "str",
+    "size_bytes": "int",
+})
+
+# A message and its parts.
+KeptContent = TypedDict("KeptContent", {
+    "accepted_at": "str | None",
+    "attachments": "list[KeptAttachment]",
+    "html": "str",
+    "is_truncated": "bool",
+    "kept_until": "str | None",
+    "message_id": "str",
+    "raw": "str",
+    "size_bytes": "int",
+    "subject": "str",
+    "text": "str",
 })
 
 # What is known about one source, or one sending domain, at a provider.
@@ -333,6 +605,21 @@ LimitValue = TypedDict("LimitValue", {
     "value": "str",
 })
 
+ListAuditEntriesParams = TypedDict("ListAuditEntriesParams", {
+    "tenant": "str",
+    "key_name": "str",
+    "method": "str",
+    "since": "str | datetime",
+    "until": "str | datetime",
+    "page_token": "str",
+    "page_size": "int",
+}, total=False)
+
+ListAuditEntriesResponse = TypedDict("ListAuditEntriesResponse", {
+    "entries": "list[Event]",
+    "next_page_token": "str",
+})
+
 ListDomainsParams = TypedDict("ListDomainsParams", {
     "tenant": "str",
     "page_token": "str",
@@ -342,6 +629,11 @@ ListDomainsParams = TypedDict("ListDomainsParams", {
 ListDomainsResponse = TypedDict("ListDomainsResponse", {
     "domains": "list[SendingDomain]",
     "next_page_token": "str",
+})
+
+ListGuardPoliciesResponse = TypedDict("ListGuardPoliciesResponse", {
+    "default_in_force": "GuardPolicy | None",
+    "policies": "list[GuardPolicy]",
 })
 
 ListKeysParams = TypedDict("ListKeysParams", {
@@ -400,6 +692,10 @@ ListTenantsResponse = TypedDict("ListTenantsResponse", {
     "tenants": "list[Tenant]",
 })
 
+ListTlsExemptionsResponse = TypedDict("ListTlsExemptionsResponse", {
+    "exemptions": "list[TlsExemption]",
+})
+
 ListWarmUpsResponse = TypedDict("ListWarmUpsResponse", {
     "warm_ups": "list[WarmUp]",
 })
@@ -423,6 +719,74 @@ ListWebhooksResponse = TypedDict("ListWebhooksResponse", {
     "webhooks": "list[Webhook]",
 })
 
+# An entry of a blocklist.
+Listing = TypedDict("Listing", {
+    "codes": "list[str]",
+    "confirmed_at": "str | None",
+    "counted_since": "str | None",
+    "list": "str",
+    "reason": "str",
+    "refusals": "list[ListingRefusals]",
+    "removal_url": "str",
+    "since": "str | None",
+    "tenants": "list[ListingTenant]",
+})
+
+# The refusals of one provider that name a list.
+ListingRefusals = TypedDict("ListingRefusals", {
+    "count": "int",
+    "example": "str",
+    "provider": "str",
+})
+
+# What one tenant has sent from a listed source.
+ListingTenant = TypedDict("ListingTenant", {
+    "attempts": "int",
+    "complaints": "int",
+    "dead_addresses": "int",
+    "tenant": "str",
+})
+
+# Which events an answer includes.
+LogCoverage = TypedDict("LogCoverage", {
+    "began_at": "str | None",
+    "details_since": "str | None",
+    "gaps": "list[LogGap]",
+    "written_until": "str | None",
+})
+
+# One recipient's copy of a message.
+LogEntry = TypedDict("LogEntry", {
+    "accepted_at": "str | None",
+    "campaign": "str",
+    "class": "Class | None",
+    "clicks": "int",
+    "complained": "bool",
+    "from_domain": "str",
+    "job_id": "str",
+    "list": "str",
+    "message": "MessageSummary | None",
+    "message_id": "str",
+    "opens": "int",
+    "recipient": "str",
+    "state": "JobState | None",
+    "state_event": "Event | None",
+    "tags": "dict[str, str]",
+    "unsubscribed": "bool",
+})
+
+# A time whose events expired before the log could store them.
+LogGap = TypedDict("LogGap", {
+    "since": "str | None",
+    "until": "str | None",
+})
+
+LogInRequest = TypedDict("LogInRequest", {
+}, total=False)
+
+# What has happened to a recipient's mail.
+LogStatus = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed", "accepted", "bounced_late", "complained", "unsubscribed", "opened", "clicked"]
+
 # What was submitted, and by whom.
 MessageSummary = TypedDict("MessageSummary", {
     "api_key": "str",
@@ -430,6 +794,19 @@ MessageSummary = TypedDict("MessageSummary", {
     "header_message_id": "str",
     "size_bytes": "int",
     "subject": "str",
+})
+
+# Open and click tracking for one message.
+MessageTracking = TypedDict("MessageTracking", {
+    "anonymous": "bool",
+    "clicks": "bool | None",
+    "opens": "bool | None",
+}, total=False)
+
+# Whether a recipient has opted out of tracking.
+OptOut = TypedDict("OptOut", {
+    "address": "str",
+    "opted_out": "bool",
 })
 
 # Sources that are used together.
@@ -478,7 +855,7 @@ Quotas = TypedDict("Quotas", {
     "messages_per_second": "int",
 }, total=False)
 
-RecordPurpose = Literal["dkim", "spf", "return_path_mx", "return_path_spf", "dmarc"]
+RecordPurpose = Literal["dkim", "spf", "return_path_mx", "return_path_spf", "dmarc", "tracking"]
 
 RecordStatus = Literal["ok", "missing", "wrong", "unknown"]
 
@@ -486,6 +863,9 @@ RefusedAddress = TypedDict("RefusedAddress", {
     "line": "int",
     "problem": "str",
 })
+
+# Whether the policy `p=reject` would lose wanted mail.
+RejectReadiness = Literal["too_early", "not_safe", "check_others", "safe"]
 
 RelayTls = Literal["starttls", "implicit", "opportunistic"]
 
@@ -495,6 +875,13 @@ RemoveDomainParams = TypedDict("RemoveDomainParams", {
 }, total=False)
 
 RemoveDomainResponse = TypedDict("RemoveDomainResponse", {
+})
+
+RemoveGuardPolicyParams = TypedDict("RemoveGuardPolicyParams", {
+    "tenant": "str",
+}, total=False)
+
+RemoveGuardPolicyResponse = TypedDict("RemoveGuardPolicyResponse", {
 })
 
 RemoveLimitsResponse = TypedDict("RemoveLimitsResponse", {
@@ -525,6 +912,9 @@ RemoveTenantParams = TypedDict("RemoveTenantParams", {
 RemoveTenantResponse = TypedDict("RemoveTenantResponse", {
 })
 
+RemoveTlsExemptionResponse = TypedDict("RemoveTlsExemptionResponse", {
+})
+
 RemoveWebhookParams = TypedDict("RemoveWebhookParams", {
     "tenant": "str",
 }, total=False)
@@ -546,6 +936,14 @@ Reply = TypedDict("Reply", {
     "code": "int",
     "enhanced_code": "str",
     "text": "str",
+})
+
+# How a source, a domain or a tenant meets one rule.
+ReputationCheck = TypedDict("ReputationCheck", {
+    "check": "str",
+    "found": "str",
+    "remedy": "str",
+    "result": "CheckResult | None",
 })
 
 ResumeRequest = TypedDict("ResumeRequest", {
@@ -591,11 +989,42 @@ RotateWebhookSecretResponse = TypedDict("RotateWebhookSecretResponse", {
 })
 
 # What an API key may do.
-Scope = Literal["send", "read", "domains", "keys", "webhooks"]
+Scope = Literal["send", "read", "domains", "keys", "webhooks", "content", "erase"]
+
+SearchLogParams = TypedDict("SearchLogParams", {
+    "tenant": "str",
+    "since": "str | datetime",
+    "until": "str | datetime",
+    "recipient": "str",
+    "from": "str",
+    "from_": "str",
+    "subject": "str",
+    "header_message_id": "str",
+    "statuses": "list[LogStatus]",
+    "bounce_class": "BounceClass",
+    "api_key": "str",
+    "from_domain": "str",
+    "campaign": "str",
+    "provider": "str",
+    "source": "str",
+    "class": "Class",
+    "class_": "Class",
+    "tags": "list[str]",
+    "page_token": "str",
+    "page_size": "int",
+}, total=False)
+
+SearchResponse = TypedDict("SearchResponse", {
+    "coverage": "LogCoverage | None",
+    "entries": "list[LogEntry]",
+    "next_page_token": "str",
+})
 
 # Selects mail.
 Selection = TypedDict("Selection", {
     "campaign": "str",
+    "class": "Class | None",
+    "class_": "Class | None",
     "domain": "str",
     "provider": "str",
     "tenant": "str",
@@ -612,7 +1041,18 @@ SendingDomain = TypedDict("SendingDomain", {
     "since": "str | None",
     "state": "DomainState | None",
     "tenant": "str",
+    "tracking_label": "str",
     "warnings": "list[DnsRecord]",
+})
+
+# What became of the mail of today and the 6 days before, in UTC.
+SendingResults = TypedDict("SendingResults", {
+    "complaints": "int",
+    "dead_addresses": "int",
+    "delivered": "int",
+    "delivered_with_feedback": "int",
+    "delivered_without_tls": "int",
+    "tried": "int",
 })
 
 SetBounceMailParams = TypedDict("SetBounceMailParams", {
@@ -620,9 +1060,30 @@ SetBounceMailParams = TypedDict("SetBounceMailParams", {
     "without_bounce_mail": "bool",
 }, total=False)
 
+SetCountedTagsParams = TypedDict("SetCountedTagsParams", {
+    "tags": "list[str]",
+}, total=False)
+
+SetGuardPolicyRequest = TypedDict("SetGuardPolicyRequest", {
+    "policy": "GuardPolicy | None",
+}, total=False)
+
+SetGuardPolicyResponse = TypedDict("SetGuardPolicyResponse", {
+    "in_force": "GuardPolicy | None",
+})
+
+SetKeepContentParams = TypedDict("SetKeepContentParams", {
+    "keep_content": "bool",
+}, total=False)
+
 SetLimitsRequest = TypedDict("SetLimitsRequest", {
     "settings": "LimitSettings | None",
     "validate_only": "bool",
+}, total=False)
+
+SetOptOutParams = TypedDict("SetOptOutParams", {
+    "opted_out": "bool",
+    "tenant": "str",
 }, total=False)
 
 SetPoolRequest = TypedDict("SetPoolRequest", {
@@ -663,6 +1124,20 @@ SetSourceResponse = TypedDict("SetSourceResponse", {
 
 SetSubjectsParams = TypedDict("SetSubjectsParams", {
     "without_subjects": "bool",
+}, total=False)
+
+SetTlsExemptionParams = TypedDict("SetTlsExemptionParams", {
+    "reason": "str",
+}, total=False)
+
+SetTrackingHostParams = TypedDict("SetTrackingHostParams", {
+    "label": "str",
+    "tenant": "str",
+}, total=False)
+
+SetTrackingRequest = TypedDict("SetTrackingRequest", {
+    "settings": "TrackingSettings | None",
+    "tenant": "str",
 }, total=False)
 
 SetWarmUpParams = TypedDict("SetWarmUpParams", {
@@ -719,7 +1194,46 @@ SourceOutage = TypedDict("SourceOutage", {
     "since": "str | datetime | None",
 }, total=False)
 
+# A source, with the mail of all tenants.
+SourceReputation = TypedDict("SourceReputation", {
+    "address": "str",
+    "checks": "list[ReputationCheck]",
+    "name": "str",
+    "results": "SendingResults | None",
+})
+
+StatisticsResponse = TypedDict("StatisticsResponse", {
+    "coverage": "LogCoverage | None",
+    "is_truncated": "bool",
+    "rows": "list[StatisticsRow]",
+    "since": "str | None",
+    "total": "Counts | None",
+    "until": "str | None",
+})
+
+# The counts of one period and group.
+StatisticsRow = TypedDict("StatisticsRow", {
+    "campaign": "str",
+    "class": "Class | None",
+    "counts": "Counts | None",
+    "first_hour": "str | None",
+    "from_domain": "str",
+    "last_hour": "str | None",
+    "period": "str | None",
+    "provider": "str",
+    "source": "str",
+    "tags": "dict[str, str]",
+    "tenant": "str",
+})
+
 StopWarmUpResponse = TypedDict("StopWarmUpResponse", {
+})
+
+StoreReceipt = TypedDict("StoreReceipt", {
+    "detail": "str",
+    "gone_by": "str | None",
+    "state": "ErasureState | None",
+    "store": "str",
 })
 
 SubmitBatchRequest = TypedDict("SubmitBatchRequest", {
@@ -762,6 +1276,7 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "tags": "dict[str, str]",
     "text": "str",
     "to": "str | list[str]",
+    "tracking": "MessageTracking | None",
 }, total=False)
 
 SubmitResponse = TypedDict("SubmitResponse", {
@@ -828,18 +1343,39 @@ Suspension = TypedDict("Suspension", {
 # A customer of the installation.
 Tenant = TypedDict("Tenant", {
     "added_at": "str | None",
+    "counted_tags": "list[str]",
     "domains": "list[str]",
+    "keep_content": "bool",
     "keys": "list[str]",
+    "links_are_blocked": "bool",
     "name": "str",
     "quotas": "Quotas | None",
     "revision": "int",
+    "tracking": "TrackingSettings | None",
     "without_bounce_mail": "bool",
     "without_subjects": "bool",
+})
+
+# A tenant, with all its mail.
+TenantReputation = TypedDict("TenantReputation", {
+    "checks": "list[ReputationCheck]",
+    "domains": "list[DomainReputation]",
+    "findings": "list[GuardFinding]",
+    "name": "str",
+    "policy": "GuardPolicy | None",
+    "results": "SendingResults | None",
 })
 
 TestWebhookParams = TypedDict("TestWebhookParams", {
     "tenant": "str",
 }, total=False)
+
+# A recipients' domain whose DANE records and MTA-STS policy are ignored.
+TlsExemption = TypedDict("TlsExemption", {
+    "domain": "str",
+    "reason": "str",
+    "set_at": "str | None",
+})
 
 TopOrder = Literal["waiting", "oldest", "sent", "deferred", "connections", "name"]
 
@@ -867,6 +1403,32 @@ TopRow = TypedDict("TopRow", {
     "oldest": "str | None",
     "sent": "int",
     "waiting": "int",
+})
+
+# Whether the events OPENED and CLICKED name the recipient.
+TrackingMode = Literal["anonymous", "individual"]
+
+# What is tracked in the HTML mail of a tenant.
+TrackingSettings = TypedDict("TrackingSettings", {
+    "clicks": "bool",
+    "exempt_hosts": "list[str]",
+    "mode": "TrackingMode | None",
+    "opens": "bool",
+}, total=False)
+
+# A mail to the report address that was not counted.
+UnreadDmarcReport = TypedDict("UnreadDmarcReport", {
+    "client": "str",
+    "reason": "str",
+    "received_at": "str | None",
+})
+
+# A tenant's quotas and their use.
+Usage = TypedDict("Usage", {
+    "messages_today": "int",
+    "quotas": "Quotas | None",
+    "resets_at": "str | None",
+    "tenant": "str",
 })
 
 VerifyDomainParams = TypedDict("VerifyDomainParams", {
