@@ -28,6 +28,7 @@ async fn erased_data_stays_erased() -> anyhow::Result<()> {
     let setup = setup.allowing("content not stored yet, trying again");
     let mut cluster = setup.allowing("message log not read").start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
+    cluster.stack()?.add_domain(0, "acme.example").await?;
     start_events(&mut cluster, "events").await?;
     let scopes = "--scope send --scope read --scope erase --scope content";
     let key = create_key(&cluster, &format!("legal --tenant acme {scopes}")).await?;
@@ -113,6 +114,7 @@ async fn erased_data_stays_erased() -> anyhow::Result<()> {
     );
 
     only_suppressions_stop_new_mail(&cluster, &acme).await?;
+    erasure_needs_no_database(&mut cluster, &key).await?;
     cluster.finish().await
 }
 
@@ -245,5 +247,24 @@ async fn only_suppressions_stop_new_mail(cluster: &Cluster, acme: &Http) -> anyh
         1
     );
     wait_for(acme, "/v1/log", |it| it.to_string().contains(CAROL)).await?;
+    Ok(())
+}
+
+async fn erasure_needs_no_database(cluster: &mut Cluster, key: &str) -> anyhow::Result<()> {
+    cluster.kill("replay").await?;
+    cluster.take("ingest")?.stop(PATIENCE).await?;
+    cluster.reconfigure(|config| config.message_log = Default::default())?;
+    cluster.stack()?.start_ingest().await?;
+    let before = timelines(cluster).await?;
+    let states = erase(cluster, key, &[BOB], 0).await?;
+    assert_eq!(states[2], "timelines gone");
+    assert_eq!(timelines(cluster).await?, before - 1);
+    let events = cluster
+        .administer("events --since 1h --tenant acme")
+        .await?;
+    assert!(
+        events.contains("(erased)") && !events.contains(BOB),
+        "{events}"
+    );
     Ok(())
 }
