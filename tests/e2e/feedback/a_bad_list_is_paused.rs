@@ -9,12 +9,10 @@ use api::v1::{
     Cause, CheckResult, Class, EventKind, ExplainRequest, Explanation, GetReputationRequest,
     GetReputationResponse, GuardFinding, SubmitRequest,
 };
-use futures_util::{TryStreamExt as _, future};
 use mailsim::ledger::Entry;
 use model::{Clock as _, SystemClock};
 use postrider::local::{Service, free_port};
 use tests::{ADMIN_KEY, Api, Cluster, PATIENCE, Setup, eventually, letter, sized, submit_all};
-use tokio::time::timeout;
 use tonic::Code;
 
 use crate::PROGRAM;
@@ -113,16 +111,13 @@ async fn a_campaign_stops_after_its_first_portion(cluster: &Cluster) -> anyhow::
         "{finding:?}"
     );
 
-    let paused = api.events().await?;
-    let mut paused =
-        paused.try_filter(|event| future::ready(event.kind() == EventKind::GuardPaused));
-    let event = timeout(PATIENCE, paused.try_next())
-        .await??
-        .context("an event")?;
-    assert_eq!(
-        (&*event.campaign, &event.detail),
-        ("spring", &finding.reason)
-    );
+    let events = "events --tenant acme --kind guard_paused --since 1h";
+    eventually("the pause has an event", PATIENCE, async || {
+        let shown = cluster.administer(events).await?;
+        let is_told = shown.contains("of campaign spring") && shown.contains(&finding.reason);
+        Ok(is_told.then_some(()))
+    })
+    .await?;
     let expiry = finding.expires_at.context("an expiry")?.seconds as f64;
     assert!(expiry > (SystemClock.now() + Duration::from_secs(3600)).as_second() as f64);
     eventually(

@@ -14,6 +14,8 @@ use tokio::sync::watch;
 
 /// The most campaigns of a tenant that a worker remembers. It forgets the idlest first.
 const MAX_CAMPAIGNS: usize = 200;
+/// The smallest share of a worker: as many messages as the guard needs for a verdict.
+const MIN_SHARE: u32 = 100;
 /// A campaign without mail for this long is new again, unless the guard has its results.
 const MAX_IDLE: Duration = Duration::from_secs(24 * 3600);
 
@@ -62,6 +64,8 @@ impl FirstPortions {
         let policy = self.policies.get().of(job.tenant.as_str());
         let portion = policy.portion()?;
         let share = portion / self.workers.borrow().len().max(1) as u32;
+        // A campaign may reach only this worker, and the guard must still be able to judge it.
+        let share = share.max(MIN_SHARE);
         let mut tenants = self.campaigns.lock();
         let campaigns = tenants.entry(job.tenant.clone()).or_default();
         let key = (job.class, job.labels.campaign.clone());
