@@ -25,7 +25,7 @@ async fn content_is_kept_by_choice() -> anyhow::Result<()> {
     let setup = setup.configured(|config| config.nats.event_bytes = "16MiB".into());
     let mut cluster = setup.start_with(1).await?;
     cluster.start_service(&Service::new("events", "events-service"))?;
-    let unkept = submit(&cluster, 0, letter("ann@ok.example")).await?;
+    let unkept = submit(&cluster, 0, letter("ann@gmail.example")).await?;
 
     let file = cluster.file("tenants.toml");
     std::fs::write(&file, "[[tenants]]\nname = 'acme'\nkeep_content = true")?;
@@ -53,7 +53,7 @@ async fn content_is_kept_by_choice() -> anyhow::Result<()> {
         );
     }
 
-    let mut long = letter("ann@ok.example");
+    let mut long = letter("ann@gmail.example");
     parts(&mut long)?.text = "A long line.\n".repeat(100_000);
     let long = kept(&acme, &submit(&cluster, 0, long).await?).await?;
     let text = long["text"].as_str().unwrap_or_default();
@@ -68,7 +68,7 @@ async fn content_is_kept_by_choice() -> anyhow::Result<()> {
 }
 
 async fn an_invoice_has_its_parts(cluster: &Cluster, acme: &Verbs) -> anyhow::Result<String> {
-    let mut invoice = letter_to(&["ann@ok.example", "bob@ok.example"]);
+    let mut invoice = letter_to(&["ann@gmail.example", "bob@gmail.example"]);
     parts(&mut invoice)?.subject = "Rechnung für Ann".into();
     parts(&mut invoice)?.attachments = vec![Attachment {
         filename: "März.pdf".into(),
@@ -117,14 +117,14 @@ async fn an_invoice_has_its_parts(cluster: &Cluster, acme: &Verbs) -> anyhow::Re
 async fn a_flood_takes_only_its_share(cluster: &mut Cluster, globex: &Verbs) -> anyhow::Result<()> {
     cluster.postgres()?.stop().await?;
     for number in 0..FLOOD {
-        let message = letter_of(FLOOD_BYTES, &format!("flood{number}@ok.example"));
+        let message = letter_of(FLOOD_BYTES, &format!("flood{number}@gmail.example"));
         let id = submit(cluster, 0, message).await?;
         cluster
             .api(0)?
             .has_event(&id, api::v1::EventKind::Delivered)
             .await?;
     }
-    let id = submit(cluster, 1, letter_of(FLOOD_BYTES, "ann@ok.example")).await?;
+    let id = submit(cluster, 1, letter_of(FLOOD_BYTES, "ann@gmail.example")).await?;
     eventually("the content of globex waits", PATIENCE, async || {
         let subjects = broker::subjects(cluster.nats_url()?).await?;
         Ok(subjects

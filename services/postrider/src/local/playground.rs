@@ -117,11 +117,8 @@ impl Playground {
             return Ok(());
         };
         let client = ApiClient::new(&ServerArgs::new(format!("http://{api}"), api_key))?;
-        if own_tenant(&client)
-            .await?
-            .iter()
-            .all(|own| own.revision == 0)
-        {
+        let tenants = own_tenant(&client).await?;
+        if tenants.iter().all(|own| own.revision == 0) {
             let request = SetKeepContentRequest {
                 tenant: String::new(),
                 keep_content: true,
@@ -166,13 +163,7 @@ impl Playground {
 
 /// Tracks opens and clicks by recipient, unless the tenant's settings were changed before.
 async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
-    let request = api::v1::ListTenantsRequest::default();
-    let tenants = client
-        .admin()
-        .list_tenants(request)
-        .await?
-        .into_inner()
-        .tenants;
+    let tenants = own_tenant(client).await?;
     if tenants.iter().any(|tenant| tenant.tracking.is_some()) {
         return Ok(());
     }
