@@ -99,7 +99,7 @@ class Person:
         expect(self.page.get_by_text(text).filter(visible=True).first).to_be_visible()
 
     def reloads_until(self, text):
-        eventually(f"the page says {text}", lambda: self.page.reload() and text in self.page.inner_text("main"))
+        eventually(f"the page says {text}", lambda: text in self.page.inner_text("main") or not self.page.reload())
 
     def check_accessibility(self):
         found = Axe().run(self.page, options={"resultTypes": ["violations"], "iframes": False, "preload": False}).response["violations"]
@@ -192,7 +192,7 @@ def suspend_and_resume(ann):
 def hostile_texts_are_only_text(admin, trap):
     """A subject, a campaign, a tag, a server's reply and an endpoint's answer."""
     trap.text = hostile = f'"><img src={trap.url} onerror=alert(1)>'
-    call("POST /v1/webhooks", {"name": "trap", "settings": {"url": trap.url, "kinds": ["expired"]}})
+    call("POST /v1/webhooks", {"name": "trap", "settings": {"url": trap.url, "kinds": ["bounced"]}})
     admin.open("/webhooks/trap")
     admin.press("Send a test")
     admin.sees("The endpoint answered with 500")
@@ -209,11 +209,10 @@ def hostile_texts_are_only_text(admin, trap):
     message = eventually("the hostile server has answered", refused_message)
     admin.open(f"/messages/{message}")
     admin.sees(f"550 5.1.1 {hostile}")
-    admin.open("/messages?status=bounced")
-    admin.reloads_until(hostile)
-    for path in [f"/messages/{message}", f"/messages?q={quote(hostile)}", f"/campaign?name={quote(hostile)}", "/campaigns", "/webhooks/trap"]:
+    search = "/messages?q=" + quote('subject:"' + hostile.replace('"', '\\"') + '"')
+    for path in [f"/messages/{message}", search, f"/campaign?name={quote(hostile)}", "/campaigns", "/webhooks/trap"]:
         admin.open(path)
-        assert hostile in admin.page.inner_text("main") or admin.page.input_value("[name=q]") == hostile, path
+        admin.reloads_until(hostile)
         assert not admin.page.locator("[onerror], [onload]").count(), path
 
 
@@ -282,6 +281,58 @@ def others_get_nothing(admin, ann, stranger, trap, message):
     eventually("the session ends", lambda: "/login" in ann.open("/queue").url)
 
 
+def forms_change_what_they_say(admin):
+    """The forms that the other steps have not used. The API says what they have done."""
+
+    def use(path, opener, answer, **fields):
+        admin.open(path)
+        admin.fill(opener, **fields)
+        admin.sees(answer)
+
+    def tenant(name):
+        return next(it for it in call("GET /v1/tenants", key=ADMIN_KEY)["tenants"] if it["name"] == name)
+
+    use("/tenants", "Add a tenant", "Welcome to Postrider", name="acme")
+    use("/tenants", "Quotas", "The quotas were saved", messages_per_day="5000")
+    assert tenant("acme")["quotas"]["messages_per_day"] == 5000
+    admin.open("/settings?tenant=acme")
+    for box, button, answer in [("Clicks", "Save tracking", "settings were saved"), ("The content of", "Save content setting", "setting was saved")]:
+        admin.page.get_by_role("checkbox", name=box).check()
+        admin.press(button)
+        admin.sees(answer)
+    assert tenant("acme")["tracking"]["clicks"] and tenant("acme")["keep_content"]
+
+    use("/domains/news.example", "Rotate key", "New DKIM key")
+    use("/domains/news.example", "Tracking host", "links.news.example", label="links")
+    use("/domains/news.example", "Remove", "The domain was removed")
+    assert tenant("default")["domains"] == ["shop.example"]
+
+    use("/webhooks", "Add a webhook", "whsec_", name="shop", url="http://127.0.0.1:9/")
+    use("/webhooks/shop", "Rotate secret", "whsec_")
+    use("/webhooks/shop", "Replay", "The replay has begun")
+    use("/webhooks/shop", "Switch off", "Disabled")
+    use("/webhooks/shop", "Remove", "The webhook was removed")
+    assert [it["name"] for it in call("GET /v1/webhooks")["webhooks"]] == ["trap"]
+
+    waiting = send("defer@gmail.example", "Later", campaign="later")
+    admin.open(f"/messages/{waiting}")
+    admin.reloads_until("Retry all mail to gmail.example")
+    admin.press("Retry all mail to gmail.example")
+    admin.sees("will be tried now")
+    eventually("it is tried again", lambda: len(ledger("defer@gmail.example")) > 1)
+    admin.open("/campaign?name=later")
+    admin.reloads_until("Cancel the rest")
+    admin.fill("Cancel the rest")
+    eventually("it is cancelled", lambda: call(f"GET /v1/messages/{waiting}")["jobs"][0]["state"] == "cancelled")
+
+    recipient = "/recipient?address=live@gmail.example"
+    use(recipient, "Stop tracking", "Allow tracking")
+    use(recipient, "Suppress", "The address is suppressed")
+    assert call("GET /v1/log?recipient=live@gmail.example")["entries"]
+    use(recipient, "Erase", "The recipient was erased")
+    assert not call("GET /v1/log?recipient=live@gmail.example")["entries"]
+
+
 def step(function, *arguments):
     started = time.monotonic()
     result = function(*arguments)
@@ -291,16 +342,17 @@ def step(function, *arguments):
 
 def main():
     with sync_playwright() as playwright:
-        browser, trap = launch(playwright), Trap()
+        browser = launch(playwright)
         admin, ann, stranger = people = [Person(browser) for _ in range(3)]
         step(the_link_logs_in_once, admin, stranger)
         ann.log_in(step(add_a_domain_and_a_key, admin))
         step(find_a_bounce_and_lift_its_suppression, ann)
         step(suspend_and_resume, ann)
-        step(hostile_texts_are_only_text, admin, trap)
-        message = step(hostile_mail_loads_nothing, admin, trap)
+        step(hostile_texts_are_only_text, admin, Trap())
+        message = step(hostile_mail_loads_nothing, admin, Trap())
         step(every_page_is_accessible, admin, message)
-        step(others_get_nothing, admin, ann, stranger, trap, message)
+        step(others_get_nothing, admin, ann, stranger, Trap(), message)
+        step(forms_change_what_they_say, admin)
         faults = [fault for person in people for fault in person.faults]
         assert not faults, faults
 

@@ -18,7 +18,7 @@ from playwright.sync_api import sync_playwright
 from trial import ADMIN_KEY, CONSOLE, DIRECTORY, LOGIN_LINK, PATIENCE, call, eventually, launch, ledger, pages, send
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
-LOOKS = {"light": ("light", 1360, 900), "dark": ("dark", 1360, 900), "phone": ("light", 390, 800)}
+LOOKS = {"light": ("light", 1360, 892), "dark": ("dark", 1360, 900), "phone": ("light", 390, 800)}
 NAMES = "ann ben carla david emma felix grace hugo ines jonas kim lena marco nora omar paula".split()
 DOMAINS = ["gmail.example"] * 6 + ["outlook.example"] * 3 + ["yahoo.example"] * 2 + ["fastmail.example"]
 SUBJECTS = ["Your receipt for order {}", "Order {} is on its way", "Reset your password", "Welcome to the shop"]
@@ -27,15 +27,18 @@ CAMPAIGNS = {"winter-sale": ("The winter sale starts today", [0, 1]), "newslette
 HTML = """<body style="margin:0;padding:40px;background:#f4f4f5;font:15px/1.6 sans-serif"><div style="max-width:480px;margin:auto;padding:32px;background:#fff;border-radius:12px">
 <h2>Thank you, Ann</h2><p>We have received your order, and will ship it tomorrow.</p><p><a href="https://shop.example/orders">See your order</a></p></div>"""
 
-# The charts need a month, and the trial is a minute old. So today's counts are copied to earlier days, in varying amounts.
+# The charts need a month, and the trial is a minute old. So today's counts are copied to earlier days, in varying amounts, and get opens and clicks.
 HISTORY = """
 CREATE TEMP TABLE days (campaign text, ago int, amount float, trouble float);
 INSERT INTO days VALUES {days};
 INSERT INTO counts (tenant, hour, series, provider, source, measure, detail, recipients)
 SELECT counts.tenant, date_trunc('day', hour) - ago * interval '1 day', series, provider, source, CASE WHEN measure IN ('queued', 'deferred') THEN 'delivered' ELSE measure END,
        CASE WHEN measure IN ('queued', 'deferred') THEN '300' ELSE detail END,
-       sum(recipients * amount * CASE measure WHEN 'bounced' THEN trouble WHEN 'complained' THEN trouble / 12 ELSE 1 END)
+       sum(recipients * amount * CASE measure WHEN 'bounced' THEN trouble WHEN 'complained' THEN trouble / 6 ELSE 1 END)
 FROM counts JOIN series ON id = series JOIN days USING (campaign) GROUP BY 1, 2, 3, 4, 5, 6, 7 ON CONFLICT DO NOTHING;
+INSERT INTO counts (tenant, hour, series, provider, source, measure, detail, recipients)
+SELECT tenant, hour, series, provider, source, name, '', sum(recipients * share) FROM counts, (VALUES ('opened', 0.43), ('clicked', 0.08)) AS shares (name, share)
+WHERE measure = 'delivered' GROUP BY 1, 2, 3, 4, 5, 6 ON CONFLICT DO NOTHING;
 INSERT INTO series SELECT tenant, day - ago, id, from_domain, campaign, class, tags FROM series JOIN days USING (campaign) ON CONFLICT DO NOTHING;
 """
 
@@ -47,6 +50,7 @@ def send_samples():
     call("POST /v1/keys", {"tenant": "default", "name": "support", "scopes": ["read", "content"]}, ADMIN_KEY)
     call("POST /v1/domains", {"name": "news.example"})
     call("POST /v1/tenants", {"name": "globex", "quotas": {"messages_per_day": 500000}}, ADMIN_KEY)
+    call("PUT /v1/warm-ups/default", {"first_stage": 6}, ADMIN_KEY)
     mail = []
     for number in range(400):
         name = {7: "bounce", 57: "spam", 107: "bounce", 157: "complaint"}.get(number % 199, random.choice(NAMES))

@@ -80,7 +80,7 @@ pub(crate) fn ask_for_key(next: &str) -> Response {
 async fn log_in(app: &App, peer: SocketAddr, headers: &HeaderMap, fields: &Fields) -> Response {
     match begin_session(app, peer, headers, fields.key.trim()).await {
         Ok(cookie) => {
-            let next = Redirect::to(own_page(&fields.next));
+            let next = Redirect::to(Url::own(&fields.next).as_ref());
             ([(header::SET_COOKIE, cookie)], next).into_response()
         }
         Err(refused) if refused.code() == Code::Unauthenticated => {
@@ -107,34 +107,7 @@ async fn begin_session(
     app.sessions.write(Cookie::Session, key, headers)
 }
 
-/// `next`, unless a browser could read it as the address of another host.
-fn own_page(next: &str) -> &str {
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && byte != b'\\';
-    match next.starts_with('/') && !next.starts_with("//") && next.bytes().all(is_plain) {
-        true => next,
-        false => "/",
-    }
-}
-
 fn show(status: StatusCode, next: &str, problem: &str) -> Response {
     let page = Login { next, problem }.to_string();
     (status, axum::response::Html(page)).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_login_leads_to_no_other_host() {
-        assert_eq!(own_page("/messages?q=a%40b"), "/messages?q=a%40b");
-        for next in [
-            "//evil.example",
-            "/\\evil.example",
-            "/\t/evil.example",
-            "https://evil.example",
-        ] {
-            assert_eq!(own_page(next), "/", "{next}");
-        }
-    }
 }

@@ -58,7 +58,7 @@ pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
     sentence(text)
 }
 
-/// The attempt and its connection: "Attempt 2 · mx.example.com 192.0.2.1 · TLSv1.3 · from the source eu-1".
+/// The attempt and its connection: "Attempt 2 · mx.example.com 192.0.2.1 · TLSv1.3 · source: eu-1".
 pub(crate) fn circumstances(event: &Event) -> String {
     let mut parts = Vec::new();
     if event.attempt > 0 && event.hop.is_some() {
@@ -74,13 +74,13 @@ pub(crate) fn circumstances(event: &Event) -> String {
             (!hop.tls_policy.is_empty()).then(|| format!("TLS policy: {}", hop.tls_policy)),
         );
         parts.extend(Some(hop.tls_policy_failure.clone()).filter(|failure| !failure.is_empty()));
-        parts.push(format!("from the source {}", hop.source));
+        parts.push(format!("source: {}", hop.source));
     }
     parts.join(" · ")
 }
 
 fn encryption(hop: &Hop) -> String {
-    match hop.tls.split_whitespace().next() {
+    match hop.tls.replace('_', ".").split_whitespace().next() {
         None => "no TLS".into(),
         Some(version) if hop.tls_verification.is_empty() => version.into(),
         Some(version) => format!("{version}, certificate not verified"),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use api::v1::{Caller, ListTenantsRequest, Scope, WhoAmIRequest};
 use axum::RequestExt as _;
 use axum::extract::{Form, Query, RawPathParams, Request};
-use axum::http::Method;
+use axum::http::{Method, Uri, header};
 use classify::Classifier;
 use ipnet::IpNet;
 use model::{Clock, Timestamp};
@@ -53,6 +53,7 @@ pub(crate) struct Visit {
     pub(crate) tenants: Vec<String>,
     pub(crate) now: Timestamp,
     path: String,
+    referer: Option<Uri>,
     query: Pairs,
     /// The parameters of the path, and the fields of the form.
     fields: Pairs,
@@ -77,6 +78,8 @@ impl Visit {
             false => Vec::new(),
         };
         let path = request.uri().path().to_owned();
+        let referer = request.headers().get(header::REFERER);
+        let referer = referer.and_then(|referer| Uri::try_from(referer.as_bytes()).ok());
         let Query(query) = Query::<Pairs>::try_from_uri(request.uri()).map_err(unreadable)?;
         let mut fields = Pairs::new();
         if let Ok(parameters) = request.extract_parts::<RawPathParams>().await {
@@ -101,6 +104,7 @@ impl Visit {
             browser,
             tenants,
             path,
+            referer,
             query,
             fields,
         })
@@ -145,6 +149,12 @@ impl Visit {
             true => Url::new(path).with_some("tenant", &self.tenant),
             false => Url::new(path),
         }
+    }
+
+    /// The page that has sent a form.
+    pub(crate) fn came_from(&self) -> Url {
+        let path = self.referer.as_ref().and_then(Uri::path_and_query);
+        path.map_or_else(|| self.url("/"), |path| Url::own(path.as_str()))
     }
 
     /// The URL of this page, from its beginning, with one parameter changed.

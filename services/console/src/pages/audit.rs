@@ -4,10 +4,9 @@ use api::v1::{Event, ListAuditEntriesRequest};
 
 use super::{Outcome, PAGE_SIZE, next_page};
 use crate::problem;
-use crate::view::Column::{Label, Main, Prose, Text};
+use crate::view::Column::{Aside, Label, Main, Prose, Text};
 use crate::view::{
-    Card, Html, Icon, Page, Table, Tone, badge, button, count, empty, link, muted, stack, tag,
-    time, words,
+    Card, Html, Icon, Page, Table, Tone, badge, button, count, empty, link, stack, tag, time, words,
 };
 use crate::visit::Visit;
 
@@ -28,7 +27,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
                 Label("Result"),
                 Text("Key"),
                 Prose("Request"),
-                Text("Time"),
+                Aside("Time"),
             ];
             Table::new(
                 &columns,
@@ -55,6 +54,7 @@ fn row(visit: &Visit, event: Event) -> Vec<Html> {
     let mut fields: Vec<String> = entry
         .request
         .iter()
+        .filter(|(name, _)| !["tenant", "page_size", "page_token"].contains(&name.as_str()))
         .map(|(name, value)| format!("{name}: {value}"))
         .collect();
     fields.sort();
@@ -81,6 +81,6 @@ fn row(visit: &Visit, event: Event) -> Vec<Html> {
         badge(tone, &words(&entry.result, "")),
         stack(key, format!("{role}{address}")),
         Html::all(fields.iter().map(|field| tag(field))),
-        muted(time(event.occurred_at)),
+        time(event.occurred_at),
     ]
 }

@@ -7,7 +7,7 @@ use api::v1::{
 use super::{Outcome, queue, statistics};
 use crate::problem;
 use crate::query::term;
-use crate::report::{Report, gaps};
+use crate::report::{RANGES, Report, gaps, start};
 use crate::view::{Card, Html, Icon, Look, Page, Url, code, columns, empty, link, stack};
 use crate::visit::Visit;
 
@@ -19,7 +19,7 @@ pub(super) fn url(visit: &Visit, name: &str) -> Url {
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
     let report = Report::new(&visit, "30d", None);
-    let page = Page::new("Campaigns").lead("The latest first.");
+    let page = Page::new("Campaigns").lead("The results of each campaign, the latest first.");
     let request = StatisticsRequest {
         group_by: vec![Dimension::Campaign.into()],
         limit: MAX_CAMPAIGNS,
@@ -39,7 +39,10 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         .filter(|row| !row.campaign.is_empty());
     let groups: Vec<_> = named
         .map(|row| {
-            let url = url(&visit, &row.campaign).with("range", report.range_name());
+            let url = url(&visit, &row.campaign).with(
+                "range",
+                shortest_range(&row, &visit).unwrap_or(report.range_name()),
+            );
             let name = link(url, stack(&row.campaign, days(&row)));
             (
                 name,
@@ -66,6 +69,15 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         .actions([report.range_tabs()])
         .with_all(gaps(answer.coverage.as_ref()));
     Ok(page.with(Card::new("").with(table)).into())
+}
+
+/// The name of the shortest time range that has all mail of `row`.
+fn shortest_range(row: &StatisticsRow, visit: &Visit) -> Option<&'static str> {
+    let first = row.first_hour?.seconds;
+    let range = RANGES
+        .into_iter()
+        .find(|range| start(*range, visit.now) <= first);
+    range.map(|(name, ..)| name)
 }
 
 /// "Mar 3", or "Mar 3 to Mar 5".

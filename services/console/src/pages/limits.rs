@@ -114,6 +114,9 @@ fn learned(visit: &Visit, learned: &LearnedLimits) -> Vec<Html> {
         0 => muted("–"),
         connections => number(connections).into(),
     };
-    let cut = stack(code(&learned.reply), ago(learned.cut_at, visit.now));
+    let cut = match learned.cut_at {
+        Some(_) => stack(code(&learned.reply), ago(learned.cut_at, visit.now)),
+        None => muted("None"),
+    };
     parts![stack(&learned.provider, whose), rate, connections, cut]
 }

@@ -12,7 +12,7 @@ use tokio_stream::StreamExt as _;
 use super::{Answer, Outcome};
 use crate::report::at;
 use crate::story;
-use crate::view::Column::{Label, Main, Prose, Text};
+use crate::view::Column::{Aside, Label, Main, Prose};
 use crate::view::{
     Card, Html, Icon, Page, Table, Url, code, empty, link, muted, stack, status, time,
 };
@@ -88,14 +88,14 @@ fn tail(visit: &Visit, events: &[Event], next: Url) -> Html {
             html!(r#"<div data-event="{}">{}</div>"#, &event.id, about),
             status(&story::name(event)),
             code(&story::reply(event)),
-            muted(time(event.occurred_at)),
+            time(event.occurred_at),
         ]
     });
     let columns = [
         Main("Message"),
         Label("Event"),
         Prose("Reply"),
-        Text("Time"),
+        Aside("Time"),
     ];
     html!(
         r#"<div data-tail="{}" data-skips="{}"><p>Events arrive faster than they can be shown, so some are left out.</p>{}{}</div>"#,

@@ -2,10 +2,10 @@
 
 use api::v1::{
     CancelRequest, Cause, Event, EventKind, ExplainRequest, Explanation, GetRequest, GetResponse,
-    JobState, JobStatus, MessageSummary, Scope,
+    JobState, JobStatus, MessageSummary, Scope, Selection,
 };
 
-use super::{Outcome, campaigns, content, done, next_page, recipients};
+use super::{Outcome, campaigns, content, done, next_page, queue, recipients};
 use crate::story;
 use crate::view::Column::{Label, Main, Prose};
 use crate::view::{
@@ -97,7 +97,20 @@ async fn explain(visit: &Visit, job: &JobStatus) -> Option<Html> {
         ("Expires", when(why.expires_at)),
         ("To speed it up", Html::from(&why.remedy)),
     ]);
-    Some(notice(tone, "Why it waits", facts))
+    let domain = job.recipient.rsplit('@').next().unwrap_or_default();
+    let selection = Selection {
+        tenant: visit.tenant.clone(),
+        domain: domain.into(),
+        ..Default::default()
+    };
+    let retry = (why.cause() == Cause::Retry && visit.may(Scope::Send))
+        .then(|| queue::retry_button(visit, &selection, &format!("Retry all mail to {domain}")));
+    let text = html!(
+        r#"{}<div class="actions">{}</div>"#,
+        facts,
+        Html::all(retry)
+    );
+    Some(notice(tone, "Why it waits", text))
 }
 
 fn timeline(visit: &Visit, job: &JobStatus) -> Card {

@@ -9,10 +9,10 @@ use tonic::Status;
 use super::{Answer, Outcome, PAGE_SIZE, done, next_page, recipients};
 use crate::client::Client;
 use crate::report::{RANGES, at, gaps, start};
-use crate::view::Column::{Label, Main, Prose, Text};
+use crate::view::Column::{Aside, Label, Main};
 use crate::view::{
     Card, Field, Form, Html, Icon, Look, Page, Table, ago, button, capital, code, empty, facts,
-    link, muted, stack, status, words,
+    link, stack, status, words,
 };
 use crate::visit::Visit;
 use crate::{problem, query};
@@ -86,8 +86,8 @@ pub(super) async fn results(
     let columns = [
         Main("Message"),
         Label("Status"),
-        Prose("Campaign"),
-        Text("Accepted"),
+        Aside("Campaign"),
+        Aside("Accepted"),
     ];
     let table = Table::new(
         &columns,
@@ -115,7 +115,7 @@ fn row(visit: &Visit, entry: &LogEntry) -> Vec<Html> {
         link(url, stack(&entry.recipient, subject)),
         status(&state),
         &entry.campaign,
-        muted(ago(entry.accepted_at, visit.now)),
+        ago(entry.accepted_at, visit.now),
     ]
 }
 

@@ -88,7 +88,7 @@ fn rates(report: &Report<'_>, rows: &[StatisticsRow], policy: &GuardPolicy) -> H
     let share = |part: u64, whole: u64| vec![100.0 * part as f64 / whole.max(1) as f64];
     let bounces = Chart {
         unit: Unit::Percent,
-        series: vec![("Bounced", Tone::Bad)],
+        series: vec![("Bounced", Tone::Info)],
         bars: report.bars(rows, "bounced", |counts| {
             share(counts.bounced, ended(counts))
         }),
@@ -96,7 +96,7 @@ fn rates(report: &Report<'_>, rows: &[StatisticsRow], policy: &GuardPolicy) -> H
     };
     let complaints = Chart {
         unit: Unit::Percent,
-        series: vec![("Complaints", Tone::Warning)],
+        series: vec![("Complaints", Tone::Info)],
         bars: report.bars(rows, "complained", |counts| {
             share(counts.complained, counts.delivered)
         }),

@@ -137,9 +137,8 @@ fn row(visit: &Visit, grouping: Grouping, row: &TopRow) -> Vec<Html> {
         Grouping::Tenant => &mut selection.tenant,
         Grouping::Provider | Grouping::Unspecified => &mut selection.provider,
     } = row.name.clone();
-    let retry = with_selection(Form::new(visit.url("/queue/retry"), "Retry"), &selection);
     let buttons = [
-        retry.button(Look::Plain),
+        retry_button(visit, &selection, "Retry"),
         suspend_form(visit, &selection).dialog("Suspend", Look::Plain),
     ];
     let age = row.oldest.map(|oldest| {
@@ -296,7 +295,7 @@ pub(crate) async fn suspend(visit: Visit) -> Outcome {
         .into_inner()
         .warning;
     done(
-        visit.url("/queue"),
+        visit.came_from(),
         format!("The mail is suspended. {}", sentence(&warning)),
     )
 }
@@ -319,7 +318,11 @@ pub(crate) async fn resume(visit: Visit) -> Outcome {
         "The suspension has ended for {about}{}.{rest}",
         count(answer.due, "message")
     );
-    done(visit.url("/queue"), text)
+    done(visit.came_from(), text)
+}
+
+pub(super) fn retry_button(visit: &Visit, selection: &Selection, text: &str) -> Html {
+    with_selection(Form::new(visit.url("/queue/retry"), text), selection).button(Look::Plain)
 }
 
 pub(crate) async fn retry(visit: Visit) -> Outcome {
@@ -334,7 +337,7 @@ pub(crate) async fn retry(visit: Visit) -> Outcome {
         .into_inner()
         .due;
     done(
-        visit.url("/queue"),
+        visit.came_from(),
         format!("{} will be tried now.", count(due, "message")),
     )
 }
@@ -361,7 +364,7 @@ pub(crate) async fn cancel(visit: Visit) -> Outcome {
         .await?
         .into_inner();
     done(
-        visit.url("/queue"),
+        visit.came_from(),
         format!("Cancelling {}.", count(answer.cancelling, "message")),
     )
 }

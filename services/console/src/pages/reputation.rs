@@ -104,10 +104,10 @@ fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationChe
     };
     let (verdict, open) = match (with(CheckResult::Failed), with(CheckResult::Passed)) {
         (0, 0) => (badge(Tone::Neutral, "Not known yet"), ""),
-        (0, passed) => (
-            badge(Tone::Good, &format!("{passed} of {} passed", checks.len())),
-            "",
-        ),
+        (0, passed) if passed == checks.len() as u64 => {
+            (badge(Tone::Good, "All checks passed"), "")
+        }
+        (0, _) => (badge(Tone::Neutral, "No check failed"), ""),
         (failed, _) => (
             badge(Tone::Bad, &format!("{} failed", count(failed, "check"))),
             "open",

@@ -21,6 +21,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         Err(status) => problem::block(&status),
     };
     let page = Page::new("Settings")
+        .lead("The quotas of this tenant, and what is tracked and kept.")
         .with(
             Card::new("Quotas")
                 .note("The operator sets them. Each recipient counts as a message.")

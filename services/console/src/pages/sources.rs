@@ -45,7 +45,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         let (state, problem) = match &source.outage {
             Some(outage) => (badge(Tone::Bad, "Down"), outage.problem.as_str()),
             None if is_warming => (badge(Tone::Info, "Warming up"), ""),
-            None => (Html::default(), ""),
+            None => (badge(Tone::Neutral, "No outage"), ""),
         };
         let check = Form::new(
             visit.url("/sources").segment(&source.name).segment("check"),

@@ -250,7 +250,10 @@ pub(crate) async fn test(visit: Visit) -> Outcome {
             back,
             format!("The endpoint did not answer: {}", attempt.detail),
         ),
-        status => done(back, format!("The endpoint answered with {status}.")),
+        status => done(
+            back,
+            format!("The endpoint answered with {status}. {}", attempt.detail),
+        ),
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Chart {
     /// From the bottom up.
     pub(crate) series: Vec<(&'static str, Tone)>,
     pub(crate) bars: Vec<Bar>,
-    /// The value that no bar should pass.
+    /// The value that no bar should pass. One that does is red.
     pub(crate) limit: Option<f64>,
 }
 
@@ -113,7 +113,8 @@ impl Chart {
             if value > 0.0 {
                 let height = (100.0 * value / top).max(MIN_HEIGHT);
                 floor -= height;
-                parts.push((tone, floor, height));
+                let is_above = self.limit.is_some_and(|limit| value > limit);
+                parts.push((if is_above { Tone::Bad } else { tone }, floor, height));
                 readout += &format!(" · {name} {}", self.unit.exact(value));
             }
         }

@@ -15,6 +15,8 @@ pub(crate) enum Column {
     Text(&'static str),
     /// Text that may need several lines.
     Prose(&'static str),
+    /// A detail that explains itself, and matters less than the rest.
+    Aside(&'static str),
     Number(&'static str),
     /// Buttons.
     Actions,
@@ -24,7 +26,7 @@ impl Column {
     fn name(self) -> &'static str {
         match self {
             Self::Main(name) | Self::Label(name) | Self::Text(name) => name,
-            Self::Prose(name) | Self::Number(name) => name,
+            Self::Prose(name) | Self::Aside(name) | Self::Number(name) => name,
             Self::Actions => "Actions",
         }
     }
@@ -35,6 +37,7 @@ impl Column {
             Self::Label(_) => "label",
             Self::Text(_) => "text",
             Self::Prose(_) => "prose",
+            Self::Aside(_) => "aside",
             Self::Number(_) => "number",
             Self::Actions => "buttons",
         }

@@ -14,6 +14,15 @@ impl Url {
         Self(path.to_owned())
     }
 
+    /// A path and query that a browser has sent. It is "/" if a browser could read it as the address of another host.
+    pub(crate) fn own(text: &str) -> Self {
+        let is_plain = |byte: u8| byte.is_ascii_graphic() && byte != b'\\';
+        match text.starts_with('/') && !text.starts_with("//") && text.bytes().all(is_plain) {
+            true => Self::new(text),
+            false => Self::new("/"),
+        }
+    }
+
     /// Adds a segment to the path.
     pub(crate) fn segment(mut self, segment: &str) -> Self {
         let end = self.0.find('?').unwrap_or(self.0.len());
@@ -41,5 +50,23 @@ impl Url {
 impl AsRef<str> for Url {
     fn as_ref(&self) -> &str {
         &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_leads_to_no_other_host() {
+        assert_eq!(Url::own("/messages?q=a%40b").as_ref(), "/messages?q=a%40b");
+        for next in [
+            "//evil.example",
+            "/\\evil.example",
+            "/\t/evil.example",
+            "https://evil.example",
+        ] {
+            assert_eq!(Url::own(next).as_ref(), "/", "{next}");
+        }
     }
 }
