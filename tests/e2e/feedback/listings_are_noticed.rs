@@ -164,7 +164,8 @@ async fn start(dns: SocketAddr, server: &Server) -> anyhow::Result<Cluster> {
     cluster
         .administer("source set six --address 2001:db8::25")
         .await?;
-    let unchecked = cluster.administer("blocklist check").await.unwrap_err();
+    let unchecked = cluster.administer("blocklist check").await.err();
+    let unchecked = unchecked.context("a check without feedback is refused")?;
     assert!(
         unchecked.to_string().contains("feedback.blocklists.lists"),
         "{unchecked}"
