@@ -47,36 +47,7 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
     )
     .await?;
     cluster.api(0)?.submit(letter("bob@gmail.example")).await?;
-    let stranger = Http::new(&url, "a key that nobody has")?;
-    for (http, route, person, status) in [
-        (&shop, "POST /v1/identity/log-in", "192.0.2.7", 200),
-        (&shop, "POST /v1/identity/log-in", "203.0.113.7", 401),
-        (&stranger, "POST /v1/identity/log-in", "192.0.2.7", 401),
-        (&shop, "DELETE /v1/keys/shop", "", 403),
-        (&shop, "GET /v1/domains", "", 200),
-        (
-            &shop,
-            &format!("GET /v1/log?recipient={RECIPIENT}"),
-            "",
-            200,
-        ),
-        (
-            &ann,
-            "GET /v1/messages/0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f/content?tenant=acme",
-            "",
-            404,
-        ),
-    ] {
-        let answer = HttpAnswer::to(
-            http.request(route)?
-                .header("postrider-forwarded-for", person),
-        )
-        .await?;
-        assert_eq!(answer.status, status, "{route}: {}", answer.json);
-    }
-    let import =
-        json!({ "addresses": [{ "recipient": RECIPIENT, "reason": "manual", "note": RECIPIENT }] });
-    shop.call("POST /v1/suppressions/import", &import).await?;
+    make_calls(&url, &ann, &shop).await?;
 
     let key_of_recipient = model::RecipientKey::of(&RECIPIENT.parse()?);
     let all = wait_for(&ann, "/v1/audit", |it| {
@@ -112,11 +83,7 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
         2,
         "a stranger has no entry"
     );
-    let dump = cluster.postgres()?.dump().await?;
-    assert!(dump_has(&dump, "Log.Search"));
-    for secret in [RECIPIENT, &key, "secret-path"] {
-        assert!(!dump_has(&dump, secret), "the database has {secret}");
-    }
+    the_database_has_no_secret(&mut cluster, &key).await?;
     let hooks = receiver.receive("secret-path", 5).await?;
     assert!(
         hooks
@@ -127,6 +94,45 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
     tenants_see_only_their_own(&cluster, &shop, &all).await?;
     a_flood_hides_nothing(&mut cluster, &shop).await?;
     cluster.finish().await
+}
+
+/// Logins, refused calls, a call that is not recorded, an export, a view of content, and a stream.
+async fn make_calls(url: &str, ann: &Http, shop: &Http) -> anyhow::Result<()> {
+    let stranger = Http::new(url, "a key that nobody has")?;
+    for (http, route, person, status) in [
+        (shop, "POST /v1/identity/log-in", "192.0.2.7", 200),
+        (shop, "POST /v1/identity/log-in", "203.0.113.7", 401),
+        (&stranger, "POST /v1/identity/log-in", "192.0.2.7", 401),
+        (shop, "DELETE /v1/keys/shop", "", 403),
+        (shop, "GET /v1/domains", "", 200),
+        (shop, &format!("GET /v1/log?recipient={RECIPIENT}"), "", 200),
+        (
+            ann,
+            "GET /v1/messages/0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f/content?tenant=acme",
+            "",
+            404,
+        ),
+    ] {
+        let answer = HttpAnswer::to(
+            http.request(route)?
+                .header("postrider-forwarded-for", person),
+        )
+        .await?;
+        assert_eq!(answer.status, status, "{route}: {}", answer.json);
+    }
+    let import =
+        json!({ "addresses": [{ "recipient": RECIPIENT, "reason": "manual", "note": RECIPIENT }] });
+    shop.call("POST /v1/suppressions/import", &import).await?;
+    Ok(())
+}
+
+async fn the_database_has_no_secret(cluster: &mut Cluster, key: &str) -> anyhow::Result<()> {
+    let dump = cluster.postgres()?.dump().await?;
+    assert!(dump_has(&dump, "Log.Search"));
+    for secret in [RECIPIENT, key, "secret-path"] {
+        assert!(!dump_has(&dump, secret), "the database has {secret}");
+    }
+    Ok(())
 }
 
 /// The entries of one key as text, the oldest first.

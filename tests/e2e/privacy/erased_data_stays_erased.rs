@@ -82,21 +82,7 @@ async fn erased_data_stays_erased() -> anyhow::Result<()> {
     send(&shop, BOB, None).await?;
     replay(&mut cluster, &shop).await?;
 
-    let dump = cluster.postgres()?.dump().await?;
-    let answers = all_answers(&cluster, &acme, &ids).await?;
-    assert!(
-        dump_has(&dump, BOB) && answers.iter().all(|it| it.contains(BOB)),
-        "{answers:#?}"
-    );
-    for erased in [ANN, DAVE, EVE] {
-        assert!(!dump_has(&dump, erased), "the database has {erased}");
-    }
-    for erased in [ANN, CAROL, DAVE] {
-        assert!(
-            answers.iter().all(|it| !it.contains(erased)),
-            "{erased}: {answers:#?}"
-        );
-    }
+    nothing_has_the_erased(&mut cluster, &acme, &ids).await?;
     assert_eq!(
         get(&acme, "/v1/statistics").await?["total"],
         counted["total"]
@@ -185,6 +171,29 @@ async fn replay(cluster: &mut Cluster, shop: &Http) -> anyhow::Result<()> {
         written_until.and_then(|time| time.parse().ok()) >= Some(now)
     })
     .await?;
+    Ok(())
+}
+
+async fn nothing_has_the_erased(
+    cluster: &mut Cluster,
+    acme: &Http,
+    ids: &[String],
+) -> anyhow::Result<()> {
+    let dump = cluster.postgres()?.dump().await?;
+    let answers = all_answers(cluster, acme, ids).await?;
+    assert!(
+        dump_has(&dump, BOB) && answers.iter().all(|it| it.contains(BOB)),
+        "{answers:#?}"
+    );
+    for erased in [ANN, DAVE, EVE] {
+        assert!(!dump_has(&dump, erased), "the database has {erased}");
+    }
+    for erased in [ANN, CAROL, DAVE] {
+        assert!(
+            answers.iter().all(|it| !it.contains(erased)),
+            "{erased}: {answers:#?}"
+        );
+    }
     Ok(())
 }
 
