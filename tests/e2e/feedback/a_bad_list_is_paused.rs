@@ -208,6 +208,7 @@ async fn mail_without_labels_is_paused(cluster: &mut Cluster) -> anyhow::Result<
         environment: &[("POSTRIDER__FEEDBACK__LISTEN", listen.as_str())],
         ..Service::new("feedback-3", "feedback")
     })?;
+    cluster.logged("feedback-3", "guard leading").await?;
     cluster.administer("guard remove --tenant globex").await?;
     submit_all(&api, list, drop).await?;
     let finding = eventually("the rest of the list is paused", PATIENCE, async || {
