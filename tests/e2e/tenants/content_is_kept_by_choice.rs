@@ -124,12 +124,11 @@ async fn a_flood_takes_only_its_share(cluster: &mut Cluster, globex: &Verbs) -> 
             .has_event(&id, api::v1::EventKind::Delivered)
             .await?;
     }
+    let waiting = async || broker::messages(cluster.nats_url()?, &["CONTENT"]).await;
+    let of_acme = waiting().await?;
     let id = submit(cluster, 1, letter_of(FLOOD_BYTES, "ann@gmail.example")).await?;
     eventually("the content of globex waits", PATIENCE, async || {
-        let subjects = broker::subjects(cluster.nats_url()?).await?;
-        Ok(subjects
-            .into_iter()
-            .find(|subject| subject.starts_with("content.globex.")))
+        Ok((waiting().await? > of_acme).then_some(()))
     })
     .await?;
     cluster.postgres()?.start_again().await?;
