@@ -108,7 +108,7 @@ def odd_mail(number):
     elif number % 4 == 1:
         body = multipart("alternative", "outer", plain, multipart("related", "inner", html, file))
     head = f"From: news@shop.example\nTo: r{number}@gmail.example\nSubject: {number}\nMIME-Version: 1.0\n"
-    return (head.encode() + body).replace(b"\n", b"\r\n"), tracked
+    return (head.encode() + body.removesuffix(b"\n") + b"\n").replace(b"\n", b"\r\n"), tracked
 
 
 def submit(number, raw):
@@ -138,7 +138,7 @@ def leaves(raw):
 
 
 class Browser:
-    """Chromium, in which every host but localhost answers with the same page."""
+    """Chromium, in which this script answers for every host but the tracking host."""
 
     READ = """tracked => {
         const pixels = [...document.images].filter(image => image.src.startsWith(tracked));
@@ -147,13 +147,14 @@ class Browser:
         const links = [...document.querySelectorAll("a[href], area[href]")];
         const urls = links.map(link => link.href);
         links.forEach(link => link.removeAttribute("href"));
-        return [document.documentElement.outerHTML.trim().replace(/\\s*(<\\/body>)/, "$1"), urls, loaded];
+        return [document.documentElement.outerHTML, urls, loaded];
     }"""
 
     def __init__(self, playwright):
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        # A page that this script serves has no address, so it may not load a pixel from loopback otherwise.
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--disable-features=LocalNetworkAccessChecks"])
         self.page = browser.new_context(java_script_enabled=False).new_page()
-        self.mail = None
+        self.mail = self.end = None
         # Playwright's own routes do not see redirects.
         self.session = self.page.context.new_cdp_session(self.page)
         self.session.on("Fetch.requestPaused", self.answer)
@@ -163,7 +164,11 @@ class Browser:
         request, url = {"requestId": paused["requestId"]}, paused["request"]["url"]
         if url.startswith(TRACKED) and "/t/" in url:
             return self.session.send("Fetch.continueRequest", request)
-        _, charset, html = self.mail if url.endswith("/mail") else (None, "utf-8", b"arrived")
+        if not url.endswith("/mail"):
+            if paused["resourceType"] == "Document":
+                self.end = url + paused["request"].get("urlFragment", "")
+            return self.session.send("Fetch.fulfillRequest", {**request, "responseCode": 204})
+        _, charset, html = self.mail
         headers = [{"name": "Content-Type", "value": f"text/html; charset={charset}"}]
         self.session.send("Fetch.fulfillRequest", {**request, "responseCode": 200, "responseHeaders": headers, "body": base64.b64encode(html).decode()})
 
@@ -174,9 +179,10 @@ class Browser:
         return self.page.evaluate(self.READ, TRACKED)
 
     def follow(self, url):
-        self.page.goto("about:blank")
-        self.page.goto(url)
-        return self.page.evaluate("location.href")
+        """The URL that the browser asks for in the end."""
+        self.end = None
+        self.session.send("Page.navigate", {"url": url})
+        return self.end
 
 
 def compare(browser, sent, arrived, tracked):
@@ -184,7 +190,7 @@ def compare(browser, sent, arrived, tracked):
     (before, *others_before), (after, *others_after) = leaves(sent), leaves(arrived)
     assert others_after == others_before, "another part has changed"
     if tracked is None:
-        assert after[:2] == before[:2] and after[2].rstrip() == before[2].rstrip(), "it was to stay unchanged"
+        assert after == before, "it was to stay unchanged"
         return 0
     (document, originals, _), (same, urls, pixels) = browser.read(before), browser.read(after)
     assert same == document, f"the document has changed:\n{document}\n{same}"
@@ -211,6 +217,7 @@ def main():
             except AssertionError as fault:
                 faults += 1
                 print(f"message {number}: {fault}")
+        browser.session.remove_listener("Fetch.requestPaused", browser.answer)
     print(f"{len(arrived)} messages, {followed} links followed in Chromium, {faults} faults")
     zone = f"{os.environ['TRIAL']}/data/senders.zone"
     dkimpy = subprocess.run([".tools/dkimpy/bin/python", "tests/scripts/peer_dkimpy.py", os.environ["INBOX"], zone, "shop.example", "1"])

@@ -5,15 +5,16 @@ use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
 use api::v1::submit_request::Content;
-use api::v1::{Attachment, Class, Event, EventKind, SubmitRequest};
+use api::v1::{Attachment, Class, Event, EventKind, SubmitRequest, SubmitResponse};
+use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
-use futures_util::{Stream, StreamExt as _};
+use futures_util::stream::BoxStream;
 use ingest::config::ListenerTls;
 use model::{Clock as _, SystemClock};
 use postrider::local::Service;
 use reqwest::Method;
 use serde_json::json;
-use tests::{Cluster, Http, PATIENCE, Receiver, eventually};
+use tests::{ADMIN_KEY, Cluster, Http, PATIENCE, Receiver, eventually};
 use tonic::Status;
 
 use super::reader::{BROWSER, HTML, Reader, TARGET, Urls, newsletter};
@@ -40,9 +41,9 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
         cluster.api(0)?,
         Http::new(&cluster.url()?, cluster.key(0)?)?,
     );
-    let webhook =
-        json!({ "name": "app", "settings": { "url": receiver.url("app"), "kinds": "opened" } });
-    http.call("POST /v1/webhooks", &webhook).await?;
+    let webhook = json!({ "tenant": "acme", "name": "app", "settings": { "url": receiver.url("app"), "kinds": "opened" } });
+    let admin = Http::new(&cluster.url()?, ADMIN_KEY)?;
+    admin.call("POST /v1/webhooks", &webhook).await?;
 
     api.submit(newsletter("off", &[ANN])).await?;
     let untracked = reader.open("off", ANN).await?;
@@ -64,9 +65,33 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
     );
     assert_eq!(ann.links[3..], untracked.links[3..]);
     let anonymous = other_protocols(&cluster, &reader, &http).await?;
-    let mut events = Engagements(api.events().await?);
+    let mut events = Engagements(api.events().await?.boxed());
 
-    // Machines are flagged, and are never the first.
+    machines_are_flagged(&cluster, &reader, &mut events, &sent, [&ann, &bob]).await?;
+    reader.follow(&anonymous.pixels[0]).await?;
+    assert_eq!(events.next_shown().await?, "opened anonymous first");
+    an_opt_out_covers_sent_mail(&cluster, &reader, &mut events, &sent, &bob).await?;
+
+    let hooks = receiver.receive("app", 5).await?;
+    assert!(
+        hooks
+            .iter()
+            .flat_map(|hook| hook.objects())
+            .all(|event| event["type"] == "message.opened")
+    );
+    a_job_has_few_events(&cluster, &reader, &ann, &sent.recipients[0].job_id).await?;
+    the_mode_covers_sent_mail(&cluster, &reader, &mut events, &bob).await?;
+    cluster.finish().await
+}
+
+/// Machines are flagged, and are never the first.
+async fn machines_are_flagged(
+    cluster: &Cluster,
+    reader: &Reader,
+    events: &mut Engagements,
+    sent: &SubmitResponse,
+    [ann, bob]: [&Urls; 2],
+) -> anyhow::Result<()> {
     reader
         .ask(Method::GET, &ann.pixels[0], "Mozilla/5.0")
         .await?;
@@ -83,7 +108,7 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
         events.next_shown().await?,
         format!("clicked {ANN} head_request https://shop.example/b")
     );
-    a_person_could_click(&cluster).await?;
+    a_person_could_click(cluster).await?;
     assert_eq!(reader.follow(&ann.links[0]).await?, format!("302 {TARGET}"));
     let click = events.next().await?;
     assert_eq!(shown(&click), format!("clicked {ANN} first {TARGET}"));
@@ -99,10 +124,18 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
             "{scanned}"
         );
     }
+    Ok(())
+}
 
-    // Anonymous events have only what totals need. An opt-out covers mail that was sent.
-    reader.follow(&anonymous.pixels[0]).await?;
-    assert_eq!(events.next_shown().await?, "opened anonymous first");
+/// After an opt-out, events have only what totals need.
+async fn an_opt_out_covers_sent_mail(
+    cluster: &Cluster,
+    reader: &Reader,
+    events: &mut Engagements,
+    sent: &SubmitResponse,
+    bob: &Urls,
+) -> anyhow::Result<()> {
+    let http = Http::new(&cluster.url()?, cluster.key(0)?)?;
     http.call(
         &format!("PUT /v1/tracking/opt-outs/{BOB}"),
         &json!({ "opted_out": true }),
@@ -127,16 +160,31 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
         .await?;
     reader.follow(&bob.pixels[0]).await?;
     assert_eq!(events.next_shown().await?, format!("opened {BOB}"));
+    Ok(())
+}
 
-    let hooks = receiver.receive("app", 5).await?;
-    assert!(
-        hooks
-            .iter()
-            .flat_map(|hook| hook.objects())
-            .all(|event| event["type"] == "message.opened")
-    );
-    a_job_has_few_events(&cluster, &reader, &ann, &sent.recipients[0].job_id).await?;
-    cluster.finish().await
+/// When the tenant changes to totals only, the opens of earlier mail become anonymous too.
+async fn the_mode_covers_sent_mail(
+    cluster: &Cluster,
+    reader: &Reader,
+    events: &mut Engagements,
+    bob: &Urls,
+) -> anyhow::Result<()> {
+    cluster
+        .administer("tracking set --mode anonymous --tenant acme")
+        .await?;
+    // Feedback may take a moment to learn of it. Bob has four opens left.
+    for _ in 0..4 {
+        reader.follow(&bob.pixels[0]).await?;
+        let mut event = events.next().await?;
+        while event.recipient == ANN {
+            event = events.next().await?;
+        }
+        if shown(&event) == "opened anonymous" {
+            return Ok(());
+        }
+    }
+    anyhow::bail!("events still name the recipient")
 }
 
 /// Applies [`SETTINGS`], and makes the tracking host work step by step.
@@ -288,9 +336,9 @@ async fn a_job_has_few_events(
 }
 
 /// The opens and clicks among a tenant's events.
-struct Engagements<Events>(Events);
+struct Engagements(BoxStream<'static, Result<Event, Status>>);
 
-impl<Events: Stream<Item = Result<Event, Status>> + Unpin> Engagements<Events> {
+impl Engagements {
     async fn next(&mut self) -> anyhow::Result<Event> {
         loop {
             let event = tokio::time::timeout(PATIENCE, self.0.next()).await;

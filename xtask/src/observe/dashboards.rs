@@ -259,6 +259,28 @@ fn tenants() -> Dashboard {
     }
 }
 
+fn opens_and_clicks() -> Panel {
+    Panel::lines(
+        "Opens and clicks per hour",
+        COUNT,
+        shown(&TRACKING_EVENTS)
+            .over("1h")
+            .increase(&["kind", "outcome"]),
+        "{{kind}}: {{outcome}}",
+        "`lost`: the link has worked, but Redis or NATS did not answer.",
+    )
+}
+
+fn tracking_requests() -> Panel {
+    Panel::lines(
+        "Requests for tracked links per hour",
+        COUNT,
+        shown(&TRACKING_REQUESTS).over("1h").increase(&["outcome"]),
+        "{{outcome}}",
+        "Many `invalid` ones: feedback may lack the secret that the links were made with.",
+    )
+}
+
 fn feedback() -> Dashboard {
     let hourly = |metric| shown(metric).over("1h");
     let listings = |metric, owner| {
@@ -309,20 +331,8 @@ fn feedback() -> Dashboard {
                  Tenants.",
             )
             .link("tenants"),
-            Panel::lines(
-                "Opens and clicks per hour",
-                COUNT,
-                hourly(&TRACKING_EVENTS).increase(&["kind", "outcome"]),
-                "{{kind}}: {{outcome}}",
-                "`lost`: the link has worked, but Redis or NATS did not answer.",
-            ),
-            Panel::lines(
-                "Requests for tracked links per hour",
-                COUNT,
-                hourly(&TRACKING_REQUESTS).increase(&["outcome"]),
-                "{{outcome}}",
-                "Many `invalid` ones: feedback may lack the secret that the links were made with.",
-            ),
+            opens_and_clicks(),
+            tracking_requests(),
             Panel::lines(
                 "DMARC reports per hour",
                 COUNT,

@@ -139,7 +139,7 @@ mod tests {
         #[test]
         fn another_parser_reads_the_same_html(
             pieces in prop::collection::vec(prop::sample::select(vec![
-                "a", "<a href=\"x\">", " ", "\t", "\r\n", "=", "é", "--mixed", "-", WORD,
+                "a", "<a href=\"x\">", " ", "\t", "\r\n", "=", "é", "\r\n--mixed", "-", WORD,
                 "0123456789012345678901234567890123456789",
             ]), 1..40),
             is_alone in any::<bool>(),

@@ -76,12 +76,14 @@ impl Playground {
         })
     }
 
-    /// Adds the sample domain for the generated tenant, turns its tracking on, and prints the welcome. `health` is the address of the health
+    /// Prepares the generated tenant and its sample domain, and prints the welcome. `health` is the address of the health
     /// port, if it is open.
     pub(crate) async fn open(self, api: SocketAddr, health: Option<SocketAddr>) {
-        // This comes first, because it leaves a tenant alone whose settings were changed.
-        if let Err(error) = self.keep_content(api).await {
-            tracing::warn!(error = format!("{error:#}"), "content is not kept");
+        if let Err(error) = self.prepare_tenant(api).await {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "tracking and kept content not turned on"
+            );
         }
         if let Err(error) = self.add_sample_domain(api).await {
             tracing::warn!(
@@ -107,18 +109,21 @@ impl Playground {
         };
         let server = format!("http://{api}");
         let client = ApiClient::new(&ServerArgs::new(server, api_key))?;
-        add_domain(&client, SAMPLE_DOMAIN, &self.zone_file).await?;
-        Ok(track_everything(&client).await?)
+        add_domain(&client, SAMPLE_DOMAIN, &self.zone_file).await
     }
 
-    /// Keeps the content of the generated tenant, unless somebody has changed its settings.
-    async fn keep_content(&self, api: SocketAddr) -> anyhow::Result<()> {
-        let Some(api_key) = self.api_key.clone().filter(|_| self.has_log) else {
+    /// Tracks the mail of the generated tenant and keeps its content, unless somebody has changed its settings.
+    async fn prepare_tenant(&self, api: SocketAddr) -> anyhow::Result<()> {
+        let Some(api_key) = self.api_key.clone() else {
             return Ok(());
         };
         let client = ApiClient::new(&ServerArgs::new(format!("http://{api}"), api_key))?;
         let tenants = own_tenant(&client).await?;
-        if tenants.iter().all(|own| own.revision == 0) {
+        if tenants.iter().any(|own| own.revision > 0) {
+            return Ok(());
+        }
+        track_everything(&client).await?;
+        if self.has_log {
             let request = SetKeepContentRequest {
                 tenant: String::new(),
                 keep_content: true,
@@ -161,12 +166,8 @@ impl Playground {
     }
 }
 
-/// Tracks opens and clicks by recipient, unless the tenant's settings were changed before.
+/// Tracks opens and clicks by recipient.
 async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
-    let tenants = own_tenant(client).await?;
-    if tenants.iter().any(|tenant| tenant.tracking.is_some()) {
-        return Ok(());
-    }
     let settings = Some(TrackingSettings {
         opens: true,
         clicks: true,

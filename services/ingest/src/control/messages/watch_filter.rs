@@ -107,7 +107,8 @@ impl WatchFilter {
             .is_none_or(|tenant| event.tenant == tenant.as_str())
             && (self.id.is_empty() || self.id == event.message_id || self.id == event.job_id)
             && match &self.kinds[..] {
-                [] => !event.job_id.is_empty(),
+                // Anonymous opens and clicks name no job.
+                [] => !event.job_id.is_empty() || event.engagement.is_some(),
                 kinds => kinds.contains(&event.kind),
             }
     }
