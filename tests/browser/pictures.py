@@ -50,7 +50,6 @@ def send_samples():
     call("POST /v1/keys", {"tenant": "default", "name": "support", "scopes": ["read", "content"]}, ADMIN_KEY)
     call("POST /v1/domains", {"name": "news.example"})
     call("POST /v1/tenants", {"name": "globex", "quotas": {"messages_per_day": 500000}}, ADMIN_KEY)
-    call("PUT /v1/warm-ups/default", {"first_stage": 6}, ADMIN_KEY)
     mail = []
     for number in range(400):
         name = {7: "bounce", 57: "spam", 107: "bounce", 157: "complaint"}.get(number % 199, random.choice(NAMES))
@@ -60,9 +59,11 @@ def send_samples():
         mail.append((to, subject, {"campaign": campaign, "class": "bulk" if campaign else "transactional"}))
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda one: send(one[0], one[1], **one[2]), mail))
-    eventually("the mail was tried", lambda: call("GET /v1/statistics")["total"].get("queued", 0) in (0, "0") and ledger(mail[-1][0]))
+    eventually("the mail was tried", lambda: call("GET /v1/statistics")["total"]["queued"] == 0 and ledger(mail[-1][0]))
     waiting = send("full@yahoo.example", "Your receipt for order 48412", html=HTML, tags={"order": "48412"})
     eventually("the message waits", lambda: ledger("full@yahoo.example"))
+    call("PUT /v1/warm-ups/default", {"first_stage": 6}, ADMIN_KEY)
+    send("ann@gmail.example", "Welcome to the shop")
     return waiting
 
 
