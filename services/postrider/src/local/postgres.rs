@@ -241,7 +241,7 @@ mod tests {
     #[tokio::test]
     async fn data_survives_a_crash_and_a_lost_parent() {
         let parent = tempfile::tempdir().unwrap();
-        let dir = parent.path().join("a, b");
+        let dir = parent.path().join("a & b");
         let mut server = PostgresServer::start(&dir).await.unwrap();
         let create = "CREATE TABLE names AS SELECT lower('ÄNN') AS name";
         server.query(create).await.unwrap();
