@@ -110,7 +110,6 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   faults/a_killed_queue_loses_nothing \
   faults/a_killed_worker_loses_no_job \
   faults/a_lost_reply_is_one_duplicate \
-  message_log/the_log_equals_the_ledger \
   faults/a_stopped_process_loses_nothing \
   faults/a_stopped_worker_sends_nothing_late \
   feedback/a_bad_list_is_paused \
@@ -123,6 +122,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   limits/limits_hold_when_redis_fails \
   limits/other_mail_overtakes_a_queued_campaign \
   limits/postponed_jobs_return_in_time \
+  message_log/the_log_equals_the_ledger \
   operate/top_answers_at_once \
   operate/waiting_mail_is_counted \
   send/outbound_smtp_smuggling_fails \
@@ -131,8 +131,8 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   smtp_in/password_guessing_delays_no_valid_login \
   sources/mail_leaves_from_its_pool \
   storage/a_backlog_costs_little \
-  webhooks/no_webhook_is_lost \
-  storage/large_bodies_leave_the_store)
+  storage/large_bodies_leave_the_store \
+  webhooks/no_webhook_is_lost)
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 
 # TESTS="a_killed_ a_full_" selects tests.
