@@ -65,7 +65,7 @@ enum Verb {
     #[command(flatten)]
     Service(Service),
     #[command(flatten)]
-    Client(Client),
+    Client(Box<Client>),
     /// Check everything that a service needs. Says what to correct. Run it on the machine of the service.
     Doctor(doctor::DoctorArgs),
 }
