@@ -26,7 +26,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Watch and control the queue",
         &["top", "why", "suspend", "resume", "retry", "limit", "tls"],
     ),
-    ("Protect the reputation", &["reputation", "guard"]),
+    (
+        "Protect the reputation",
+        &["reputation", "guard", "blocklist"],
+    ),
     (
         "Manage senders and recipients",
         &["domain", "suppression", "tenant", "key", "apply"],
@@ -34,7 +37,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Protect data", &["erase", "audit", "whoami"]),
     (
         "Choose where mail leaves from",
-        &["relay", "source", "pool", "blocklist"],
+        &["relay", "source", "pool"],
     ),
     (
         "Set up",

@@ -1,4 +1,4 @@
-//! `postrider apply`: applies the tenants, domains, keys, quotas, sources and pools of a file.
+//! `postrider apply`: changes the installation to what a file says.
 
 mod domain;
 mod file;
@@ -21,12 +21,9 @@ use serde_json::json;
 use tonic::Status;
 use tonic_types::StatusExt as _;
 
-use self::file::{Installation, read};
-use self::guard::WantedGuard;
-use self::limits::WantedLimits;
-use self::sources::{SourceStep, WantedSources};
-use self::step::{Known, Step, difference};
-use self::tls::WantedExemptions;
+use self::file::{File, Installation};
+use self::sources::SourceStep;
+use self::step::{Known, Step};
 use super::api_client::{ApiClient, refuse_flags, report};
 use super::args::{Output, ServerArgs};
 use crate::print::{print, print_stderr};
@@ -58,53 +55,21 @@ pub struct ApplyArgs {
 
 /// Exit codes: 0 done, 2 the file is wrong or the API refused, 75 try again later.
 pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
-    let read_all = |file| {
-        anyhow::Ok((
-            read(file)?,
-            WantedSources::read(file)?,
-            WantedLimits::read(file)?,
-            WantedExemptions::read(file)?,
-            WantedGuard::read(file)?,
-        ))
-    };
-    let (wanted, sources, limits, tls, guard) = match read_all(&args.file) {
-        Ok(all) => all,
+    let file = match file::read(&args.file) {
+        Ok(file) => file,
         Err(error) => return Ok(refuse_flags(&error)),
     };
-    let is_about_tenants = !wanted.is_empty()
-        || sources.is_empty() && limits.is_empty() && tls.is_empty() && guard.is_empty();
-    if args.prune && wanted.is_empty() && is_about_tenants {
+    if args.prune && file.tenants.is_empty() && file.is_about_tenants() {
         let problem = "the file has no [[tenants]], and --prune would remove every tenant; correct the file, or remove tenants with: \
                        postrider tenant remove";
         return Ok(refuse_flags(&anyhow!(problem)));
     }
-    let (client, relays) = (ApiClient::new(&args.server)?, sources.relays());
-    let (known, source_steps, limit_steps, tls_steps, guard_steps) = match tokio::try_join!(
-        ask(&client, &wanted),
-        sources.difference(&client),
-        limits.difference(&client, &relays),
-        tls.difference(&client),
-        guard.difference(&client)
-    ) {
-        Ok(all) => all,
+    let client = ApiClient::new(&args.server)?;
+    let steps = match difference(&file, &client).await {
+        Ok(steps) => steps.into_iter(),
         Err(status) => return Ok(report(&args.server.server, &status)),
     };
     let now = SystemClock.now();
-    let steps = difference(&wanted, &known)
-        .into_iter()
-        .filter(|_| is_about_tenants);
-    // A relay must exist before its limits. Pools follow, so that mail reaches a new relay only within its limits.
-    // Tenants come last, so that a new tenant's first message has its pool.
-    let (source_steps, pool_steps): (Vec<_>, Vec<_>) = source_steps
-        .into_iter()
-        .partition(|step| matches!(step, SourceStep::SetSource(..)));
-    let steps = (source_steps.into_iter().map(Step::Sources))
-        .chain(limit_steps.into_iter().map(Step::Limits))
-        .chain(pool_steps.into_iter().map(Step::Sources))
-        .chain(steps);
-    let steps = steps.chain(tls_steps.into_iter().map(Step::Tls));
-    // A policy needs its tenant.
-    let steps = steps.chain(guard_steps.into_iter().map(Step::Guard));
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
     let (removed, mut changes): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(Step::removes);
@@ -118,6 +83,32 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         true => Ok(ExitCode::SUCCESS),
         false => make(changes, &client, args).await,
     }
+}
+
+/// The steps from the installation as it is to `file`, in the order in which they must run.
+async fn difference(file: &File, client: &ApiClient) -> Result<Vec<Step>, Status> {
+    let relays = file.sources.relays();
+    let (known, sources, limits, tls, guard) = tokio::try_join!(
+        ask(client, &file.tenants),
+        file.sources.difference(client),
+        file.limits.difference(client, &relays),
+        file.tls.difference(client),
+        file.guard.difference(client)
+    )?;
+    let (sources, pools): (Vec<_>, Vec<_>) = sources
+        .into_iter()
+        .partition(|step| matches!(step, SourceStep::SetSource(..)));
+    // A relay must exist before its limits. Pools follow, so that mail reaches a new relay only within its limits.
+    let mut steps = Vec::from_iter(sources.into_iter().map(Step::Sources));
+    steps.extend(limits.into_iter().map(Step::Limits));
+    steps.extend(pools.into_iter().map(Step::Sources));
+    // A new tenant's first message needs its pool, and a policy of the guard needs its tenant.
+    if file.is_about_tenants() {
+        steps.extend(step::difference(&file.tenants, &known));
+    }
+    steps.extend(tls.into_iter().map(Step::Tls));
+    steps.extend(guard.into_iter().map(Step::Guard));
+    Ok(steps)
 }
 
 /// Runs the steps in order, until one fails.

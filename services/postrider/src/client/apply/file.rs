@@ -7,33 +7,29 @@ use anyhow::{Context as _, anyhow, ensure};
 use api::v1::{CreateKeyRequest, Quotas};
 use model::{ByteSize, Domain, KeyName, Scope, Tenant, TrackingSettings, parse_network};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::domain::WantedDomain;
+use super::guard::{RawPolicy, WantedGuard};
+use super::limits::{RawLimits, WantedLimits};
+use super::sources::{RawPool, RawRule, RawSource, WantedSources};
+use super::tls::{RawExemption, WantedExemptions};
 use super::tracking::RawTracking;
+use super::warm_ups::RawWarmUp;
 use super::webhook::{self, WantedWebhooks};
 use crate::client::args::time::parse_time;
 
-#[derive(Debug, Deserialize)]
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RawInstallation {
+struct RawFile {
     #[serde(default)]
     tenants: Vec<RawTenant>,
-    // The modules `guard`, `limits` and `sources` read these.
-    #[serde(default, rename = "guard")]
-    _guard: IgnoredAny,
-    #[serde(default, rename = "limits")]
-    _limits: IgnoredAny,
-    #[serde(default, rename = "tls_exemptions")]
-    _tls_exemptions: IgnoredAny,
-    #[serde(default, rename = "sources")]
-    _sources: IgnoredAny,
-    #[serde(default, rename = "pools")]
-    _pools: IgnoredAny,
-    #[serde(default, rename = "warm_ups")]
-    _warm_ups: IgnoredAny,
-    #[serde(default, rename = "pool_rules")]
-    _pool_rules: IgnoredAny,
+    limits: Option<Vec<RawLimits>>,
+    guard: Option<Vec<RawPolicy>>,
+    tls_exemptions: Option<Vec<RawExemption>>,
+    sources: Option<Vec<RawSource>>,
+    warm_ups: Option<Vec<RawWarmUp>>,
+    pools: Option<Vec<RawPool>>,
+    pool_rules: Option<Vec<RawRule>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -91,6 +87,26 @@ struct RawQuotas {
     max_message_size: Option<String>,
 }
 
+/// All that the file asks for.
+pub(super) struct File {
+    pub(super) tenants: Installation,
+    pub(super) sources: WantedSources,
+    pub(super) limits: WantedLimits,
+    pub(super) tls: WantedExemptions,
+    pub(super) guard: WantedGuard,
+}
+
+impl File {
+    /// False if the file has only other settings. All tenants then stay as they are.
+    pub(super) fn is_about_tenants(&self) -> bool {
+        !self.tenants.is_empty()
+            || self.sources.is_empty()
+                && self.limits.is_empty()
+                && self.tls.is_empty()
+                && self.guard.is_empty()
+    }
+}
+
 /// The desired state of all tenants.
 pub(super) type Installation = BTreeMap<Tenant, Wanted>;
 
@@ -108,17 +124,34 @@ pub(super) struct Wanted {
     pub(super) tracking: Option<TrackingSettings>,
 }
 
-pub(super) fn read(file: &Path) -> anyhow::Result<Installation> {
+/// Reads `file` only once, because it can be a pipe.
+pub(super) fn read(file: &Path) -> anyhow::Result<File> {
     let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
     let directory = file.parent().unwrap_or(file);
     parse(&text, directory).with_context(|| format!("read {}", file.display()))
 }
 
 /// Files that `text` names are relative to `directory`.
-pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<Installation> {
-    let raw: RawInstallation = toml::from_str(text)?;
+pub(super) fn parse(text: &str, directory: &Path) -> anyhow::Result<File> {
+    let raw: RawFile = toml::from_str(text)?;
+    Ok(File {
+        tenants: tenants(raw.tenants, directory)?,
+        sources: WantedSources::check(
+            raw.sources,
+            raw.warm_ups,
+            raw.pools,
+            raw.pool_rules,
+            directory,
+        )?,
+        limits: WantedLimits::check(raw.limits)?,
+        tls: WantedExemptions::check(raw.tls_exemptions)?,
+        guard: WantedGuard::check(raw.guard)?,
+    })
+}
+
+fn tenants(raw: Vec<RawTenant>, directory: &Path) -> anyhow::Result<Installation> {
     let mut installation = Installation::new();
-    for (index, tenant) in raw.tenants.into_iter().enumerate() {
+    for (index, tenant) in raw.into_iter().enumerate() {
         let at = format!("tenants[{index}]");
         let name: Tenant = tenant.name.parse().with_context(|| format!("{at}.name"))?;
         let wanted = Wanted {
@@ -218,7 +251,22 @@ fn quotas(raw: &RawQuotas, at: &str) -> anyhow::Result<Quotas> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+    use std::os::fd::AsRawFd as _;
+
     use super::*;
+
+    #[test]
+    fn nothing_is_lost_if_the_file_is_a_pipe() {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        let text = "limits = []\nguard = []\ntls_exemptions = []\npools = []";
+        writer.write_all(text.as_bytes()).unwrap();
+        drop(writer);
+        let file = read(format!("/dev/fd/{}", reader.as_raw_fd()).as_ref()).unwrap();
+        assert!(!file.limits.is_empty() && !file.guard.is_empty());
+        assert!(!file.tls.is_empty() && !file.sources.is_empty());
+        assert!(!file.is_about_tenants());
+    }
 
     #[test]
     fn faults_of_the_file_are_named() {
@@ -261,7 +309,7 @@ mod tests {
                 "max_message_size",
             ),
         ] {
-            let error = format!("{:#}", parse(&text, Path::new("")).unwrap_err());
+            let error = format!("{:#}", parse(&text, Path::new("")).err().unwrap());
             assert!(error.contains(named), "{text:?}: {error}");
         }
     }
@@ -296,7 +344,7 @@ mod tests {
             let text = format!(
                 "[[tenants]]\nname = 'a'\ndomains = [{{ name = 'x.example', {settings} }}]"
             );
-            let error = format!("{:#}", parse(&text, &keys).unwrap_err());
+            let error = format!("{:#}", parse(&text, &keys).err().unwrap());
             assert!(
                 error.starts_with("tenants[0].domains[0]") && error.contains(named),
                 "{error}"
@@ -309,7 +357,7 @@ mod tests {
         let expires = |date: &str| {
             let text =
                 format!("[[tenants]]\nname = \"a\"\nkeys = [{{ name = \"k\", expires = {date} }}]");
-            let installation = parse(&text, Path::new("")).unwrap();
+            let installation = parse(&text, Path::new("")).unwrap().tenants;
             let (_, wanted) = installation.first_key_value().unwrap();
             wanted.keys.values().next().unwrap().expires_at
         };

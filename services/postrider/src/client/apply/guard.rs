@@ -3,7 +3,6 @@
 //! If the file has no `guard`, they stay as they are, even with `--prune`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use api::v1::GuardPolicy;
@@ -16,15 +15,9 @@ use tonic::Status;
 use crate::client::ApiClient;
 use crate::client::reputation::guard::{ActionArg, list, name, remove, set};
 
-/// The key of the file that this module reads.
-#[derive(Deserialize)]
-struct RawFile {
-    guard: Option<Vec<RawPolicy>>,
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RawPolicy {
+pub(super) struct RawPolicy {
     /// Missing for the default policy.
     tenant: Option<String>,
     action: Option<ActionArg>,
@@ -45,13 +38,8 @@ pub(super) enum GuardStep {
 }
 
 impl WantedGuard {
-    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        let read = || Self::parse(&std::fs::read_to_string(file)?);
-        read().with_context(|| format!("read {}", file.display()))
-    }
-
-    fn parse(text: &str) -> anyhow::Result<Self> {
-        let Some(policies) = toml::from_str::<RawFile>(text)?.guard else {
+    pub(super) fn check(raw: Option<Vec<RawPolicy>>) -> anyhow::Result<Self> {
+        let Some(policies) = raw else {
             return Ok(Self(None));
         };
         let mut wanted = BTreeMap::new();

@@ -3,9 +3,8 @@
 //! If the file has no `limits`, they stay as they are, even with `--prune`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use api::v1::{LimitSettings, RemoveLimitsRequest, SetLimitsRequest};
 use model::Provider;
 use serde::Deserialize;
@@ -15,15 +14,9 @@ use tonic::Status;
 use crate::client::ApiClient;
 use crate::client::flow::limit::{list, settings_line};
 
-/// The key of the file that this module reads.
-#[derive(Deserialize)]
-struct RawFile {
-    limits: Option<Vec<RawLimits>>,
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RawLimits {
+pub(super) struct RawLimits {
     provider: String,
     rate: Option<String>,
     start_rate: Option<String>,
@@ -43,16 +36,8 @@ pub(super) enum LimitStep {
 }
 
 impl WantedLimits {
-    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        let read = || Self::parse(&std::fs::read_to_string(file)?);
-        read().with_context(|| format!("read {}", file.display()))
-    }
-
-    fn parse(text: &str) -> anyhow::Result<Self> {
-        let RawFile {
-            limits: Some(limits),
-        } = toml::from_str(text)?
-        else {
+    pub(super) fn check(raw: Option<Vec<RawLimits>>) -> anyhow::Result<Self> {
+        let Some(limits) = raw else {
             return Ok(Self(None));
         };
         let mut wanted = BTreeMap::new();

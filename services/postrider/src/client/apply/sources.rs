@@ -23,18 +23,9 @@ use crate::client::sources::relay::TlsArg;
 use crate::client::sources::{conditions, read_password};
 use crate::client::{ApiClient, ClassArg};
 
-/// The keys of the file that this module reads.
-#[derive(Deserialize)]
-struct RawFile {
-    sources: Option<Vec<RawSource>>,
-    warm_ups: Option<Vec<RawWarmUp>>,
-    pools: Option<Vec<RawPool>>,
-    pool_rules: Option<Vec<RawRule>>,
-}
-
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct RawSource {
+pub(super) struct RawSource {
     name: String,
     ehlo_name: String,
     address: String,
@@ -48,7 +39,7 @@ struct RawSource {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct RawPool {
+pub(super) struct RawPool {
     name: String,
     /// "mta-1", or "mta-1=3" with a weight.
     sources: Vec<String>,
@@ -59,7 +50,7 @@ struct RawPool {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct RawRule {
+pub(super) struct RawRule {
     pool: String,
     tenant: String,
     class: Option<String>,
@@ -77,28 +68,30 @@ pub(super) struct WantedSources {
 }
 
 impl WantedSources {
-    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        let directory = file.parent().unwrap_or(file);
-        let read = || {
-            let raw: RawFile = toml::from_str(&std::fs::read_to_string(file)?)?;
-            let wanted = Self {
-                sources: each("sources", raw.sources, |raw| source(raw, directory))?,
-                warm_ups: each("warm_ups", raw.warm_ups, warm_up)?,
-                pools: each("pools", raw.pools, pool)?,
-                rules: each("pool_rules", raw.pool_rules, rule)?,
-            };
-            check_unique("sources", wanted.sources.iter().flatten().map(name))?;
-            check_unique(
-                "pools",
-                wanted.pools.iter().flatten().map(|pool| &*pool.name),
-            )?;
-            check_unique(
-                "warm_ups",
-                wanted.warm_ups.iter().flatten().map(|one| &*one.source),
-            )?;
-            anyhow::Ok(wanted)
-        };
-        read().with_context(|| format!("read {}", file.display()))
+    /// Password files are relative to `directory`.
+    pub(super) fn check(
+        sources: Option<Vec<RawSource>>,
+        warm_ups: Option<Vec<RawWarmUp>>,
+        pools: Option<Vec<RawPool>>,
+        rules: Option<Vec<RawRule>>,
+        directory: &Path,
+    ) -> anyhow::Result<Self> {
+        let sources = each("sources", sources, |raw| source(raw, directory))?;
+        let warm_ups = each("warm_ups", warm_ups, warm_up)?;
+        let pools = each("pools", pools, pool)?;
+        let rules = each("pool_rules", rules, rule)?;
+        check_unique("sources", sources.iter().flatten().map(name))?;
+        check_unique("pools", pools.iter().flatten().map(|pool| &*pool.name))?;
+        check_unique(
+            "warm_ups",
+            warm_ups.iter().flatten().map(|one| &*one.source),
+        )?;
+        Ok(Self {
+            sources,
+            warm_ups,
+            pools,
+            rules,
+        })
     }
 
     /// Whether the file mentions none of them.

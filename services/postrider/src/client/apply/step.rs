@@ -447,7 +447,7 @@ mod tests {
 
     #[test]
     fn the_difference_is_what_is_missing_and_what_is_too_much() {
-        let changes = difference(&parse(FILE, "".as_ref()).unwrap(), &known());
+        let changes = difference(&parse(FILE, "".as_ref()).unwrap().tenants, &known());
         let lines: Vec<String> = changes.iter().map(Step::text).collect();
         assert_eq!(
             lines,
@@ -470,7 +470,7 @@ mod tests {
     fn a_key_that_has_expired_comes_too_late() {
         let file =
             "[[tenants]]\nname = \"acme\"\nkeys = [{ name = \"new\", expires = 2027-06-30 }]";
-        let changes = difference(&parse(file, "".as_ref()).unwrap(), &known());
+        let changes = difference(&parse(file, "".as_ref()).unwrap().tenants, &known());
         let late = |now: &str| {
             let now = now.parse().unwrap();
             let late = changes.iter().filter(|change| change.is_too_late(now));

@@ -3,9 +3,8 @@
 //! If the file has no `tls_exemptions`, they stay as they are, even with `--prune`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use api::v1::SetTlsExemptionRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -14,15 +13,9 @@ use tonic::Status;
 use crate::client::ApiClient;
 use crate::client::flow::tls::{list, remove};
 
-/// The key of the file that this module reads.
-#[derive(Deserialize)]
-struct RawFile {
-    tls_exemptions: Option<Vec<RawExemption>>,
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RawExemption {
+pub(super) struct RawExemption {
     domain: String,
     #[serde(default)]
     reason: String,
@@ -39,13 +32,8 @@ pub(super) enum TlsStep {
 }
 
 impl WantedExemptions {
-    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        let read = || Self::parse(&std::fs::read_to_string(file)?);
-        read().with_context(|| format!("read {}", file.display()))
-    }
-
-    fn parse(text: &str) -> anyhow::Result<Self> {
-        let Some(listed) = toml::from_str::<RawFile>(text)?.tls_exemptions else {
+    pub(super) fn check(raw: Option<Vec<RawExemption>>) -> anyhow::Result<Self> {
+        let Some(listed) = raw else {
             return Ok(Self(None));
         };
         let mut wanted = BTreeMap::new();
