@@ -132,6 +132,7 @@ async fn a_pool_at_its_limit_delays_no_other_in_a_providers_own_lane() -> anyhow
         config.delivery.window = 400;
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 1)];
     });
+    let setup = setup.allowing("source does not work, skipping it");
     let cluster = setup.start_with(1).await?;
     cluster
         .administer("source set other --address 127.0.9.1")

@@ -1,6 +1,6 @@
 //! Adds, changes and lists tenants in the directory.
 //!
-//! A tenant also exists if it has an API key in the configuration, or a domain.
+//! A tenant also exists if it has an API key or an SMTP network in the configuration, or a domain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::v1;
 use model::{
     Clock, DirectoryRecord, Quotas, Tenant, TenantRecord, api_key_prefix, domain_prefix,
-    removal_prefix, tenant_key, tenant_prefix,
+    tenant_key, tenant_prefix,
 };
 use queue::{Directory, Record};
 use tonic::{Code, Status};
@@ -86,12 +86,12 @@ impl Tenants {
         }
         for (key, record) in self.directory.list("") {
             let mut parts = key.splitn(3, '.');
-            let (Some(kind), Some(name)) = (parts.next(), parts.next()) else {
+            // The other kinds of record, such as limits, are not named after a tenant.
+            let (Some(kind @ ("domain" | "key" | "tenant")), Some(name)) =
+                (parts.next(), parts.next())
+            else {
                 continue;
             };
-            if key.starts_with(&removal_prefix()) {
-                continue;
-            }
             let tenant = tenants.entry(name.to_owned()).or_default();
             match (kind, parts.next()) {
                 ("domain", Some(domain)) => tenant.domains.push(domain.to_owned()),
@@ -126,7 +126,8 @@ impl Tenants {
         let is_known = self.directory.get(&tenant_key(name)).is_some()
             || self.directory.has_any(&domain_prefix(Some(name)))
             || self.directory.has_any(&api_key_prefix(Some(name)))
-            || self.configured_keys(name).next().is_some();
+            || self.configured_keys(name).next().is_some()
+            || self.keys.has_network(name);
         if is_known {
             return Ok(());
         }
