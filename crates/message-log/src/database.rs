@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use parking_lot::Mutex;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -26,6 +27,8 @@ const TENANT_CONNECTIONS: usize = 3;
 const WAIT: Duration = Duration::from_secs(5);
 /// How long a reader waits for a server that is silent. A working server stops each statement after 10 seconds.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a connection may stay busy after its reader has left: a little longer than a statement.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(12);
 /// After this time, a connection to a machine that is gone is closed.
 const SILENCE: Duration = Duration::from_secs(30);
 
@@ -42,16 +45,9 @@ impl Database {
     ///
     /// Errors do not repeat the URL, which may hold a password.
     pub fn new(url: &str, ca_file: Option<&Path>) -> Result<Self, String> {
-        const EXAMPLE: &str = "write it like postgresql://user:password@host:5432/database";
         let url = url.replace("sslmode=verify-full", "sslmode=require");
         let url = url.replace("sslmode=verify-ca", "sslmode=require");
-        let is_url = url.starts_with("postgresql://") || url.starts_with("postgres://");
-        let config = url.parse::<tokio_postgres::Config>().ok();
-        let mut config = config
-            .filter(|config| is_url && !config.get_hosts().is_empty())
-            .ok_or(format!(
-                "is no URL of PostgreSQL with known options; {EXAMPLE}"
-            ))?;
+        let mut config = parse(&url)?;
         let uses_tls = config.get_ssl_mode() == SslMode::Require || ca_file.is_some();
         let (mode, roots) = match uses_tls {
             true => (SslMode::Require, roots(ca_file)?),
@@ -68,6 +64,30 @@ impl Database {
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.config.get_hosts().fmt(f)
+    }
+}
+
+fn parse(url: &str) -> Result<tokio_postgres::Config, String> {
+    const NO_URL: &str =
+        "is no URL of PostgreSQL; write it like postgresql://user:password@host:5432/database";
+    if !url.starts_with("postgresql://") && !url.starts_with("postgres://") {
+        return Err(NO_URL.to_owned());
+    }
+    // The rest of the password would be taken for the host.
+    if url.matches('@').count() > 1 {
+        return Err("has more than one @; write those in the user and password as %40".to_owned());
+    }
+    if url.contains("sslrootcert=") {
+        return Err("has sslrootcert; remove it, and give the file as ca_file".to_owned());
+    }
+    match url.parse::<tokio_postgres::Config>() {
+        Ok(config) if config.get_hosts().is_empty() => Err(NO_URL.to_owned()),
+        Ok(config) => Ok(config),
+        // The cause names an option, but not its value.
+        Err(error) => Err(match std::error::Error::source(&error) {
+            Some(cause) => format!("{cause}; correct or remove it"),
+            None => NO_URL.to_owned(),
+        }),
     }
 }
 
@@ -114,11 +134,24 @@ impl MessageLog {
         let prepare = Hook::async_fn(|client, _| {
             Box::pin(async { schema::prepare(client).await.map_err(HookError::Backend) })
         });
+        // During a failover, the server's name can lead to a standby. Such a connection must not stay for ever.
+        let can_write = Hook::async_fn(|client, _| {
+            Box::pin(async {
+                let mode = client.query_typed("SHOW transaction_read_only", &[]);
+                match timeout(WAIT, mode).await {
+                    Ok(Ok(rows)) if rows.iter().all(|row| matches!(row.try_get(0), Ok("off"))) => {
+                        Ok(())
+                    }
+                    _ => Err(HookError::message("the connection cannot write")),
+                }
+            })
+        });
         let pool = Pool::builder(Manager::new(config, tls))
             .max_size(CONNECTIONS)
             .wait_timeout(Some(WAIT))
             .create_timeout(Some(WAIT))
             .post_create(prepare)
+            .post_recycle(can_write)
             .runtime(Runtime::Tokio1);
         Self {
             pool: pool.build().expect("the pool has a runtime"),
@@ -145,15 +178,14 @@ impl MessageLog {
     pub(crate) async fn read<T, Reading>(
         &self,
         tenant: Option<&Tenant>,
-        query: impl FnOnce(Client) -> Reading,
+        query: impl FnOnce(Turn) -> Reading,
     ) -> Result<T, LogError>
     where
         Reading: Future<Output = Result<T, LogError>>,
     {
-        let share = self.share(tenant);
-        let turn = timeout(WAIT, share.acquire()).await;
-        let _turn = turn.map_err(|_| LogError::Busy)?;
-        let reading = async { query(self.client().await?).await };
+        let permit = timeout(WAIT, self.share(tenant).acquire_owned()).await;
+        let permit = permit.ok().and_then(Result::ok).ok_or(LogError::Busy)?;
+        let reading = async { query(Turn(Some((self.client().await?, permit)))).await };
         let silent = |_| LogError::Unavailable("PostgreSQL does not answer".to_owned());
         timeout(READ_TIMEOUT, reading).await.map_err(silent)?
     }
@@ -163,6 +195,44 @@ impl MessageLog {
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         let share = shares.entry(tenant.cloned());
         Arc::clone(share.or_insert_with(|| Arc::new(Semaphore::new(TENANT_CONNECTIONS))))
+    }
+}
+
+/// A connection within a tenant's share. A statement goes on if its caller hangs up, so both are given back only when
+/// the server is idle again. Otherwise the next tenant's query would wait behind it.
+pub(crate) struct Turn(Option<(Client, OwnedSemaphorePermit)>);
+
+impl Deref for Turn {
+    type Target = tokio_postgres::Client;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0.as_ref().expect("it is taken only by drop").0
+    }
+}
+
+impl DerefMut for Turn {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0.as_mut().expect("it is taken only by drop").0
+    }
+}
+
+impl Drop for Turn {
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "a shutdown need not wait for this task"
+    )]
+    fn drop(&mut self) {
+        let Some((client, permit)) = self.0.take() else {
+            return;
+        };
+        tokio::spawn(async move {
+            let idle = timeout(CLEANUP_TIMEOUT, client.batch_execute("")).await;
+            match idle {
+                Ok(Ok(())) => drop(client),
+                Ok(Err(_)) | Err(_) => drop(Client::take(client)),
+            }
+            drop(permit);
+        });
     }
 }
 
@@ -182,6 +252,22 @@ mod tests {
         ] {
             let error = Database::new(url, None).unwrap_err();
             assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_part_to_change() {
+        for (rest, named) in [
+            ("@hunter2@db.example/log", "%40"),
+            ("@db.example/log?sslrootcert=ca.pem", "ca_file"),
+            ("@db.example/log?pgbouncer=true", "pgbouncer"),
+            ("@db.example/log?sslmode=no-verify", "sslmode"),
+        ] {
+            let error = Database::new(&format!("postgres://ann:hunter2{rest}"), None).unwrap_err();
+            assert!(
+                error.contains(named) && !error.contains("hunter2"),
+                "{error}"
+            );
         }
     }
 

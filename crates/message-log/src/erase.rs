@@ -51,30 +51,8 @@ impl MessageLog {
         tenant: &Tenant,
         erasures: &[Erasure],
     ) -> Result<Vec<JobId>, LogError> {
-        let name = tenant.as_str();
-        let (keys, times): (Vec<i64>, Vec<Timestamp>) = erasures
-            .iter()
-            .map(|it| (key_number(it.recipient), storable(it.at)))
-            .unzip();
         self.read(Some(tenant), |mut client| async move {
-            let mut jobs = Vec::new();
-            loop {
-                let transaction = Client::transaction(&mut client).await?;
-                lock(&transaction).await?;
-                let rows = transaction
-                    .query(BLANK_MAIL, &[&name, &keys, &times, &STEP])
-                    .await?;
-                transaction.commit().await?;
-                for row in &rows {
-                    jobs.push(JobId::from_bytes(row.try_get::<_, Uuid>(0)?.into_bytes()));
-                }
-                let deleted = client
-                    .execute(DELETE_CONTENT, &[&name, &keys, &times, &STEP])
-                    .await?;
-                if rows.is_empty() && deleted == 0 {
-                    return Ok(jobs);
-                }
-            }
+            erase(&mut client, tenant, erasures).await
         })
         .await
     }
@@ -104,6 +82,20 @@ impl MessageLog {
 }
 
 impl Writer {
+    /// Like [`MessageLog::erase`]. On another connection, a long list would leave the writer's silent until it is closed,
+    /// and the next writer would begin the list again.
+    pub async fn erase(&mut self, tenant: &Tenant, erasures: &[Erasure]) -> Result<(), LogError> {
+        // The index of content by recipient has no other kind of scan.
+        self.client
+            .batch_execute("SET enable_bitmapscan = on")
+            .await?;
+        let erased = erase(&mut self.client, tenant, erasures).await;
+        self.client
+            .batch_execute("SET enable_bitmapscan = off")
+            .await?;
+        erased.map(drop)
+    }
+
     /// Deletes all data under the name of a removed tenant, except the audit trail, unless that was done before. Counts
     /// do not say which tenant of that name they belong to, so call it before writing the events of the next one.
     pub async fn remove_tenant(&self, removal: &Removal) -> Result<(), LogError> {
@@ -127,6 +119,36 @@ impl Writer {
         {}
         self.client.execute(FINISH_REMOVAL, &[&name, &at]).await?;
         Ok(())
+    }
+}
+
+async fn erase(
+    client: &mut Client,
+    tenant: &Tenant,
+    erasures: &[Erasure],
+) -> Result<Vec<JobId>, LogError> {
+    let name = tenant.as_str();
+    let (keys, times): (Vec<i64>, Vec<Timestamp>) = erasures
+        .iter()
+        .map(|it| (key_number(it.recipient), storable(it.at)))
+        .unzip();
+    let mut jobs = Vec::new();
+    loop {
+        let transaction = client.transaction().await?;
+        lock(&transaction).await?;
+        let rows = transaction
+            .query(BLANK_MAIL, &[&name, &keys, &times, &STEP])
+            .await?;
+        transaction.commit().await?;
+        for row in &rows {
+            jobs.push(JobId::from_bytes(row.try_get::<_, Uuid>(0)?.into_bytes()));
+        }
+        let deleted = client
+            .execute(DELETE_CONTENT, &[&name, &keys, &times, &STEP])
+            .await?;
+        if rows.is_empty() && deleted == 0 {
+            return Ok(jobs);
+        }
     }
 }
 

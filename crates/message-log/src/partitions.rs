@@ -22,14 +22,17 @@ pub(crate) async fn create(client: &Client, table: &str, day: Date) -> Result<()
 }
 
 /// Drops the partitions before `day`. Fails if a query or a backup holds the table for more than a moment, because new
-/// queries would wait too.
+/// queries would wait too. For a partition that is overdue by a day it waits longer than any query takes, or else one
+/// tenant's searches could keep everybody's mail for ever.
 pub(crate) async fn drop_before(client: &Client, table: &str, day: Date) -> Result<(), LogError> {
     let old = "SELECT relname::text FROM pg_inherits JOIN pg_class ON oid = inhrelid
                WHERE inhparent = to_regclass($1::text) AND relname::text < $2 COLLATE \"C\"";
+    let yesterday = name(table, day.yesterday().unwrap_or(day));
     for row in client.query(old, &[&table, &name(table, day)]).await? {
         let name: &str = row.try_get(0)?;
+        let seconds = if name < yesterday.as_str() { 12 } else { 1 };
         // Statements that are sent together are one transaction.
-        let drop = format!("SET LOCAL lock_timeout = '1s'; DROP TABLE \"{name}\"");
+        let drop = format!("SET LOCAL lock_timeout = '{seconds}s'; DROP TABLE \"{name}\"");
         client.batch_execute(&drop).await?;
     }
     Ok(())

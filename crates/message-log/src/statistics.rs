@@ -145,7 +145,7 @@ impl MessageLog {
     ) -> Result<Table, LogError> {
         self.read(tenant, async |mut client| {
             // One snapshot, so that the total is the sum of the groups.
-            let snapshot = tokio_postgres::Client::build_transaction(&mut client);
+            let snapshot = client.build_transaction();
             let snapshot = snapshot.isolation_level(IsolationLevel::RepeatableRead);
             let snapshot = snapshot.read_only(true).start().await?;
             let since = asked.since.map(|since| start_of(since, HOUR));

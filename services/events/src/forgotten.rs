@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use message_log::{Content, LogError, MessageLog, Writer};
+use message_log::{Content, LogError, Writer};
 use model::{DirectoryRecord, Erasure, Tenant};
 use queue::{Directory, Erasures, Queue};
 use runtime::Tasks;
@@ -54,8 +54,7 @@ impl Forgotten {
     /// Deletes from the database what was erased or removed since the last call.
     pub(crate) async fn apply(
         &self,
-        log: &MessageLog,
-        writer: &Writer,
+        writer: &mut Writer,
         applied: &mut Applied,
     ) -> Result<(), LogError> {
         let erasures = *self.erasures.changes().borrow();
@@ -73,7 +72,7 @@ impl Forgotten {
             let new: Vec<Erasure> = new.cloned().collect();
             for of_tenant in new.chunk_by(|a, b| a.tenant == b.tenant) {
                 for step in of_tenant.chunks(RECIPIENTS_PER_STEP) {
-                    log.erase(&step[0].tenant, step).await?;
+                    writer.erase(&step[0].tenant, step).await?;
                 }
             }
             applied.erasures = all.into_iter().collect();

@@ -136,9 +136,7 @@ impl Log {
                     now
                 }
             };
-            self.forgotten
-                .apply(&self.log, writer, &mut applied)
-                .await?;
+            self.forgotten.apply(writer, &mut applied).await?;
             let erasures = &self.forgotten.erasures;
             let events = gathered
                 .into_iter()

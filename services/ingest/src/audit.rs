@@ -34,7 +34,11 @@ use crate::grpc::admission::{self, Admission, FRAME_HEADER};
 const MAX_REQUEST_BYTES: usize = FRAME_HEADER + (64 << 10);
 
 /// Puts `services` behind admission, and records their calls. The trail also sees what admission refuses.
-pub(crate) fn guard(services: Router, admission: Arc<Admission>, trail: &Arc<Trail>) -> Router {
+pub(crate) fn admit_and_record(
+    services: Router,
+    admission: Arc<Admission>,
+    trail: &Arc<Trail>,
+) -> Router {
     services
         .layer(from_fn_with_state(Arc::clone(trail), read_request))
         .layer(from_fn_with_state(admission, admission::admit))
@@ -110,7 +114,7 @@ async fn read_request(State(trail): State<Arc<Trail>>, request: Request, next: N
     };
     if let Some(KnownKey::Tenant(key)) = request.extensions().get()
         && let Some((_, Recording::Always)) = calls::rules(request.uri().path())
-        && let Err(refused) = trail.reserve(&key.tenant)
+        && let Err(refused) = trail.reserve(key)
     {
         return refused.into_http();
     }
@@ -162,8 +166,13 @@ impl OpenCall {
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        // A call without an answer may have been carried out.
-        let is_refused = self.result.is_some_and(|code| code != Code::Ok);
+        // A call that a service has read may have had an effect, even if it failed or has no answer. Any other has none.
+        let was_read = !self.request.0.lock().is_empty();
+        let is_refused = match self.result {
+            Some(Code::Ok) => false,
+            Some(_) if self.recording == Recording::Frequent => true,
+            Some(_) | None => !was_read,
+        };
         let budget = match (is_refused, self.recording) {
             (true, _) => Some(budget::Kind::Refused),
             (false, Recording::Frequent) => Some(budget::Kind::Frequent),

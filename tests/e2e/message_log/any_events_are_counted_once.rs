@@ -3,6 +3,8 @@
 //!
 //! The test publishes the events itself: Postrider makes some of them only after a crash, or after months.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use api::v1::{
     Counts, DeliveryTimeCount, Dimension, Engagement, Event, EventBatch, EventKind, Interval,
@@ -11,14 +13,25 @@ use api::v1::{
 use async_nats::jetstream;
 use jiff::{SignedDuration, Timestamp};
 use model::{Clock as _, JobId, SystemClock};
+use postrider::local::PostgresServer;
 use prost::Message as _;
-use tests::{Api, Cluster, Setup};
+use tests::{Api, Cluster, PATIENCE, Setup, eventually};
+use tokio::time::timeout;
 
 use super::{caught_up, replay, search, start_events, statistics, total};
 use crate::PROGRAM;
 
 /// More campaigns than are counted for a tenant in a day.
 const CAMPAIGNS: u64 = 2010;
+/// Leaves a partition that is overdue, and holds its table like searches that overlap, until somebody outwaits them.
+const ENDLESS_SEARCHES: &str = "
+    BEGIN; CREATE TABLE mail_20000101 PARTITION OF mail FOR VALUES FROM ('2000-01-01') TO ('2000-01-02'); COMMIT;
+    BEGIN; LOCK mail IN ACCESS SHARE MODE;
+    DO $$ BEGIN
+      WHILE NOT EXISTS (SELECT FROM pg_locks WHERE waitstart < clock_timestamp() - interval '1.2s') LOOP
+        PERFORM pg_sleep(0.1);
+      END LOOP;
+    END $$";
 
 #[tokio::test]
 async fn any_events_are_counted_once() -> anyhow::Result<()> {
@@ -35,6 +48,11 @@ async fn any_events_are_counted_once() -> anyhow::Result<()> {
     // Two transactions, and the later events first.
     let (early, late) = story.split_at(3);
     publish(&stream, [&old[..], &[due], late, late].concat()).await?;
+    // As for an upgrade by logical replication. A table without a primary key then refuses changes.
+    cluster
+        .postgres()?
+        .query("CREATE PUBLICATION everything FOR ALL TABLES")
+        .await?;
     start_events(&mut cluster, "events").await?;
     caught_up(&api).await?;
     let delivered = later(&scheduled, EventKind::Delivered, "1:delivered", 40 * 24);
@@ -44,8 +62,12 @@ async fn any_events_are_counted_once() -> anyhow::Result<()> {
     caught_up(&api).await?;
 
     check(&cluster, &api).await?;
+    leave_running(cluster.postgres()?, ENDLESS_SEARCHES).await?;
     replay(&mut cluster, "events").await?;
+    let overdue = "SELECT to_regclass('mail_20000101') IS NULL";
+    until_true(cluster.postgres()?, overdue).await?;
     check(&cluster, &api).await?;
+    an_abandoned_search_delays_no_other_tenant(&mut cluster).await?;
     lost_events_are_a_gap(&mut cluster, &api, &stream).await?;
     cluster.finish().await
 }
@@ -112,7 +134,7 @@ fn story() -> Vec<Event> {
     accepted.tags = [("a\0".to_owned(), "\0".to_owned())].into();
     accepted.list = "\0é".repeat(2000);
     accepted.message = Some(MessageSummary {
-        subject: "Hello\0world".into(),
+        subject: "Hello\0world, ΣΟΦΟΣ İzmir Isparta sıfır".into(),
         header_message_id: "<\0>".repeat(2000),
         ..MessageSummary::default()
     });
@@ -221,13 +243,18 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
         ["story", "scheduled"].map(|it| (it, JobState::Delivered))
     );
     let subject = found[0].message.as_ref().map(|it| &*it.subject);
-    assert_eq!((subject, found[0].opens), (Some("Hello world"), 2));
-    let opened = SearchRequest {
-        statuses: vec![LogStatus::Opened.into()],
-        subject: "o\0w".into(),
-        ..SearchRequest::default()
-    };
-    assert_eq!(search(api, opened).await?, found[..1]);
+    assert_eq!(
+        (subject, found[0].opens),
+        (Some("Hello world, ΣΟΦΟΣ İzmir Isparta sıfır"), 2)
+    );
+    for part in ["o\0w", "ΣΟΦΟΣ", "σοφος", "İzmir", "Isparta sıfır"] {
+        let opened = SearchRequest {
+            statuses: vec![LogStatus::Opened.into()],
+            subject: part.into(),
+            ..SearchRequest::default()
+        };
+        assert_eq!(search(api, opened).await?, found[..1], "{part}");
+    }
 
     let campaigns = StatisticsRequest {
         group_by: vec![Dimension::Campaign.into()],
@@ -241,6 +268,45 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn until_true(database: &PostgresServer, query: &str) -> anyhow::Result<()> {
+    eventually(query, PATIENCE, async || {
+        Ok((database.query(query).await? == "t").then_some(()))
+    })
+    .await
+}
+
+/// Returns when `statements` sleep. They go on without their client.
+async fn leave_running(database: &PostgresServer, statements: &str) -> anyhow::Result<()> {
+    let sleeps = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    tokio::select! {
+        ended = database.query(statements) => anyhow::bail!("they have ended: {ended:?}"),
+        sleeping = until_true(database, sleeps) => sleeping,
+    }
+}
+
+/// A lock on the table `mail` makes a search slow. Statistics do not read that table.
+async fn an_abandoned_search_delays_no_other_tenant(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
+    let database = cluster.postgres()?;
+    leave_running(database, "BEGIN; LOCK mail; SELECT pg_sleep(120)").await?;
+    let waits = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'relation' AND query LIKE 'SELECT found%'";
+    tokio::select! {
+        found = search(&acme, SearchRequest::default()) => anyhow::bail!("it has ended: {found:?}"),
+        waiting = until_true(database, waits) => waiting?,
+    }
+    // As many calls as ingest has connections.
+    for _ in 0..8 {
+        let nothing = StatisticsRequest {
+            since: ago(0, 0),
+            ..StatisticsRequest::default()
+        };
+        let answer = timeout(Duration::from_secs(4), statistics(&globex, nothing));
+        answer.await.context("globex waits for acme's search")??;
+    }
+    let unlock = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    database.query(unlock).await.map(drop)
+}
+
 async fn lost_events_are_a_gap(
     cluster: &mut Cluster,
     api: &Api,
@@ -251,6 +317,9 @@ async fn lost_events_are_a_gap(
         anyhow::Ok(found.into_inner().coverage.context("no coverage")?.gaps)
     };
     assert_eq!(gaps().await?, []);
+    // After the outage, the first connections can only read, as if they had reached a standby during a failover.
+    let standby = "ALTER DATABASE postgres SET default_transaction_read_only = on";
+    cluster.postgres()?.query(standby).await?;
     cluster.postgres()?.stop().await?;
     cluster.logged("replay", "message log not written").await?;
     publish(stream, vec![job("lost", 0, 0)]).await?;
@@ -258,7 +327,23 @@ async fn lost_events_are_a_gap(
     publish(stream, vec![job("kept", 0, 0)]).await?;
     stream.get_stream("EVENTS").await?.purge().keep(1).await?;
     cluster.postgres()?.start_again().await?;
+    tests::eventually("a search works", tests::PATIENCE, async || {
+        Ok(gaps().await.ok())
+    })
+    .await?;
+    let read_only_at = SystemClock.now();
+    let primary = "BEGIN READ WRITE; ALTER DATABASE postgres RESET ALL; COMMIT";
+    cluster.postgres()?.query(primary).await?;
     caught_up(api).await?;
+    let stale = format!(
+        "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'postrider' AND backend_start < '{read_only_at}'"
+    );
+    let database = cluster.postgres()?;
+    tests::eventually("they are replaced", tests::PATIENCE, async || {
+        gaps().await?;
+        Ok((database.query(&stale).await? == "0").then_some(()))
+    })
+    .await?;
 
     let [gap] = gaps().await?[..] else {
         anyhow::bail!("not one gap: {:?}", gaps().await?);

@@ -232,9 +232,15 @@ async fn keeps_neighbours_out(machine: &Machine) -> anyhow::Result<()> {
 async fn a_dead_server_is_restarted_up_to_a_limit() -> anyhow::Result<()> {
     install().await?;
     let machine = Machine::new(&[("POSTRIDER_POSTGRES", "/not/installed")])?;
+    // An earlier start had PostgreSQL, and has left its data.
+    let database = machine.data().join("postgres/data");
+    std::fs::create_dir_all(&database)?;
+    std::fs::write(database.join("PG_VERSION"), "15\n")?;
     let mut all = machine.start("--default-signal=HUP").await?;
     let log = machine.log()?;
     ensure!(log.contains("running without the message log"), "{log}");
+    let receipt = machine.run(&["erase", "bob@gmail.example"]).await?;
+    assert_eq!(receipt["stores"][0]["state"], "pending", "{receipt}");
     let mut killed = machine.nats()?;
     kill_process(killed, Signal::KILL)?;
     eventually("mail is accepted again", PATIENCE, async || {

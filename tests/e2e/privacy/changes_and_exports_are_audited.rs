@@ -12,6 +12,7 @@ use crate::webhooks::start_events;
 const ANNS_KEY: &str = "the admin key of Ann";
 const RECIPIENT: &str = "private@gmail.example";
 const FLOOD: u64 = 300;
+const FAILURES: usize = 10;
 
 #[tokio::test]
 async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
@@ -209,10 +210,20 @@ async fn tenants_see_only_their_own(
     Ok(())
 }
 
-/// Refused calls are counted exactly, and the change after them is listed. Ingest stores the count when it stops.
+/// Refused calls are counted exactly. The changes after them are listed, also those that fail: they may have had an
+/// effect. Ingest stores the count when it stops.
 async fn a_flood_hides_nothing(cluster: &mut Cluster, shop: &Http) -> anyhow::Result<()> {
     for _ in 0..FLOOD {
         HttpAnswer::to(shop.request("DELETE /v1/domains/acme.example")?).await?;
+    }
+    for _ in 0..FAILURES {
+        let failed = shop
+            .call(
+                "POST /v1/suspensions",
+                &json!({ "selection": { "tenant": "globex" } }),
+            )
+            .await;
+        assert!(failed.is_err());
     }
     shop.call(
         "POST /v1/messages/cancel",
@@ -237,7 +248,7 @@ async fn a_flood_hides_nothing(cluster: &mut Cluster, shop: &Http) -> anyhow::Re
         .call("GET /v1/audit?method=operations", &Value::Null)
         .await?;
     assert_eq!(
-        lines(&changes, "shop")?,
+        lines(&changes, "shop")?.get(FAILURES..).unwrap_or_default(),
         ["acme/shop 127.0.0.1 Operations.CancelSelected OK selection.campaign=spring"]
     );
     Ok(())

@@ -21,6 +21,14 @@ const DAVE: &str = "dave@gmail.example";
 /// She gets mail from the tenant that is removed.
 const EVE: &str = "eve@gmail.example";
 
+/// Makes each erasure seem to take over a minute: PostgreSQL then closes a writer's connection that is silent.
+const SLOW_ERASURES: &str = "
+    CREATE FUNCTION close_silent_writer() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      PERFORM pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' AND objid = 2 AND pid <> pg_backend_pid();
+      RETURN NULL;
+    END $$;
+    CREATE TRIGGER slow BEFORE UPDATE ON mail EXECUTE FUNCTION close_silent_writer()";
+
 #[tokio::test]
 async fn erased_data_stays_erased() -> anyhow::Result<()> {
     // The pool of connections reports a killed database in words that vary.
@@ -164,6 +172,7 @@ async fn replay(cluster: &mut Cluster, shop: &Http) -> anyhow::Result<()> {
     let database = cluster.postgres()?;
     database.start_again().await?;
     database.query("UPDATE progress SET cursor = NULL").await?;
+    database.query(SLOW_ERASURES).await?;
     let now = SystemClock.now();
     start_events(cluster, "replay").await?;
     wait_for(shop, "/v1/statistics", |it| {

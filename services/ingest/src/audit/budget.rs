@@ -1,19 +1,24 @@
 //! Limits the entries that one tenant can cause in one process, so that it cannot push events out of their stream.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use api::v1::AuditEntry;
+use model::{ApiKey, Scope};
 use tokio::time::Instant;
 
 /// Each budget gains one entry in this time.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// The keys that a summary names.
+const MAX_KEYS: usize = 100;
 
 /// A tenant has one budget of each kind, so that a flood of one kind hides nothing of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     /// Calls that are always listed.
     Always,
+    /// The same calls, by keys with the scope `keys`. So a stolen key without it cannot prevent its own revocation.
+    Managing,
     /// Calls that may come for each message or address, and exports.
     Frequent,
     /// Calls that failed.
@@ -24,7 +29,7 @@ impl Kind {
     /// The entries that a full budget has. `apply` may change a thousand keys and a thousand domains.
     fn burst(self) -> u32 {
         match self {
-            Self::Always | Self::Frequent => 5000,
+            Self::Always | Self::Managing | Self::Frequent => 5000,
             Self::Refused => 100,
         }
     }
@@ -35,13 +40,22 @@ impl Kind {
 pub(super) struct Budgets {
     /// When each budget is full again (GCRA).
     full_at: HashMap<(String, Kind), Instant>,
-    /// The last omitted call of each tenant, budget and method, with the number of the others.
-    omitted: HashMap<(String, Kind, String), AuditEntry>,
+    /// The last omitted call of each tenant, budget and method, with the number of the others. And the keys of them all.
+    omitted: HashMap<(String, Kind, String), (AuditEntry, BTreeSet<String>)>,
 }
 
 impl Budgets {
+    /// Takes the entry for a call that is always listed. Returns false if the budget is used up.
+    pub(super) fn reserve(&mut self, key: &ApiKey, now: Instant) -> bool {
+        let kind = match key.scopes.contains(&Scope::Keys) {
+            true => Kind::Managing,
+            false => Kind::Always,
+        };
+        self.spend(key.tenant.as_str(), kind, now)
+    }
+
     /// Takes one entry from a budget. Returns false if it is used up.
-    pub(super) fn spend(&mut self, tenant: &str, kind: Kind, now: Instant) -> bool {
+    fn spend(&mut self, tenant: &str, kind: Kind, now: Instant) -> bool {
         let full_at = self.full_at.entry((tenant.to_owned(), kind)).or_insert(now);
         let next = (*full_at).max(now) + INTERVAL;
         let has_room = next <= now + INTERVAL * kind.burst();
@@ -62,15 +76,27 @@ impl Budgets {
             return Some(entry);
         }
         let key = (entry.tenant.clone(), kind, entry.method.clone());
-        entry.omitted = self.omitted.get(&key).map_or(0, |last| last.omitted + 1);
-        self.omitted.insert(key, entry);
+        let (last, keys) = self.omitted.entry(key).or_default();
+        entry.omitted = if keys.is_empty() { 0 } else { last.omitted + 1 };
+        keys.extend((keys.len() < MAX_KEYS).then(|| entry.key_name.clone()));
+        *last = entry;
         None
     }
 
     /// One entry for the omitted calls of each method, since the last time. Also forgets the budgets that are full.
     pub(super) fn summaries(&mut self, now: Instant) -> Vec<AuditEntry> {
         self.full_at.retain(|_, full_at| *full_at > now);
-        std::mem::take(&mut self.omitted).into_values().collect()
+        // Otherwise one key could hide its calls behind another.
+        let summary = |(mut last, mut keys): (AuditEntry, BTreeSet<String>)| {
+            keys.remove(&last.key_name);
+            if !keys.is_empty() {
+                let names = Vec::from_iter(keys).join(",");
+                last.request.insert("other_keys".to_owned(), names);
+            }
+            last
+        };
+        let omitted = std::mem::take(&mut self.omitted);
+        omitted.into_values().map(summary).collect()
     }
 }
 
@@ -98,5 +124,23 @@ mod tests {
         let calls: Vec<u64> = summaries.iter().map(|last| last.omitted + 1).collect();
         assert_eq!(calls, [907]);
         assert!(budgets.summaries(now).is_empty());
+    }
+
+    #[test]
+    fn a_stolen_key_can_neither_hide_nor_prevent_its_revocation() {
+        let (mut budgets, now) = (Budgets::default(), Instant::now());
+        let owner = ApiKey::configured("acme".parse().unwrap(), [1; 32]);
+        let mut stolen = ApiKey::configured("acme".parse().unwrap(), [2; 32]);
+        stolen.scopes.remove(&Scope::Keys);
+        while budgets.reserve(&stolen, now) {}
+        assert!(budgets.reserve(&owner, now));
+
+        let call = |key_name: &str| AuditEntry {
+            key_name: key_name.into(),
+            ..AuditEntry::default()
+        };
+        while budgets.admit(call("stolen"), Kind::Frequent, now).is_some() {}
+        assert!(budgets.admit(call("owner"), Kind::Frequent, now).is_none());
+        assert_eq!(budgets.summaries(now)[0].request["other_keys"], "stolen");
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::{AuditEntry, Event, EventKind};
-use model::{Clock, MessageId, Tenant};
+use model::{ApiKey, Clock, MessageId};
 use parking_lot::Mutex;
 use prost::Message as _;
 use queue::{EventRecorder, Queue};
@@ -53,12 +53,8 @@ impl Trail {
     }
 
     /// Makes room for the entry of a call that must not go unrecorded, or refuses the call.
-    pub(super) fn reserve(&self, tenant: &Tenant) -> Result<(), Status> {
-        if self
-            .budgets
-            .lock()
-            .spend(tenant.as_str(), Kind::Always, Instant::now())
-        {
+    pub(super) fn reserve(&self, key: &ApiKey) -> Result<(), Status> {
+        if self.budgets.lock().reserve(key, Instant::now()) {
             return Ok(());
         }
         let problem = "the tenant has made thousands of calls that the audit trail must list; make at most one a second";

@@ -161,7 +161,8 @@ async fn start_again(nats: &mut NatsServer, redis: &mut RedisServer) -> anyhow::
 }
 
 /// Starts a database for the message log, unless the configuration names one. Mail does not need it, so a database that
-/// is not installed or does not start is no error.
+/// is not installed or does not start is no error. If it has data, it counts as being down: an erasure must not say that
+/// there is nothing to erase.
 async fn start_postgres(
     dir: PathBuf,
     config: &mut Config,
@@ -181,8 +182,13 @@ async fn start_postgres(
         );
         None
     });
+    let data = dir.join(postgres::DATA);
     if let Some(server) = &server {
         config.use_database(&server.url)?;
+    } else if config.message_log.is_none() && postgres::version_of(&data).is_some() {
+        // If the path is too long for a socket, any address at which nothing answers will do.
+        let url = postgres::url(&std::path::absolute(data)?);
+        config.use_database(&url.or_else(|_| postgres::url(Path::new("/nonexistent")))?)?;
     }
     Ok(server)
 }
