@@ -14,6 +14,7 @@ use crate::support::broker;
 async fn removed_records_leave_nothing() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).saying_anything().start().await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
+    queue.set_up().await?;
     let (directory, follow) = queue.webhooks(|_, bytes| Ok(bytes.len()));
     let tasks = Tasks::new(Shutdown::default());
     let until = tasks.shutdown().token();

@@ -59,7 +59,10 @@ async fn an_expired_cursor_is_refused() -> anyhow::Result<()> {
     assert_eq!(refusal(&api, &before).await, None, "{seen:?}");
     broker::empty_stream(cluster.nats_url()?, "EVENTS").await?;
     assert_eq!(refusal(&api, &before).await, Some(Code::OutOfRange));
-    assert_eq!(refusal(&api, &seen.cursor).await, None, "{seen:?}");
+    // Watching is audited, so the last removed batch may be a later one than `seen`.
+    let queue = queue::Queue::connect(broker::settings(cluster.nats_url()?)).await?;
+    let (last_removed, _) = queue.event_reader().beginning().await?;
+    assert_eq!(refusal(&api, &last_removed.to_string()).await, None);
     let printed = verbs.run(&["events", "--after", &before]).await?;
     assert_eq!(printed.code, Some(2), "{printed:?}");
     assert!(printed.err.contains("start.since"), "{printed:?}");
