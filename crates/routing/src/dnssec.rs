@@ -7,6 +7,7 @@
 //! - A name counts as unsigned only if a signed zone above it proves that. Missing signatures are an error.
 //! - No query is sent for a name below an unsigned delegation. So name servers that fail on DS or TLSA queries do no
 //!   harm, unless their zone is signed.
+//! - The owner of a zone cannot make a lookup take unlimited time, queries or memory.
 
 mod client;
 mod denial;
@@ -21,16 +22,35 @@ use hickory_resolver::proto::dnssec::{DigestType, TrustAnchors, Verifier as _};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::proto::serialize::txt::trust_anchor::{Entry, Parser};
 use model::Clock;
+use tokio::time::timeout;
 
 use self::client::Client;
 use self::denial::Denial;
 use self::zone::{Proven, Zone};
 use crate::cache::{Cache, MAX_NEGATIVE_TTL, Resolved};
-use crate::dns::Dns;
+use crate::dns::{Dns, shown};
 use crate::{RouteError, Settings, StartError};
 
 /// The most aliases that one lookup follows.
 const MAX_ALIASES: usize = 8;
+/// The most labels of a name in a signed zone. Each one costs a query, and makes the NSEC3 proofs dearer (CVE-2023-50868).
+const MAX_LABELS: usize = 16;
+/// The most DS records that count. Each one may cost a digest of every key (CVE-2023-50387).
+const MAX_SIGNERS: usize = 32;
+/// A lookup may take as long as this many queries that time out.
+const MAX_TIMEOUTS: u32 = 3;
+/// Top-level domains that the public root zone will never have (RFC 6761, RFC 6762, ICANN). Local resolvers answer for
+/// them without a proof.
+const PRIVATE_DOMAINS: [&str; 8] = [
+    "corp",
+    "example",
+    "home",
+    "internal",
+    "invalid",
+    "local",
+    "localhost",
+    "test",
+];
 /// A label that no zone has. The probe asks for the proof of that.
 const PROBE_LABEL: &str = "postrider-dnssec-probe";
 
@@ -62,7 +82,9 @@ pub(crate) struct Dnssec {
     client: Client,
     /// The trusted keys of each zone that has any.
     anchors: BTreeMap<Name, TrustAnchors>,
+    has_public_root: bool,
     cuts: Cache<Cut>,
+    lookup_timeout: Duration,
     clock: Arc<dyn Clock>,
 }
 
@@ -79,7 +101,9 @@ impl Dnssec {
                 Some(text) => anchors(text).map_err(StartError::TrustAnchors)?,
                 None => [(Name::root(), TrustAnchors::default())].into(),
             },
+            has_public_root: settings.trust_anchors.is_none(),
             cuts: Cache::new(capacity, stale, Arc::clone(&clock)),
+            lookup_timeout: settings.timeout * MAX_TIMEOUTS,
             clock,
         })
     }
@@ -101,6 +125,11 @@ impl Dnssec {
         name: &Name,
         kind: RecordType,
     ) -> Result<Validated, RouteError> {
+        let found = timeout(self.lookup_timeout, self.follow(name, kind)).await;
+        found.map_err(|_| RouteError::TimedOut { name: shown(name) })?
+    }
+
+    async fn follow(&self, name: &Name, kind: RecordType) -> Result<Validated, RouteError> {
         let (mut name, mut ttl) = (name.clone(), Duration::MAX);
         for _ in 0..=MAX_ALIASES {
             let (proven, own_ttl) = self.lookup_once(&name, kind).await?;
@@ -112,7 +141,10 @@ impl Dnssec {
                 }
                 Proven::Records(records) => Some(records),
                 Proven::Denied(Denial::Unsigned) => None,
-                Proven::Denied(Denial::NoData | Denial::NoName) => Some(Vec::new()),
+                Proven::Denied(Denial::NoData | Denial::NoName) => {
+                    ttl = ttl.min(MAX_NEGATIVE_TTL);
+                    Some(Vec::new())
+                }
             };
             return Ok(Validated { name, records, ttl });
         }
@@ -129,14 +161,20 @@ impl Dnssec {
         let Some(apex) = self.anchors.keys().rfind(|apex| apex.zone_of(name)) else {
             return unsigned;
         };
+        if self.has_public_root && is_private(name) {
+            return unsigned;
+        }
         let mut zone = None;
         for labels in apex.iter().count()..=name.iter().count() {
+            if labels > MAX_LABELS {
+                return Err(RouteError::not_validated(name, "too many labels"));
+            }
             let step = name.trim_to(labels);
             match (self.cut(zone.as_deref(), &step).await, &zone) {
                 (Ok(Cut::Signed(below)), _) => zone = Some(below),
                 (Ok(Cut::None), _) => {}
                 (Ok(Cut::Unsigned), _) => return unsigned,
-                // A top-level domain that only the local resolvers know, such as `internal`.
+                // A top-level domain that only the local resolvers know, such as `lan`.
                 (Ok(Cut::NoName), _) if labels == 1 => return unsigned,
                 (Ok(Cut::NoName), _) => break,
                 // A resolver follows an alias even for a DS query, perhaps to a server that fails on it. Trying the zone
@@ -185,7 +223,11 @@ impl Dnssec {
             signers.iter().any(names)
         };
         let (zone, keys_ttl) = self.zone(name, is_named).await?;
-        Ok((Cut::Signed(Arc::new(zone)), ttl.min(keys_ttl)))
+        let cut = match zone.has_short_key() {
+            true => Cut::Unsigned,
+            false => Cut::Signed(Arc::new(zone)),
+        };
+        Ok((cut, ttl.min(keys_ttl)))
     }
 
     async fn anchored_zone(&self, apex: &Name) -> Result<(Zone, Duration), RouteError> {
@@ -215,6 +257,12 @@ impl Dnssec {
     }
 }
 
+fn is_private(name: &Name) -> bool {
+    let top = name.iter().next_back().unwrap_or_default();
+    let is_top = |private: &&str| private.as_bytes().eq_ignore_ascii_case(top);
+    PRIVATE_DOMAINS.iter().any(is_top)
+}
+
 /// The DS records whose algorithms are supported. SHA-1 counts only if there is nothing better (RFC 4509 section 3).
 fn usable_signers(records: Vec<RData>) -> Vec<DS> {
     let signers = records.into_iter().filter_map(|data| match data {
@@ -223,6 +271,7 @@ fn usable_signers(records: Vec<RData>) -> Vec<DS> {
     });
     let (weak, strong): (Vec<DS>, Vec<DS>) = signers
         .filter(|ds| ds.algorithm().is_supported() && ds.digest_type().is_supported())
+        .take(MAX_SIGNERS)
         .partition(|ds| ds.digest_type() == DigestType::SHA1);
     if strong.is_empty() { weak } else { strong }
 }

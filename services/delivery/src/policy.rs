@@ -42,8 +42,6 @@ pub(crate) enum Stop {
     Fetching,
     /// A policy allows no exchanger, or cannot be looked up. The attempt fails temporarily.
     Forbidden(Box<NotConnected>),
-    /// The signed records say that the domain gets no mail.
-    Unroutable(RouteError),
     /// The job requires TLS, and nothing confirms the names of the exchangers.
     Unconfirmed,
 }
@@ -96,6 +94,20 @@ impl Policies {
         self.obey(job, placement, &found)
     }
 
+    /// Why the job has no route, after DNS has given `error` without signatures. Anybody may have forged that answer, so
+    /// the mail for a signed domain bounces only if its signed records agree.
+    pub(crate) async fn confirm(&self, job: &Job, error: RouteError) -> RouteError {
+        let is_final = |error: &RouteError| error.permanence() == Permanence::Hard;
+        if !is_final(&error) || self.reason_to_ignore(job).is_some() || !self.dane.is_on().await {
+            return error;
+        }
+        match self.routing.signed_route(job.destination()).await {
+            Ok(Some(_)) => disputed(job.destination(), format!("without signatures, {error}")),
+            Err(doubt) if !is_final(&doubt) => doubt,
+            Ok(None) | Err(_) => error,
+        }
+    }
+
     /// REQUIRETLS goes before both reasons (RFC 8689 section 4.1).
     fn reason_to_ignore(&self, job: &Job) -> Option<Published> {
         if job.require_tls {
@@ -122,13 +134,19 @@ impl Policies {
                 Ok(Some(Arc::new(route.accepting_domain())))
             }
             Ok(route) => Ok(route),
-            Err(error) if error.permanence() == Permanence::Hard => Err(Stop::Unroutable(error)),
-            Err(error) => Err(forbidden(
-                placement,
-                PolicyName::Dane,
-                BounceClass::Dns,
-                error.to_string(),
-            )),
+            Err(error) => {
+                // The job has a route, perhaps from an internal zone. So it waits, and the operator can exempt it.
+                let error = match error.permanence() == Permanence::Hard {
+                    true => disputed(domain, format!("by the signed records, {error}")),
+                    false => error,
+                };
+                Err(forbidden(
+                    placement,
+                    PolicyName::Dane,
+                    BounceClass::Dns,
+                    error.to_string(),
+                ))
+            }
         }
     }
 
@@ -224,6 +242,14 @@ impl Policies {
                 "the message requires TLS, and the mail exchangers cannot be confirmed: {cause}"
             ),
         ))
+    }
+}
+
+/// Only one of the signed and the unsigned answer has a route. `denial` is what the other one says.
+fn disputed(domain: &Domain, denial: String) -> RouteError {
+    RouteError::NotValidated {
+        name: domain.to_string(),
+        problem: format!("the answers disagree: {denial}"),
     }
 }
 

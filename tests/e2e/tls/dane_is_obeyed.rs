@@ -27,6 +27,7 @@ async fn dane_is_obeyed() -> anyhow::Result<()> {
         cases.extend(attacks(&mut world, &private, zone).await?);
     }
     cases.extend(zones(&mut world, &private).await?);
+    cases.extend(denials(&mut world));
     cases.extend(other_policies(&mut world, &private).await?);
     world.start().await?;
     let events = world.expect(&cases).await?;
@@ -331,6 +332,7 @@ async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> 
     let identity = private.issue("nobody.example")?;
     for domain in [
         "sha1.example",
+        "short.example",
         "plain.example",
         "unsigned.test",
         "expired.example",
@@ -349,6 +351,11 @@ async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> 
     world.attacker.set("disowned.example MX", Attack::Strip);
     let cases = [
         ("sha1.example", BY_DANE),
+        ("short.example", UNPROTECTED),
+        (
+            "a.b.c.d.e.f.g.h.i.j.k.l.m.n.any.signed.example",
+            "Deferred [dane] .. too many labels",
+        ),
         ("plain.example", UNPROTECTED),
         ("unsigned.test", UNPROTECTED),
         ("hosted.test", UNPROTECTED),
@@ -361,6 +368,37 @@ async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> 
     Ok(cases
         .map(|(domain, expected)| (domain.to_owned(), expected))
         .into())
+}
+
+/// The mail for a signed domain bounces only if the answers with and without signatures agree.
+fn denials(world: &mut World) -> Cases {
+    let (gone, exchanger) = ("nothing.plain.example", "10 mx.ee.signed.example.");
+    #[rustfmt::skip]
+    let rows = [
+        ("erased", "MX",       Attack::Replay(gone.into()),     "Deferred .. DNSSEC validation failed"),
+        ("hidden", "MX plain", Attack::Replay(gone.into()),     "Deferred .. disagree .. does not exist"),
+        ("nulled", "MX plain", Attack::Forge("0 .".into()),     "Deferred .. disagree .. null MX"),
+        ("inside", "MX plain", Attack::Forge(exchanger.into()), "Deferred [dane] .. disagree: by the signed records"),
+    ];
+    let mut cases = Cases::new();
+    for (name, question, attack, expected) in rows {
+        let domain = format!("{name}.signed.example");
+        match name {
+            "inside" => world.publish(&domain, "TXT \"only an internal zone has its MX record\""),
+            _ => world.publish(&domain, &format!("MX {exchanger}")),
+        }
+        world.attacker.set(&format!("{domain} {question}"), attack);
+        cases.push((domain, expected));
+    }
+    for zone in [
+        "signed.example",
+        "hashed.example",
+        "plain.example",
+        "example",
+    ] {
+        cases.push((format!("absent.{zone}"), "Bounced .. does not exist"));
+    }
+    cases
 }
 
 /// DANE goes before MTA-STS, and neither weakens the operator's policy.

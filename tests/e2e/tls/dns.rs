@@ -17,7 +17,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::process::Command;
 
 /// Each zone before its parent, with its algorithm and the flags that sign it. `-n` is NSEC3, and `-p` is opt-out.
-const ZONES: [(&str, Option<(&str, &str)>); 9] = [
+const ZONES: [(&str, Option<(&str, &str)>); 10] = [
     ("signed.example.", Some(("ECDSAP256SHA256", ""))),
     ("hashed.example.", Some(("ED25519", "-n -t 1 -s ab"))),
     (
@@ -28,6 +28,7 @@ const ZONES: [(&str, Option<(&str, &str)>); 9] = [
         "expired.example.",
         Some(("ECDSAP256SHA256", "-i 20200101 -e 20200201")),
     ),
+    ("short.example.", Some(("RSASHA256 -b 512", ""))),
     ("disowned.example.", Some(("ECDSAP256SHA256", ""))),
     ("plain.example.", None),
     ("example.", Some(("ECDSAP256SHA256", "-n -t 0 -p"))),
@@ -50,7 +51,7 @@ pub(super) enum Attack {
     Replay(String),
 }
 
-/// The attacks by "name TYPE". "*" is every other question.
+/// The attacks by "name TYPE". "name TYPE plain" is only a query that asks for no signatures. "*" is every other question.
 #[derive(Clone, Default)]
 pub(super) struct Attacker(Arc<Mutex<HashMap<String, Attack>>>);
 
@@ -92,7 +93,12 @@ impl Attacker {
         let asked = query.queries[0].clone();
         let name = asked.name().to_lowercase().to_ascii();
         let question = format!("{} {}", name.trim_end_matches('.'), asked.query_type());
-        let attack = [question.as_str(), "*"]
+        let wants_signatures = (query.edns.as_ref()).is_some_and(|edns| edns.flags().dnssec_ok);
+        let exact = format!(
+            "{question} {}",
+            if wants_signatures { "signed" } else { "plain" }
+        );
+        let attack = [exact.as_str(), question.as_str(), "*"]
             .into_iter()
             .find_map(|key| self.0.lock().get(key).cloned());
         if let Some(Attack::Replay(other)) = &attack {

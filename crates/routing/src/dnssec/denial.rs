@@ -271,6 +271,17 @@ mod tests {
         }
     }
 
+    /// Cloudflare and others claim that each name exists, and has no records (RFC 9824).
+    #[test]
+    fn a_compact_denial_is_about_one_name() {
+        let (asked, below) = ("_tcp.mx.z.", "_25._tcp.mx.z.");
+        let next = name(asked).prepend_label(&[0_u8][..]).unwrap();
+        let nsec = NSEC::new(next, [RecordType::NSEC, RecordType::from(128_u16)]);
+        let chain = [(name(asked), RData::DNSSEC(DNSSECRData::NSEC(nsec)))];
+        assert_eq!(provable(&chain, asked, DS), [NoData]);
+        assert_eq!(provable(&chain, below, TLSA), []);
+    }
+
     #[test]
     fn opt_out_hides_no_name_that_exists() {
         let chain = hashed_chain(true);

@@ -6,17 +6,23 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hickory_resolver::proto::dnssec::Verifier as _;
 use hickory_resolver::proto::dnssec::rdata::{DNSKEY, DNSSECRData, RRSIG};
+use hickory_resolver::proto::dnssec::{PublicKey as _, Verifier as _};
 use hickory_resolver::proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use hickory_resolver::proto::serialize::binary::BinDecodable as _;
+use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinEncodable as _};
 use model::Timestamp;
 
 use super::client::Response;
 use super::denial::{Denial, Denials};
+use crate::cache::MAX_NEGATIVE_TTL;
 
 /// The most signatures that are verified for one response. Honest ones need a few (CVE-2023-50387).
 const MAX_VERIFICATIONS: u32 = 16;
+/// The largest response that is read, and what a record adds to its own bytes. This limits the work, and what is cached.
+const MAX_BYTES: usize = 16 << 10;
+const RECORD_BYTES: usize = 64;
+/// The shortest RSA key that the library verifies with.
+const MIN_RSA_BITS: usize = 1024;
 /// How far a signer's clock may be ahead of ours, in seconds.
 const MAX_CLOCK_SKEW: u32 = 300;
 /// The longest time for which anything validated is cached.
@@ -59,16 +65,21 @@ struct Check<'a> {
 
 impl Zone {
     /// The zone at `apex`, if a key that `is_trusted` has signed the keys in `response`. Also returns their TTL.
+    /// If a trusted key is [too short](Self::has_short_key) for that, the zone has only the trusted keys.
     pub(super) fn enter(
         apex: &Name,
         response: &Response,
         is_trusted: impl Fn(&DNSKEY) -> bool,
         now: Timestamp,
     ) -> Result<(Self, Duration), &'static str> {
+        check_size(response)?;
         let mut entry = Self::of(apex, rrset(&response.answers, apex, RecordType::DNSKEY));
         entry.keys.retain(|(_, key)| is_trusted(key));
         if entry.keys.is_empty() {
             return Err("the answer has no key that the parent zone or a trust anchor names");
+        }
+        if entry.has_short_key() {
+            return Ok((entry, MAX_NEGATIVE_TTL));
         }
         let check = Check::new(&entry, now);
         check.signed(&response.answers, apex, RecordType::DNSKEY)?;
@@ -76,9 +87,18 @@ impl Zone {
         Ok((zone, check.ttl.get()))
     }
 
+    /// Whether the zone has an RSA key that is too short to verify with. RFC 5702 allows 512 bits, but anybody can break
+    /// such a key. So the zone counts as unsigned, like one with an unknown algorithm.
+    pub(super) fn has_short_key(&self) -> bool {
+        let mut lengths = self.keys.iter().filter_map(|(_, key)| rsa_bits(key));
+        lengths.any(|bits| bits < MIN_RSA_BITS)
+    }
+
     fn of(apex: &Name, records: Vec<Record>) -> Self {
+        let is_usable =
+            |key: &DNSKEY| key.zone_key() && !key.revoke() && key.algorithm().is_supported();
         let keys = records.into_iter().filter_map(|record| match record.data {
-            RData::DNSSEC(DNSSECRData::DNSKEY(key)) if key.zone_key() && !key.revoke() => {
+            RData::DNSSEC(DNSSECRData::DNSKEY(key)) if is_usable(&key) => {
                 Some((key.calculate_key_tag().ok()?, key))
             }
             _ => None,
@@ -97,6 +117,7 @@ impl Zone {
         response: &Response,
         now: Timestamp,
     ) -> Result<(Proven, Duration), &'static str> {
+        check_size(response)?;
         let check = Check::new(self, now);
         let proven = check.prove(name, kind, response)?;
         Ok((proven, check.ttl.get()))
@@ -258,6 +279,24 @@ impl<'a> Check<'a> {
     }
 }
 
+fn check_size(response: &Response) -> Result<(), &'static str> {
+    let size = |record: &Record| record.to_bytes().map_or(0, |bytes| bytes.len()) + RECORD_BYTES;
+    let records = response.answers.iter().chain(&response.authorities);
+    match records.map(size).sum::<usize>() <= MAX_BYTES {
+        true => Ok(()),
+        false => Err("the answer is too large"),
+    }
+}
+
+/// The length of an RSA key's modulus, which follows the exponent's length and the exponent (RFC 3110 section 2).
+fn rsa_bits(key: &DNSKEY) -> Option<usize> {
+    let is_rsa = matches!(u8::from(key.algorithm()), 5 | 7 | 8 | 10);
+    let (length, rest) = key.public_key().public_bytes().split_first()?;
+    let modulus = rest.get(usize::from(*length)..).filter(|_| is_rsa)?;
+    let unused = modulus.first()?.leading_zeros() as usize;
+    Some(modulus.len() * 8 - unused)
+}
+
 /// The records of `owner` and `kind`, such that they sort in canonical order (RFC 4034 section 6).
 fn rrset(section: &[Record], owner: &Name, kind: RecordType) -> Vec<Record> {
     let wanted = section.iter().filter(|record| {
@@ -277,4 +316,86 @@ fn rrset(section: &[Record], owner: &Name, kind: RecordType) -> Vec<Record> {
     records.sort();
     records.dedup();
     records
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_resolver::proto::dnssec::crypto::Ed25519SigningKey;
+    use hickory_resolver::proto::dnssec::rdata::SigInput;
+    use hickory_resolver::proto::dnssec::{Algorithm, PublicKeyBuf, SigningKey as _, TBS};
+
+    use super::*;
+
+    fn key(algorithm: u8, bytes: Vec<u8>) -> DNSKEY {
+        let algorithm = Algorithm::from_u8(algorithm);
+        DNSKEY::from_key(&PublicKeyBuf::new(bytes, algorithm))
+    }
+
+    /// Enters a zone that has `others` besides its trusted key. Each key in `forgers` has a wrong signature, which comes
+    /// before the right one.
+    fn enter(
+        others: &[DNSKEY],
+        forgers: impl Fn(&DNSKEY) -> Vec<DNSKEY>,
+    ) -> Result<Zone, &'static str> {
+        let apex = Name::from_ascii("z.").unwrap();
+        let secret = Ed25519SigningKey::generate_pkcs8().unwrap();
+        let secret = Ed25519SigningKey::from_pkcs8(&secret).unwrap();
+        let trusted = DNSKEY::from_key(&secret.to_public_key().unwrap());
+        let record = |data: RData| Record::from_rdata(apex.clone(), 300, data);
+        let keys = others.iter().chain([&trusted]);
+        let mut response = Response {
+            answers: keys.map(|key| record(key.clone().into())).collect(),
+            ..Response::default()
+        };
+        let input = |key: &DNSKEY| SigInput {
+            type_covered: RecordType::DNSKEY,
+            algorithm: key.algorithm(),
+            num_labels: 1,
+            original_ttl: 300,
+            sig_expiration: 300_u32.into(),
+            sig_inception: 0_u32.into(),
+            key_tag: key.calculate_key_tag().unwrap(),
+            signer_name: apex.clone(),
+        };
+        let text = TBS::from_input(
+            &apex,
+            DNSClass::IN,
+            &input(&trusted),
+            response.answers.iter(),
+        );
+        let right = (trusted.clone(), secret.sign(&text.unwrap()).unwrap());
+        let wrong = forgers(&trusted).into_iter().map(|key| (key, vec![1; 64]));
+        for (key, bytes) in wrong.chain([right]) {
+            let signature = DNSSECRData::RRSIG(RRSIG::from_sig(input(&key), bytes));
+            response.answers.push(record(RData::DNSSEC(signature)));
+        }
+        let is_trusted = |key: &DNSKEY| *key == trusted || forgers(&trusted).contains(key);
+        Zone::enter(&apex, &response, is_trusted, Timestamp::UNIX_EPOCH).map(|(zone, _)| zone)
+    }
+
+    #[test]
+    fn an_rsa_key_below_1024_bits_is_short() {
+        for (first, more, is_short) in [(0xff, 63, true), (0x7f, 127, true), (0x80, 127, false)] {
+            let rsa = key(8, [vec![3, 1, 0, 1, first], vec![1; more]].concat());
+            let zone = enter(&[rsa], |_| Vec::new()).unwrap();
+            assert_eq!(zone.has_short_key(), is_short);
+        }
+    }
+
+    #[test]
+    fn a_signature_with_an_unknown_algorithm_is_ignored() {
+        let ed448 = [key(16, vec![1; 57])];
+        assert!(!enter(&ed448, |_| ed448.to_vec()).unwrap().has_short_key());
+    }
+
+    #[test]
+    fn the_work_for_a_response_is_limited() {
+        let forged = |count| enter(&[], |trusted| vec![trusted.clone(); count]).err();
+        assert_eq!(forged(15), None);
+        assert_eq!(forged(16), Some("the signature is not valid"));
+        let keys: Vec<DNSKEY> = (0..=255).map(|byte| key(15, vec![byte; 32])).collect();
+        assert!(enter(&keys[..100], |_| Vec::new()).is_ok());
+        let problem = enter(&keys, |_| Vec::new()).err();
+        assert_eq!(problem, Some("the answer is too large"));
+    }
 }

@@ -152,7 +152,10 @@ impl Intake {
                     None => self.under_policies(&active.job, placement).await,
                 }
             }
-            Err(NotPlaced::Unroutable(error)) => self.unroutable(&active.job, &error),
+            Err(NotPlaced::Unroutable(error)) => {
+                let error = self.policies.confirm(&active.job, error).await;
+                self.unroutable(&active.job, &error)
+            }
             Err(NotPlaced::UnknownPool) => Next::Postpone(UNKNOWN_POOL_DELAY),
         }
     }
@@ -163,7 +166,6 @@ impl Intake {
         let (result, hop) = match self.policies.apply(job, placement).await {
             Ok(placement) => return Next::Send(placement),
             Err(Stop::Fetching) => return Next::Postpone(FETCH_DELAY),
-            Err(Stop::Unroutable(error)) => return self.unroutable(job, &error),
             Err(Stop::Forbidden(failure)) => (
                 AttemptResult::soft(failure.class, failure.detail),
                 failure.hop,
