@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, ensure};
 use api::v1::{SubmitBatchRequest, SubmitRequest};
-use tests::{Setup, letter_of, meter};
+use tests::{Setup, letter, letter_of, meter};
 
 use crate::PROGRAM;
 
@@ -20,6 +20,8 @@ async fn a_message_to_many_takes_little_memory() -> anyhow::Result<()> {
     let processes = cluster.processes()?;
     let ingest = processes.iter().find(|(name, _)| *name == "ingest");
     let (_, ingest) = ingest.context("ingest runs")?;
+    // The first message makes the code that accepts mail resident.
+    cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
     let idle = meter::resident_mib(*ingest)?;
     let to_many = |_| SubmitRequest {
         recipients: (0..RECIPIENTS)
