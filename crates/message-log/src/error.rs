@@ -24,11 +24,44 @@ impl From<tokio_postgres::Error> for LogError {
         // The details of a server's error can quote a row.
         match (error.as_db_error(), error.source()) {
             (Some(db), _) if *db.code() == SqlState::QUERY_CANCELED => Self::TooSlow,
-            (Some(db), _) => Self::Unavailable(format!("PostgreSQL says: {}", db.message())),
+            (Some(db), _) => Self::Unavailable(format!(
+                "PostgreSQL says: {}{}",
+                db.message(),
+                remedy(db.code())
+            )),
+            (None, Some(cause)) if is_about_certificate(cause) => Self::Unavailable(format!(
+                "{error}: {cause}; set message_log.ca_file to the authority that signed the certificate, and use a host name that it has"
+            )),
             (None, Some(cause)) => Self::Unavailable(format!("{error}: {cause}")),
             (None, None) => Self::Unavailable(error.to_string()),
         }
     }
+}
+
+/// What to change, for the errors that come from how the server is set up.
+fn remedy(code: &SqlState) -> &'static str {
+    match *code {
+        SqlState::INSUFFICIENT_PRIVILEGE => {
+            "; make the user the owner of the database and of its tables"
+        }
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
+            "; if the server demands TLS, add ?sslmode=require to message_log.url"
+        }
+        SqlState::DUPLICATE_TABLE => "; give Postrider a database or a schema of its own",
+        SqlState::DUPLICATE_PSTATEMENT | SqlState::INVALID_SQL_STATEMENT_NAME => {
+            "; a connection pooler must be in session mode"
+        }
+        SqlState::OUT_OF_MEMORY => {
+            "; with a long message_log.retention, raise max_locks_per_transaction"
+        }
+        _ => "",
+    }
+}
+
+fn is_about_certificate(cause: &(dyn std::error::Error + 'static)) -> bool {
+    let io = cause.downcast_ref::<std::io::Error>();
+    let tls = io.and_then(|io| io.get_ref()?.downcast_ref());
+    matches!(tls, Some(rustls::Error::InvalidCertificate(_)))
 }
 
 impl From<PoolError> for LogError {

@@ -1,6 +1,6 @@
 //! Finds mail, and its events.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use jiff::Timestamp;
 use model::{Domain, JobId, MessageId, RecipientKey, Tenant};
@@ -186,7 +186,7 @@ impl Search {
         all.add_text("lower(from_address) = lower(?)", self.from.as_deref());
         all.add_text("api_key = ?", self.api_key.as_deref());
         if let Some(part) = &self.subject {
-            add_subject(&mut all, &clean(part).to_lowercase());
+            add_subject(&mut all, &clean(part));
         }
         if !self.statuses.is_empty() {
             let any: Vec<&str> = self.statuses.iter().map(|it| it.condition()).collect();
@@ -215,21 +215,41 @@ impl Search {
     }
 }
 
-/// Adds the condition that the subject contains `part`, which is in lower case. In the locale C, PostgreSQL knows the
-/// case of ASCII letters only, so the other letters of `part` are translated.
+/// Adds the condition that the subject contains `part`, in any case. In the locale C, PostgreSQL knows the case of ASCII
+/// letters only, so the other letters of `part` are translated.
 fn add_subject(all: &mut Conditions, part: &str) {
-    let others = part.chars().filter(|letter| !letter.is_ascii());
-    let pairs = others.filter_map(|lower| {
-        let mut upper = lower.to_uppercase();
-        Some((upper.next().filter(|_| upper.next().is_none())?, lower))
+    let forms = part.chars().flat_map(|letter| {
+        let lower = folded(letter);
+        let final_sigma = (lower == 'σ').then_some('ς');
+        [letter, upper_case(letter), upper_case(lower)]
+            .into_iter()
+            .chain(final_sigma)
     });
-    let (upper, lower): (String, String) = pairs.unzip();
-    let subject = match upper.is_empty() {
+    let others: BTreeSet<char> = forms
+        .filter(|it| !it.is_ascii() && *it != folded(*it))
+        .collect();
+    let subject = match others.is_empty() {
         true => "subject".to_owned(),
         false => {
-            let (upper, lower) = (all.parameter(upper), all.parameter(lower));
-            format!("translate(subject, {upper}, {lower})")
+            let from = all.parameter(String::from_iter(&others));
+            let to = all.parameter(String::from_iter(others.into_iter().map(folded)));
+            format!("translate(subject, {from}, {to})")
         }
     };
-    all.add_text(&format!("strpos(lower({subject}), ?) > 0"), Some(part));
+    let part = String::from_iter(part.chars().map(folded));
+    all.add_text(&format!("strpos(lower({subject}), ?) > 0"), Some(&part));
+}
+
+/// The same letter for all its cases: also for both Greek sigmas, and for the Turkish i with and without a dot.
+fn folded(letter: char) -> char {
+    upper_case(letter).to_lowercase().next().unwrap_or(letter)
+}
+
+/// A letter whose upper case is several letters stays as it is.
+fn upper_case(letter: char) -> char {
+    let mut upper = letter.to_uppercase();
+    upper
+        .next()
+        .filter(|_| upper.next().is_none())
+        .unwrap_or(letter)
 }

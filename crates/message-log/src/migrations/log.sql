@@ -98,6 +98,8 @@ CREATE TABLE gap (
 
 -- One row: how far the writer has come.
 CREATE TABLE progress (
+  -- Logical replication forbids changes to a table without a primary key.
+  only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
   -- Its position in the event stream. NULL: it begins with the oldest event.
   cursor text,
   written_until timestamptz,
