@@ -8,6 +8,8 @@ pub(crate) mod fuzz;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
+
 use html5gum::{Token, Tokenizer};
 use memchr::{memchr2, memmem};
 use model::TrackingSettings;
@@ -50,8 +52,8 @@ pub struct Rewriter {
     keys: LinkKeys,
     mail: Mail,
     settings: TrackingSettings,
-    /// The value of List-Unsubscribe, without white space.
-    list_unsubscribe: String,
+    /// The URLs in List-Unsubscribe, without white space.
+    list_unsubscribe: HashSet<String>,
     links_left: usize,
 }
 
@@ -64,12 +66,15 @@ impl Rewriter {
         settings: TrackingSettings,
         list_unsubscribe: &str,
     ) -> Self {
+        let urls = list_unsubscribe.split('<').skip(1);
+        let urls = urls.filter_map(|rest| Some(rest.split_once('>')?.0));
+        let urls = urls.map(|url| url.split_ascii_whitespace().collect());
         Self {
             base,
             keys,
             mail,
             settings,
-            list_unsubscribe: list_unsubscribe.split_ascii_whitespace().collect(),
+            list_unsubscribe: urls.take(MAX_LINKS).collect(),
             links_left: MAX_LINKS,
         }
     }
@@ -132,7 +137,7 @@ impl Rewriter {
         }
         let url = Url::parse(href).ok()?;
         let is_unsubscribe = UNSUBSCRIBE_WORDS.iter().any(|word| lower.contains(word))
-            || self.list_unsubscribe.contains(&format!("<{href}>"))
+            || self.list_unsubscribe.contains(href)
             || says_unsubscribe(&html[anchor.content..]);
         if is_unsubscribe || self.is_exempt(url.host_str()?) {
             return None;

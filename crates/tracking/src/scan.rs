@@ -7,6 +7,8 @@ use std::ops::Range;
 
 use memchr::{memchr, memchr_iter, memmem};
 
+/// The most links that are kept of a document. Each takes memory, and time to examine, even if it is not tracked.
+pub(crate) const MAX_ANCHORS: usize = 2000;
 /// The elements whose content is text, whatever it looks like.
 const RAW_TEXT: [&str; 9] = [
     "style", "title", "script", "textarea", "xmp", "iframe", "noembed", "noframes", "noscript",
@@ -47,7 +49,9 @@ pub(crate) fn scan(html: &[u8]) -> Option<Document> {
         match html[cursor.at..] {
             [b'!', b'-', b'-', ..] => cursor.comment()?,
             [letter, ..] if letter.is_ascii_alphabetic() => {
-                document.anchors.extend(cursor.element()?)
+                let has_room = document.anchors.len() < MAX_ANCHORS;
+                let anchor = cursor.element()?.filter(|_| has_room);
+                document.anchors.extend(anchor);
             }
             [b'/', letter, ..] if letter.is_ascii_alphabetic() => {
                 cursor.at += 1;

@@ -11,6 +11,7 @@ mod assets;
 mod client;
 pub mod config;
 mod frame;
+mod in_progress;
 mod login;
 mod pages;
 mod problem;

@@ -87,6 +87,10 @@ async fn log_in(app: &App, peer: SocketAddr, headers: &HeaderMap, fields: &Field
             let problem = sentence(refused.message().trim_start_matches("authorization: "));
             show(StatusCode::FORBIDDEN, &fields.next, &problem)
         }
+        Err(refused) if refused.code() == Code::ResourceExhausted => {
+            let problem = sentence(refused.message());
+            show(StatusCode::TOO_MANY_REQUESTS, &fields.next, &problem)
+        }
         Err(status) => {
             tracing::debug!(%status, "key not checked");
             let problem = "The API does not answer. Check that the ingest service runs, and that console.api_url is right.";
@@ -102,6 +106,7 @@ async fn begin_session(
     key: &str,
 ) -> Result<HeaderValue, Status> {
     let browser = browser(peer, headers, &app.trusted_proxies);
+    let _permit = app.logins.admit(browser)?;
     let client = Client::new(&app.login_channel, key, browser)?;
     client.identity().log_in(LogInRequest {}).await?;
     app.sessions.write(Cookie::Session, key, headers)

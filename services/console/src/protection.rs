@@ -28,7 +28,8 @@ pub(crate) async fn protect(request: Request, next: Next) -> Response {
     let mut response = match request.method().is_safe() || is_same_origin(request.headers()) {
         true => next.run(request).await,
         false => {
-            let problem = "This form was not sent from a page of the console. Nothing was changed.";
+            let problem = "This form was not sent from a page of the console. Nothing was changed. \
+                           If it was, the proxy must use TLS, or pass on the header field Host with its port.";
             (StatusCode::FORBIDDEN, problem).into_response()
         }
     };
@@ -52,15 +53,23 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
 /// The address of the browser: the last one on the request's way that is not one of our `proxies`.
 pub(crate) fn browser(peer: SocketAddr, headers: &HeaderMap, proxies: &[IpNet]) -> IpAddr {
     let lines = headers.get_all("x-forwarded-for").into_iter();
-    let mut named = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
+    // A proxy appends to what the browser has sent, so a byte that is not text must spoil only its own entry.
+    let mut named = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     let mut address = peer.ip().to_canonical();
     while proxies.iter().any(|proxy| proxy.contains(&address)) {
-        match named.next_back().map(|text| text.trim().parse::<IpAddr>()) {
-            Some(Ok(before)) => address = before.to_canonical(),
-            Some(Err(_)) | None => break,
+        match named.next_back().and_then(read_address) {
+            Some(before) => address = before.to_canonical(),
+            None => break,
         }
     }
     address
+}
+
+/// An entry of X-Forwarded-For. Some proxies add the port.
+fn read_address(entry: &[u8]) -> Option<IpAddr> {
+    let text = std::str::from_utf8(entry).ok()?.trim();
+    let with_port = || Some(text.parse::<SocketAddr>().ok()?.ip());
+    text.parse().ok().or_else(with_port)
 }
 
 #[cfg(test)]
@@ -76,5 +85,16 @@ mod tests {
         let from = |peer: &str| browser(peer.parse().unwrap(), &headers, &proxies).to_string();
         assert_eq!(from("10.0.0.1:80"), "192.0.2.1");
         assert_eq!(from("198.51.100.7:80"), "198.51.100.7");
+    }
+
+    #[test]
+    fn a_browser_cannot_pass_for_the_proxy() {
+        let (peer, proxies) = ("10.0.0.1:80", ["10.0.0.0/8".parse().unwrap()]);
+        for way in [&b"\xff, 192.0.2.1"[..], b"10.0.0.9, 192.0.2.1:4711"] {
+            let mut headers = HeaderMap::new();
+            headers.insert("x-forwarded-for", HeaderValue::from_bytes(way).unwrap());
+            let found = browser(peer.parse().unwrap(), &headers, &proxies);
+            assert_eq!(found.to_string(), "192.0.2.1");
+        }
     }
 }

@@ -121,7 +121,7 @@ async fn serve(app: Arc<App>, request: Request, handler: impl Handler) -> Respon
         }
         Err(status) => return frame::bare(problem::page(&status)),
     };
-    let answer = handler.answer(visit.clone()).await;
+    let answer = within_limit(&visit, handler).await;
     let sessions = &visit.app.sessions;
     let notice = sessions.read(Cookie::Notice, &headers);
     match answer.unwrap_or_else(|status| problem::page(&status).into()) {
@@ -134,4 +134,11 @@ async fn serve(app: Arc<App>, request: Request, handler: impl Handler) -> Respon
         }
         Answer::Other(response) => response,
     }
+}
+
+/// Runs `handler`, unless the tenant has too many requests in progress.
+async fn within_limit(visit: &Visit, handler: impl Handler) -> Result<Answer, Status> {
+    let admit = || visit.app.visits.admit(visit.caller.tenant.clone());
+    let _permit = (!visit.caller.is_admin).then(admit).transpose()?;
+    handler.answer(visit.clone()).await
 }

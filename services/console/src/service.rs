@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use tonic::transport::Endpoint;
 
 use crate::config::{Config, DEFAULT_LISTEN};
+use crate::in_progress::InProgress;
 use crate::routes::router;
 use crate::session::Sessions;
 use crate::visit::App;
@@ -26,6 +27,9 @@ const LIMITS: HttpLimits = HttpLimits {
     // The live tail then connects again. A slow client is replaced earlier, if its place is needed.
     timeout: Duration::from_secs(30 * 60),
 };
+/// The most requests in progress: logins from one address, and pages and forms of one tenant.
+const MAX_LOGINS: usize = 4;
+const MAX_VISITS: usize = 16;
 /// How long open requests may take at shutdown.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -60,6 +64,8 @@ impl Console {
             channel: api.connect_lazy(),
             login_channel: api.connect_lazy(),
             endpoint: api,
+            logins: InProgress::new(MAX_LOGINS),
+            visits: InProgress::new(MAX_VISITS),
             sessions: Sessions::new(&config, Arc::clone(&deps.clock))?,
             trusted_proxies: config.trusted_proxies,
             classifier: Classifier::builtin().context("read the classification rules")?,

@@ -18,6 +18,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::client::Client;
+use crate::in_progress::InProgress;
 use crate::protection::browser;
 use crate::session::{Cookie, Sessions};
 use crate::view::Url;
@@ -32,6 +33,9 @@ pub(crate) struct App {
     /// For keys that were just typed in. Ingest slows down a connection with many refused calls, and a stranger must
     /// not be able to do that to the sessions.
     pub(crate) login_channel: Channel,
+    pub(crate) logins: InProgress<IpAddr>,
+    /// By tenant. Those of admin keys are not limited.
+    pub(crate) visits: InProgress<String>,
     pub(crate) sessions: Sessions,
     pub(crate) trusted_proxies: Vec<IpNet>,
     pub(crate) classifier: Classifier,

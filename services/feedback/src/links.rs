@@ -1,6 +1,7 @@
 //! Answers tracked links and the tracking pixel (ADR 59).
 //!
-//! Invariants: an answer waits for no server; the [`recorder`] works afterwards. Only a link with a valid MAC redirects.
+//! Invariants: an answer waits for no server; the [`recorder`] works afterwards. Only a link with a valid MAC redirects,
+//! and not on the tracking host of another tenant.
 
 mod recorder;
 
@@ -9,7 +10,9 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION, REFERRER_POLICY, USER_AGENT};
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_TYPE, HOST, LOCATION, REFERRER_POLICY, USER_AGENT,
+};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -17,13 +20,14 @@ use model::{DirectoryRecord, tenant_key};
 use queue::Directory;
 use runtime::{Tasks, serve_http};
 use telemetry::{Counter, Metrics};
-use tracking::{CHECK_ANSWER, CHECK_PATH, LINK_ROUTE, Link, LinkKeys, Mail};
+use tracking::{BaseUrl, CHECK_ANSWER, CHECK_PATH, LINK_ROUTE, Link, LinkKeys, Mail};
 
 pub(crate) use self::recorder::Recorder;
 use self::recorder::Request;
 use crate::config::Config;
 use crate::metrics::TRACKING_REQUESTS;
 use crate::service::{MAX_WEB_CONNECTIONS, bind_web};
+use crate::tenants::Tenants;
 
 /// How long a starting process waits for the queue before it answers without it.
 const QUEUE_PATIENCE: Duration = Duration::from_secs(5);
@@ -41,15 +45,28 @@ struct Site {
     keys: LinkKeys,
     requests: Counter,
     /// `None` while the process has not reached the queue.
-    connected: Option<(Directory<DirectoryRecord>, Arc<Recorder>)>,
+    connected: Option<Connected>,
+}
+
+/// What the handlers have once the process has reached the queue.
+pub(crate) struct Connected {
+    /// The installation's own address, which all tenants may use.
+    pub(crate) base: BaseUrl,
+    pub(crate) tenants: Arc<Tenants>,
+    pub(crate) recorder: Arc<Recorder>,
+}
+
+impl Connected {
+    /// Whether the request is for a host that the tenant of `mail` may not use. The MAC does not cover the host, so a
+    /// tenant could otherwise send people anywhere through another tenant's domain.
+    fn is_foreign(&self, headers: &HeaderMap, mail: &Mail) -> bool {
+        let host = host(headers);
+        host != self.base.host() && self.tenants.is_others_tracking_host(&host, &mail.tenant)
+    }
 }
 
 /// The routes of links and pixels. Without `connected`, every valid link redirects, and nothing is recorded.
-pub(crate) fn router(
-    keys: LinkKeys,
-    metrics: &Metrics,
-    connected: Option<(Directory<DirectoryRecord>, Arc<Recorder>)>,
-) -> Router {
+pub(crate) fn router(keys: LinkKeys, metrics: &Metrics, connected: Option<Connected>) -> Router {
     let requests = metrics.counter(&TRACKING_REQUESTS);
     for outcome in ["redirected", "pixel", "invalid", "disabled"] {
         requests.add(0, &[outcome]);
@@ -94,16 +111,15 @@ async fn answer(
     method: Method,
     headers: HeaderMap,
 ) -> Response {
-    let Some(link) = Link::read(&link, &site.keys) else {
+    let connected = site.connected.as_ref();
+    let link = Link::read(&link, &site.keys);
+    let link = link.filter(|link| !connected.is_some_and(|it| it.is_foreign(&headers, &link.mail)));
+    let Some(link) = link else {
         site.requests.add(1, &["invalid"]);
         let text = "This link is not valid. If you have copied it, check that it is complete.\n";
         return (StatusCode::NOT_FOUND, HEADERS, text).into_response();
     };
-    if site
-        .connected
-        .as_ref()
-        .is_some_and(|(directory, _)| is_disabled(&link.mail, directory))
-    {
+    if connected.is_some_and(|it| is_disabled(&link.mail, it.tenants.directory())) {
         site.requests.add(1, &["disabled"]);
         return (StatusCode::GONE, HEADERS, "This link has been disabled.\n").into_response();
     }
@@ -118,7 +134,7 @@ async fn answer(
         ),
     };
     site.requests.add(1, &[outcome]);
-    if let Some((_, recorder)) = &site.connected {
+    if let Some(Connected { recorder, .. }) = connected {
         let request = Request {
             link,
             is_head: method == Method::HEAD,
@@ -136,6 +152,14 @@ fn is_disabled(mail: &Mail, directory: &Directory<DirectoryRecord>) -> bool {
     let tenant = record.as_deref().and_then(DirectoryRecord::tenant);
     tenant.is_some_and(|tenant| tenant.links_are_blocked)
         || directory.was_removed_since(&mail.tenant, mail.due_at)
+}
+
+/// The name in the Host field: in lower case, and without its port and a final dot.
+fn host(headers: &HeaderMap) -> String {
+    let value = headers.get(HOST).and_then(|value| value.to_str().ok());
+    let name = value.and_then(|value| value.split(':').next());
+    let name = name.unwrap_or_default().trim_end_matches('.');
+    name.to_ascii_lowercase()
 }
 
 fn user_agent(headers: &HeaderMap) -> String {

@@ -51,8 +51,8 @@ pub const TRACKING_REQUESTS: Metric = Metric {
     kind: Kind::Counter,
     unit: Unit::Things("request"),
     labels: &["outcome"],
-    about: "Requests for tracked links and pixels, by answer: redirected, pixel, invalid (a wrong MAC), or disabled (the \
-         tenant was removed or blocked).",
+    about: "Requests for tracked links and pixels, by answer: redirected, pixel, invalid (a wrong MAC, or another \
+         tenant's host), or disabled (the tenant was removed or blocked).",
     question: "Do tracked links work?",
 };
 /// Opens and clicks.

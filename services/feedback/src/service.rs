@@ -26,7 +26,7 @@ use crate::dmarc::Collector;
 use crate::guard;
 use crate::inbox::Inbox;
 use crate::judge::Judge;
-use crate::links::{self, Recorder};
+use crate::links::{self, Connected, Recorder};
 use crate::listener::Listener;
 use crate::listener::connections::Connections;
 use crate::listener::tls;
@@ -181,19 +181,19 @@ impl Feedback {
 fn tracked_links(
     config: &Config,
     deps: &Deps,
-    tenants: &Tenants,
+    tenants: &Arc<Tenants>,
     tasks: &Tasks,
 ) -> anyhow::Result<Router> {
-    let Some(keys) = deps.link_keys.clone() else {
+    let Some((keys, base)) = deps.link_keys.clone().zip(config.tracking_url.clone()) else {
         return Ok(Router::new());
     };
     let directory = tenants.directory.clone();
-    let recorder = Arc::new(Recorder::new(config, deps, directory.clone(), tasks)?);
-    Ok(links::router(
-        keys,
-        &deps.metrics,
-        Some((directory, recorder)),
-    ))
+    let connected = Connected {
+        base,
+        tenants: Arc::clone(tenants),
+        recorder: Arc::new(Recorder::new(config, deps, directory, tasks)?),
+    };
+    Ok(links::router(keys, &deps.metrics, Some(connected)))
 }
 
 pub(crate) async fn bind_web(address: SocketAddr) -> anyhow::Result<TcpListener> {

@@ -24,6 +24,8 @@ struct Index {
     names: HashMap<TenantTag, Option<Tenant>>,
     /// The domains of all return paths.
     return_paths: HashSet<String>,
+    /// The tracking hosts of verified domains, and the tenants that have each.
+    tracking_hosts: HashMap<String, Vec<Tenant>>,
 }
 
 impl Tenants {
@@ -63,6 +65,13 @@ impl Tenants {
         self.index().return_paths.contains(name.as_str())
     }
 
+    /// Whether `host`, in lower case, is a tracking host of other tenants only.
+    pub(crate) fn is_others_tracking_host(&self, host: &str, tenant: &Tenant) -> bool {
+        let index = self.index();
+        let owners = index.tracking_hosts.get(host);
+        owners.is_some_and(|owners| !owners.contains(tenant))
+    }
+
     fn index(&self) -> Arc<Index> {
         let change = *self.changes.borrow();
         let index = Arc::clone(&self.index.read());
@@ -75,11 +84,21 @@ impl Tenants {
         let keys = domains.iter().chain(&tenants).map(|(key, _)| key);
         let names = keys.filter_map(|key| key.split('.').nth(1)?.parse().ok());
         let records = domains.iter().flat_map(|(_, record)| &record.value);
-        let return_paths = records.filter_map(|record| Some(record.domain()?.return_path()));
+        let domains = records.filter_map(|record| record.domain());
+        let return_paths = domains.clone().map(|domain| domain.return_path());
+        let mut tracking_hosts = HashMap::<_, Vec<_>>::new();
+        // Any tenant can add any domain, so only a verified one counts.
+        for domain in domains.filter(|domain| domain.state.was_verified()) {
+            if let Some(host) = domain.tracking_host() {
+                let owners = tracking_hosts.entry(host).or_default();
+                owners.push(domain.tenant.clone());
+            }
+        }
         let index = Arc::new(Index {
             change,
             names: by_tag(names, |tenant| self.directory.alias(tenant)),
             return_paths: return_paths.collect(),
+            tracking_hosts,
         });
         *self.index.write() = Arc::clone(&index);
         index

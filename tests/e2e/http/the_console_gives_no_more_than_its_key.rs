@@ -3,6 +3,7 @@
 use anyhow::{Context as _, ensure};
 use api::v1::submit_request::Content;
 use api::v1::{CreateKeyRequest, EventKind, ListKeysRequest, RevokeKeyRequest, Scope};
+use futures_util::future::select_all;
 use postrider::local::Service;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder};
@@ -20,13 +21,17 @@ struct Browser {
 }
 
 impl Browser {
-    async fn log_in(url: &str, key: &str) -> anyhow::Result<Self> {
+    fn new(url: &str) -> anyhow::Result<Self> {
         let client = Client::builder().no_proxy().tls_certs_only([]);
-        let mut browser = Self {
+        Ok(Self {
             client: client.redirect(Policy::none()).timeout(PATIENCE).build()?,
             url: url.into(),
             cookie: String::new(),
-        };
+        })
+    }
+
+    async fn log_in(url: &str, key: &str) -> anyhow::Result<Self> {
+        let mut browser = Self::new(url)?;
         let form = format!("key={}", key.replace(' ', "+"));
         let answer = browser.form("/login", &form).header("origin", url);
         let answer = answer.send().await?;
@@ -60,13 +65,18 @@ impl Browser {
     }
 }
 
-async fn start_console(cluster: &mut Cluster) -> anyhow::Result<String> {
+async fn start_console(
+    cluster: &mut Cluster,
+    name: &'static str,
+    environment: &[(&str, &str)],
+) -> anyhow::Result<String> {
+    let listen = [("POSTRIDER__CONSOLE__LISTEN", "127.0.0.1:0")];
     cluster.start_service(&Service {
-        environment: &[("POSTRIDER__CONSOLE__LISTEN", "127.0.0.1:0")],
-        ..Service::new("console", "console")
+        environment: &[&listen, environment].concat(),
+        ..Service::new(name, "console")
     })?;
-    cluster.logged("console", "console is listening").await?;
-    let log = cluster.log("console")?;
+    cluster.logged(name, "console is listening").await?;
+    let log = cluster.log(name)?;
     let line = log
         .lines()
         .find(|line| line.contains("console is listening"));
@@ -205,13 +215,31 @@ async fn a_session_has_the_scopes_and_the_end_of_its_key(
     Ok(())
 }
 
+/// Logins that wait for the API must not take all connections of the console.
+async fn one_address_has_few_logins_in_progress(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let api = format!("http://{}", silent.local_addr()?);
+    let url = start_console(
+        cluster,
+        "waiting-console",
+        &[("POSTRIDER__CONSOLE__API_URL", &api)],
+    )
+    .await?;
+    let stranger = Browser::new(&url)?;
+    let logins = (0..5).map(|_| Box::pin(stranger.post("/login", "key=wrong")));
+    let (first, ..) = select_all(logins).await;
+    ensure!(first? == 429);
+    Ok(())
+}
+
 #[tokio::test]
 async fn strangers_forged_forms_and_revoked_keys_get_nothing() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).administered().tenant("globex");
     let mut cluster = setup.start_with(1).await?;
-    let url = start_console(&mut cluster).await?;
+    let url = start_console(&mut cluster, "console", &[]).await?;
     mail_is_shown_only_to_its_tenant(&cluster, &url).await?;
     a_forged_form_changes_nothing(&cluster, &url).await?;
     a_session_has_the_scopes_and_the_end_of_its_key(&cluster, &url).await?;
+    one_address_has_few_logins_in_progress(&mut cluster).await?;
     cluster.finish().await
 }

@@ -31,7 +31,8 @@ const SETTINGS: &str = r#"
 #[tokio::test]
 async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
     let (reader, receiver) = (Reader::new()?, Receiver::start().await?);
-    let setup = reader.setup().taking_smtp(&[ListenerTls::Starttls]);
+    let setup = reader.setup().tenant("globex");
+    let setup = setup.taking_smtp(&[ListenerTls::Starttls]);
     let setup = setup
         .configured(|config| config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()]);
     let mut cluster = setup.start_with(1).await?;
@@ -81,7 +82,30 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
     );
     a_job_has_few_events(&cluster, &reader, &ann, &sent.recipients[0].job_id).await?;
     the_mode_covers_sent_mail(&cluster, &reader, &mut events, &bob).await?;
+    a_host_serves_only_its_tenant(&cluster, &reader).await?;
     cluster.finish().await
+}
+
+/// Otherwise one tenant could make another's domain redirect anywhere. Adding that domain does not help.
+async fn a_host_serves_only_its_tenant(cluster: &Cluster, reader: &Reader) -> anyhow::Result<()> {
+    let message = json!({ "from": "eve@globex.example", "to": ANN, "subject": "eve", "html": HTML, "tracking": { "clicks": true } });
+    let http = Http::new(&cluster.url()?, cluster.key(1)?)?;
+    http.call("POST /v1/messages", &message).await?;
+    let link = &reader.open("eve", ANN).await?.links[0];
+    for command in [
+        "domain add acme.example",
+        "tracking host acme.example links",
+    ] {
+        cluster
+            .administer(&format!("{command} --tenant globex"))
+            .await?;
+    }
+    assert_eq!(reader.follow(link).await?, format!("302 {TARGET}"));
+    for host in ["links.acme.example", "links.acme.example."] {
+        let moved = link.replace("localhost", host);
+        assert_eq!(reader.follow(&moved).await?, "404", "{moved}");
+    }
+    Ok(())
 }
 
 /// Machines are flagged, and are never the first.

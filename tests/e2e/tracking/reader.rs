@@ -57,6 +57,7 @@ impl Reader {
             web,
             client: client
                 .resolve("links.acme.example", web)
+                .resolve("links.acme.example.", web)
                 .timeout(PATIENCE)
                 .build()?,
         })

@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::fuzz::{fuzz, rewriter, tracked};
 use super::*;
+use crate::scan::MAX_ANCHORS;
 
 const LINK: &str = "<a href='https://a.example/'>";
 
@@ -100,6 +101,12 @@ fn some_links_stay() {
         [""; 0]
     );
     assert_eq!(targets(&LINK.repeat(MAX_LINKS + 1), "").len(), MAX_LINKS);
+}
+
+#[test]
+fn links_that_stay_cannot_cause_unlimited_work() {
+    let after = |stay| targets(&("<a href=#>".repeat(stay) + LINK), "").len();
+    assert_eq!([after(MAX_ANCHORS - 1), after(MAX_ANCHORS)], [1, 0]);
 }
 
 #[test]

@@ -31,6 +31,8 @@ const MAX_REQUESTS_PER_JOB: usize = 8;
 /// The time limits for recording one request, and for looking up an opt-out.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 const OPT_OUT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The least time for which a job's counters are kept after a request.
+const MIN_COUNTER_TTL: Duration = Duration::from_secs(86_400);
 
 /// A request that was answered.
 pub(super) struct Request {
@@ -168,7 +170,7 @@ impl Recorder {
             links_clicked,
         });
         let share = Share::of(kind, machine);
-        let ttl = self.max_age.saturating_sub(elapsed(mail.due_at, at));
+        let ttl = counter_ttl(self.max_age, elapsed(mail.due_at, at));
         let count = self
             .history
             .count_engagement(job, share.counter, ttl)
@@ -249,6 +251,12 @@ impl Share {
     }
 }
 
+/// How long a job's counters are kept after a request for a link of this `age`. A token can be sent with any link of
+/// its tenant, and one that is about to stop counting must not reset the counters.
+fn counter_ttl(max_age: Duration, age: Duration) -> Duration {
+    max_age.saturating_sub(age).max(MIN_COUNTER_TTL)
+}
+
 /// The time from `earlier` to `later`, or zero.
 fn elapsed(earlier: Timestamp, later: Timestamp) -> Duration {
     later.duration_since(earlier).try_into().unwrap_or_default()
@@ -303,5 +311,17 @@ fn anonymous(event: v1::Event) -> v1::Event {
         hop: event.hop,
         engagement,
         ..v1::Event::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_link_does_not_reset_the_counters_of_a_job() {
+        let days = |days: u64| Duration::from_secs(days * 86_400);
+        assert_eq!(counter_ttl(days(30), days(10)), days(20));
+        assert_eq!(counter_ttl(days(30), days(30)), days(1));
     }
 }
