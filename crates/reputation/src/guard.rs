@@ -7,6 +7,7 @@
 
 mod counts;
 mod policy;
+mod repeats;
 mod tenant;
 mod window;
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::counts::{Counts, Outcome, Share};
 pub use self::policy::{Action, Policies, Policy, Settings};
+pub use self::repeats::Repeats;
 pub use self::tenant::{Finding, Mail, TenantResults};
 pub use self::window::Window;
 

@@ -7,7 +7,7 @@ use model::{Tenant, Timestamp};
 use reputation::guard::Outcome::{
     self, Complaint, DeadAddress, Deferred, Delivered, LateDeadAddress,
 };
-use reputation::guard::{Action, Counts, GuardRecord, Mail, Policy, TenantResults};
+use reputation::guard::{Action, Counts, GuardRecord, Mail, Policy, Repeats, TenantResults};
 
 const CAMPAIGNS: u64 = 1000;
 const CAMPAIGN_SIZE: u64 = 20_000;
@@ -217,6 +217,43 @@ fn late_reports_count_against_the_mail_that_they_are_about() {
     assert_eq!(sender.found(), [""; 0], "0.2 % of the campaign");
     sender.report(mail, early, Complaint, 200);
     assert_eq!(sender.found(), ["bulk"]);
+}
+
+#[test]
+fn one_recipient_cannot_pause_a_tenant() {
+    // The result, the number of recipients, the seconds between their messages, and whether that pauses the mail.
+    for (outcome, recipients, seconds, is_paused) in [
+        (Complaint, 1, 600, false),
+        (Complaint, 50, 600, true),
+        (DeadAddress, 1, 0, false),
+        (LateDeadAddress, 1, 0, false),
+        (DeadAddress, 50, 0, true),
+        (DeadAddress, 1, 600, true),
+    ] {
+        let (mut sender, mut repeats) = (Sender::new(), Repeats::default());
+        sender.send((Transactional, ""), 100, 0);
+        for number in 0..50_u8 {
+            sender.now += Duration::from_secs(seconds);
+            let mut mail = Mail {
+                sent_at: sender.now,
+                class: Some(Transactional),
+                campaign: "",
+                from_domain: "",
+            };
+            let (key, counts) = ([number % recipients], Counts::of(outcome, 0, "yahoo"));
+            repeats.excuse("acme", &key, &mut mail, &counts, sender.now);
+            sender.results.count(&mail, &counts);
+        }
+        let total = sender.results.total().total(sender.now);
+        assert_eq!(
+            (
+                sender.found().len(),
+                total.complaints + total.dead_addresses
+            ),
+            (is_paused.into(), 50),
+            "{outcome:?} of {recipients}, every {seconds} s"
+        );
+    }
 }
 
 #[test]

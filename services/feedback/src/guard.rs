@@ -21,7 +21,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant, Timestamp};
 use queue::{ChangeError, Cursor, Directory, EventReader, Queue, RecordedBatch, Since};
 use reputation::guard::{
-    GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
+    GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Repeats,
 };
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -86,6 +86,7 @@ struct Lead {
     reached: Cursor,
     /// The tenants that have a finding, or have had mail since the last store.
     tallies: HashMap<String, Tally>,
+    repeats: Repeats,
 }
 
 impl Guard {
@@ -179,6 +180,7 @@ impl Guard {
             position,
             reached,
             tallies: HashMap::new(),
+            repeats: Repeats::default(),
         };
         self.store(&mut lead).await?;
         Ok(lead)
@@ -192,9 +194,12 @@ impl Guard {
         lead.reached = batch.cursor;
         // Ingest logs a batch that cannot be read.
         for event in &api::decode_batch(batch.payload).unwrap_or_default() {
-            let Some(counted) = Counted::of(event, now) else {
+            let Some(mut counted) = Counted::of(event, now) else {
                 continue;
             };
+            let Counted { mail, counts, .. } = &mut counted;
+            lead.repeats
+                .excuse(&event.tenant, &event.recipient_key, mail, counts, now);
             if let Some(hop) = &event.hop {
                 // Events name the default source by `delivery.source`.
                 let source = Some(hop.source.as_str()).filter(|name| plan.has_source(name));

@@ -25,7 +25,7 @@ const MAX_DOMAINS: usize = 100;
 pub struct Mail<'a> {
     /// When it was sent.
     pub sent_at: Timestamp,
-    /// `None` if its history has expired. It then counts only in the totals.
+    /// `None` if its history has expired, or if the result is a [repeat](super::Repeats). It then counts only in the totals.
     pub class: Option<Class>,
     /// Can be empty.
     pub campaign: &'a str,
