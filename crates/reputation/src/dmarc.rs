@@ -122,10 +122,12 @@ impl Counts {
         self.messages.saturating_sub(self.passed)
     }
 
+    /// Keeps the failures exact, so that a forged count of passes cannot erase them.
     fn plus(self, other: Self) -> Self {
+        let messages = self.messages.saturating_add(other.messages);
         Self {
-            messages: self.messages.saturating_add(other.messages),
-            passed: self.passed.saturating_add(other.passed),
+            messages,
+            passed: messages - self.failed().saturating_add(other.failed()),
         }
     }
 }

@@ -251,6 +251,21 @@ fn a_report_counts_once_for_30_days_and_only_for_its_domain() {
 }
 
 #[test]
+fn a_forged_report_erases_no_failure() {
+    let (mut stored, room) = (Vec::new(), 64 << 10);
+    let forged = report(1, vec![row("198.51.100.1", u64::MAX, true)]);
+    let real = report(1, vec![row("198.51.100.1", 7, false)]);
+    for with_the_same_id in [forged, real] {
+        assert_eq!(
+            add(&mut stored, &with_the_same_id, 1, room),
+            Ok(Added::Counted)
+        );
+    }
+    let summary = History::decode(&stored, &domain()).summary(30, day(1));
+    assert_eq!(summary.others.failed(), 7);
+}
+
+#[test]
 fn a_flood_keeps_the_totals_exact_in_bounded_room() {
     // Addresses that do not compress.
     let address = |number: u128| {

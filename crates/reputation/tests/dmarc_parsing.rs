@@ -301,6 +301,11 @@ fn bombs_take_bounded_memory() {
             zip(&[&b"x"[..]; 2000], CompressionMethod::Stored),
             1,
         ),
+        (
+            "many ends of a zip64 directory",
+            [b"PK\x03\x04".to_vec(), b"PK\x06\x06".repeat(100_000)].concat(),
+            1,
+        ),
         ("many parts", many_parts, 1),
         (
             "many records",

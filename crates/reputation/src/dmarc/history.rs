@@ -13,7 +13,7 @@ use model::{Domain, SendingDomain, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::summary::{Reporter, Sender, Summary, Tally};
-use super::{Own, Report, ReportError, Row, digest, is_within};
+use super::{Counts, Own, Report, ReportError, Row, digest, is_within};
 
 /// The days that a history holds, with today.
 pub const KEPT_DAYS: u32 = 30;
@@ -113,7 +113,16 @@ impl History {
         let period = report.begin.map_or(today, |begin| begin.div_euclid(86_400));
         // Some reporters use one id for every day.
         let begin = report.begin.map(|_| period.to_string()).unwrap_or_default();
-        let id = digest(&[&report.reporter, &report.id, &report.domain, &begin]) as u64;
+        // Others send several reports under one id. And a forger can guess an id before the real report comes.
+        let Counts { messages, passed } = report.counts();
+        let figures = format!("{} {messages} {passed}", report.rows.len());
+        let id = digest(&[
+            &report.reporter,
+            &report.id,
+            &report.domain,
+            &begin,
+            &figures,
+        ]) as u64;
         if self.seen.contains(&id) {
             return Ok(Added::Repeated);
         }

@@ -26,8 +26,8 @@ const MAX_HEADER: usize = 64 << 10;
 
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZIP: &[u8] = b"PK\x03\x04";
-/// The beginning of each entry in the directory of a zip archive.
-const ZIP_ENTRY: &[u8] = b"PK\x01\x02";
+/// What the library searches a zip archive for: an entry of the directory, and its end in both formats.
+const ZIP_MARKS: [&[u8]; 3] = [b"PK\x01\x02", b"PK\x05\x06", b"PK\x06\x06"];
 /// The beginnings of gzip and zip in base64.
 const IN_BASE64: [&[u8]; 2] = [b"H4sI", b"UEsDB"];
 
@@ -138,11 +138,9 @@ impl Search {
     }
 
     fn unzip(&mut self, bytes: &[u8], depth: usize) -> Result<(), ReportError> {
-        // The library reads the whole directory into memory.
-        if memmem::find_iter(bytes, ZIP_ENTRY)
-            .nth(MAX_PIECES)
-            .is_some()
-        {
+        // The library keeps each of them in memory.
+        let has_many = |mark: &&[u8]| memmem::find_iter(bytes, mark).nth(MAX_PIECES).is_some();
+        if ZIP_MARKS.iter().any(has_many) {
             return Err(TooLarge("it has more than 100 parts and files"));
         }
         let damaged = |_| Damaged("its zip archive cannot be read");

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// The report addresses that one client may name in a [`WINDOW`]. Each costs a write to the disks of NATS.
 const MAX_PER_CLIENT: u32 = 300;
 const WINDOW: Duration = Duration::from_secs(60);
-/// The clients that are counted in a window. Further ones must try again.
+/// The clients that are counted in a window. One more begins a new window, so that many clients cannot keep the others out.
 const MAX_CLIENTS: usize = 10_000;
 /// The bytes of all large mails that are being received.
 const MEMORY: usize = 64 << 20;
@@ -36,11 +36,8 @@ impl Limits {
     /// Counts a recipient of `client`. Returns whether it is within the client's rate.
     pub(super) fn admit(&self, client: IpAddr) -> bool {
         let (network, mut clients) = (client_network(client), self.clients.lock());
-        if clients.0.elapsed() >= WINDOW {
+        if clients.0.elapsed() >= WINDOW || clients.1.len() > MAX_CLIENTS {
             *clients = (Instant::now(), HashMap::new());
-        }
-        if clients.1.len() >= MAX_CLIENTS && !clients.1.contains_key(&network) {
-            return false;
         }
         let count = clients.1.entry(network).or_default();
         *count = count.saturating_add(1);
@@ -52,5 +49,18 @@ impl Limits {
         Arc::clone(&self.memory)
             .try_acquire_many_owned(u32::try_from(bytes).ok()?)
             .ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_clients_do_not_keep_another_out() {
+        let limits = Limits::new();
+        let mut clients = (0..20_000_u32).map(|number| IpAddr::from(number.to_be_bytes()));
+        assert!(clients.all(|client| limits.admit(client)));
+        assert!(limits.clients.lock().1.len() <= MAX_CLIENTS + 1);
     }
 }
