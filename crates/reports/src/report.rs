@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 
 use crate::parts::Parts;
-use crate::{Headers, Recipient, automatic, complaint, free_form, notice, standard};
+use crate::{
+    Headers, Recipient, automatic, complaint, free_form, notice, standard, with_stack_for,
+};
 
 /// A parsed report.
 #[derive(Debug, Clone)]
@@ -65,7 +67,7 @@ impl Unread {
 /// Parses a message as received over SMTP, or its beginning. Lines may have any length, and end in
 /// CRLF, LF or CR.
 pub fn read(mail: &[u8]) -> Report {
-    let Some(parts) = Parts::of(&without_bare_cr(mail)) else {
+    let Some(parts) = with_stack_for(mail, || Parts::of(&without_bare_cr(mail))) else {
         return Report {
             kind: Kind::Unread(Unread::NoMail),
             original: Headers::default(),

@@ -40,6 +40,17 @@ fn damaged() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
+#[test]
+fn deeply_attached_messages_do_not_overflow_the_stack() {
+    // Quoted-printable leaves the levels as they are, and makes the parser copy them.
+    let outer = "Content-Type:message/rfc822\nContent-Transfer-Encoding:quoted-printable\n\n";
+    for levels in [550, 9000] {
+        let mail = outer.to_owned() + &"Content-Type:message/rfc822\n\n".repeat(levels) + "\nx\n";
+        let report = reports::read(mail.as_bytes());
+        assert!(matches!(report.kind, Kind::Unread(_)));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 

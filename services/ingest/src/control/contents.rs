@@ -76,8 +76,20 @@ impl Contents for ContentsService {
 
 /// The message with its decoded parts.
 fn describe(content: Content) -> v1::KeptContent {
+    let kept = reports::with_stack_for(&content.raw, || decoded_parts(&content.raw));
+    v1::KeptContent {
+        message_id: content.message.to_string(),
+        accepted_at: Some(api::timestamp_to_wire(content.accepted_at)),
+        size_bytes: content.size,
+        is_truncated: content.raw.len() < content.size as usize,
+        raw: content.raw.into(),
+        ..kept
+    }
+}
+
+fn decoded_parts(raw: &[u8]) -> v1::KeptContent {
     let mut kept = v1::KeptContent::default();
-    if let Some(message) = MessageParser::default().parse(&content.raw[..]) {
+    if let Some(message) = MessageParser::default().parse(raw) {
         kept.subject = message.subject().unwrap_or_default().to_owned();
         // Each list has the parts of the other kind, too, if the message has only that kind.
         for part in message.text_bodies() {
@@ -93,14 +105,7 @@ fn describe(content: Content) -> v1::KeptContent {
         let attachments = message.attachments().take(MAX_ATTACHMENTS);
         kept.attachments = attachments.map(attachment).collect();
     }
-    v1::KeptContent {
-        message_id: content.message.to_string(),
-        accepted_at: Some(api::timestamp_to_wire(content.accepted_at)),
-        size_bytes: content.size,
-        is_truncated: content.raw.len() < content.size as usize,
-        raw: content.raw.into(),
-        ..kept
-    }
+    kept
 }
 
 fn attachment(part: &MessagePart<'_>) -> v1::KeptAttachment {
