@@ -181,6 +181,10 @@ def suspend_and_resume(ann):
     ann.follow("Queue")
     ann.press("Resume")
     ann.sees("The suspension has ended")
+    # A proxy answers like this while the console is down.
+    ann.page.route("**/queue", lambda route: route.fulfill(status=502))
+    ann.sees("This page may be out of date")
+    ann.page.unroute("**/queue")
     eventually("the held message arrives", lambda: ledger(held))
 
     ann.follow("Live tail")

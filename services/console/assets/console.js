@@ -60,12 +60,19 @@ async function send(form) {
   }
 }
 
+// Fails if the console or the API is down. Behind a proxy, that is an answer with 502, and not a failed connection.
+async function fetchPage() {
+  const response = await fetch(location.href);
+  if (response.status >= 500) throw new Error(response.statusText);
+  return response;
+}
+
 // Shows the page's current figures, unless that would disturb the reader.
 async function refresh() {
   const main = find("main[data-refresh]");
   const isInUse = () => !main.isConnected || find("dialog[open], details[open], :focus-visible, [aria-busy]", main) || !getSelection().isCollapsed;
   if (!main || isInUse()) return;
-  const response = await fetch(location.href);
+  const response = await fetchPage();
   if (response.redirected) return location.reload();
   const fresh = find("main", parse(await response.text()));
   if (response.ok && !isInUse()) main.replaceWith(withLocalTimes(fresh));
@@ -86,6 +93,7 @@ async function tail() {
   // The session has ended, or the API has refused the call. A new page says which, or begins at the present.
   announce("The live tail was interrupted. It starts again in a moment.");
   await sleep(REFRESH_MS * 2);
+  await fetchPage();
   location.reload();
 }
 

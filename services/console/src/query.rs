@@ -34,15 +34,16 @@ pub(crate) fn term(name: &str, value: &str) -> String {
 }
 
 /// Reads the text of the box. A word without a filter's name is a Message-ID in angle brackets, an address, or a part
-/// of the subject.
+/// of the subject. After a name, angle brackets hold an address, as mail programs copy it.
 pub(crate) fn parse(text: &str) -> Result<SearchRequest, Status> {
     let mut request = SearchRequest::default();
-    let mut subject = Vec::new();
+    let (mut subject, mut plain) = (Vec::new(), 0);
     for word in split(text) {
         let (name, value) = word.split_once(':').unwrap_or_default();
         let value = value.to_owned();
+        let plain_before = std::mem::take(&mut plain);
         match name {
-            "to" => request.recipient = value,
+            "to" | "mailto" => request.recipient = value,
             "from" => request.from = value,
             "subject" => subject.push(value),
             "status" => request.statuses.extend(statuses(&value)?),
@@ -60,9 +61,18 @@ pub(crate) fn parse(text: &str) -> Result<SearchRequest, Status> {
             "provider" => request.provider = Some(value),
             "source" => request.source = Some(value),
             "key" => request.api_key = value,
-            _ if word.starts_with('<') && word.contains('@') => request.header_message_id = word,
+            _ if word.starts_with('<') && word.contains('@') => {
+                let label = subject.split_off(subject.len() - plain_before).concat();
+                match label.is_empty() || label.eq_ignore_ascii_case("message-id:") {
+                    true => request.header_message_id = word,
+                    false => request.recipient = word.trim_matches(['<', '>']).into(),
+                }
+            }
             _ if word.contains('@') && word.len() > 1 => request.recipient = word,
-            _ => subject.push(word),
+            _ => {
+                subject.push(word);
+                plain = plain_before + 1;
+            }
         }
     }
     request.subject = subject.join(" ");
@@ -92,12 +102,17 @@ fn unknown(name: &str, value: &str) -> Status {
     Status::invalid_argument(format!("there is no {name} \"{value}\"; write {examples}"))
 }
 
-/// Splits at spaces outside of quotes. Inside of them, a backslash escapes the next character.
+/// Splits at spaces, except after a filter's name and in quotes. In quotes, a backslash escapes the next character.
 fn split(text: &str) -> Vec<String> {
     let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
-    let mut characters = text.chars();
+    let is_filter = |word: &str| FILTERS.iter().any(|(name, _)| *name == word);
+    let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
+            ':' if !is_quoted && is_filter(&word) => {
+                word.push(':');
+                while characters.next_if(|next| next.is_whitespace()).is_some() {}
+            }
             '"' => is_quoted = !is_quoted,
             '\\' if is_quoted => word.extend(characters.next()),
             _ if character.is_whitespace() && !is_quoted => words.push(std::mem::take(&mut word)),
@@ -127,6 +142,27 @@ mod tests {
         assert_eq!(request, expected);
         let refused = parse("status:lost").unwrap_err();
         assert!(refused.message().contains("bounced"), "{refused}");
+    }
+
+    #[test]
+    fn pasted_text_finds_what_it_names() {
+        for (pasted, meant) in [
+            (
+                "from: a@b.example status: bounced",
+                "from:a@b.example status:bounced",
+            ),
+            (
+                "subject:sale Ann Lee <a@b.example>",
+                "subject:sale to:a@b.example",
+            ),
+            ("mailto:a@b.example", "to:a@b.example"),
+            ("Message-ID: <1@b.example>", "<1@b.example>"),
+            ("campaign:\"\" sale", "sale campaign:"),
+        ] {
+            assert_eq!(parse(pasted).unwrap(), parse(meant).unwrap(), "{pasted}");
+        }
+        let by_id = parse("<1@b.example>").unwrap();
+        assert_eq!(by_id.header_message_id, "<1@b.example>");
     }
 
     #[test]

@@ -66,7 +66,7 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
             );
             (
                 "Preview",
-                "Remote images, scripts and links are switched off.",
+                "Remote and attached images, scripts and links are switched off.",
                 frame,
             )
         }
