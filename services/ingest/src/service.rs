@@ -269,7 +269,7 @@ async fn start_services(
         .add_service(WebhooksServer::new(webhooks))
         .add_service(SuppressionsServer::new(suppressions));
     let trail = Trail::start(queue, Arc::clone(&keys), Arc::clone(clock), tasks);
-    let services = audit::guard(services.prepare().into_axum_router(), state, &trail);
+    let services = audit::admit_and_record(services.prepare().into_axum_router(), state, &trail);
     Ok(Services {
         routes: crate::http::beside(services),
         agent,

@@ -20,15 +20,18 @@ async fn devices_submit_by_smtp() -> anyhow::Result<()> {
         .administered()
         .taking_smtp(&[ListenerTls::Starttls])
         .configured(|config| {
-            config.ingest.smtp.networks.push(RawNetwork {
-                network: "127.0.0.1".into(),
-                tenant: "acme".into(),
-            });
+            for (network, tenant) in [("127.0.0.1", "acme"), ("127.0.0.9", "printers")] {
+                config.ingest.smtp.networks.push(RawNetwork {
+                    network: network.into(),
+                    tenant: tenant.into(),
+                });
+            }
         });
     let cluster = setup.start_with(1).await?;
     let mut expected = BTreeSet::new();
     expected.extend(sloppy_commands_work(&cluster).await?);
     refusals_are_logged(&cluster).await?;
+    a_tenant_with_only_a_network_exists(&cluster).await?;
     expected.extend(quotas_defer_and_slow_down(&cluster).await?);
     eventually("exactly the accepted mail arrives", PATIENCE, async || {
         let entries = cluster.ledger()?.into_iter();
@@ -63,6 +66,15 @@ async fn sloppy_commands_work(cluster: &Cluster) -> anyhow::Result<[String; 2]> 
         cluster.api(0)?.get(id).await?;
     }
     Ok(["raid", "camera"].map(|name| format!("{name}@gmail.example")))
+}
+
+async fn a_tenant_with_only_a_network_exists(cluster: &Cluster) -> anyhow::Result<()> {
+    let admin = cluster.verbs_with(ADMIN_KEY)?;
+    for command in ["tenant subjects printers off", "usage --tenant printers"] {
+        let ran = admin.run(&command.split(' ').collect::<Vec<_>>()).await?;
+        ensure!(ran.code == Some(0), "{command}: {ran:?}");
+    }
+    Ok(())
 }
 
 async fn refusals_are_logged(cluster: &Cluster) -> anyhow::Result<()> {

@@ -38,7 +38,7 @@ impl Caller {
             Self::Tenant(_) => Err(status(
                 Code::PermissionDenied,
                 "ADMIN_KEY_NEEDED",
-                "this needs the admin key of the installation (ingest.admin_key_sha256)",
+                "this needs an admin key of the installation (ingest.admin_key_sha256 or ingest.admin_keys)",
             )),
             Self::Nobody => Err(missing_key()),
         }

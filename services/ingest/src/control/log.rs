@@ -3,7 +3,6 @@
 mod answers;
 mod requests;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::log_server::Log;
@@ -12,11 +11,12 @@ use api::v1::{
 };
 use history::History;
 use message_log::{LogError, MessageLog};
-use model::{Clock, DirectoryRecord, JobDetails, Tenant, TenantRecord, Timestamp, tenant_key};
+use model::{JobDetails, Tenant, TenantRecord, Timestamp, tenant_key};
 use queue::Erasures;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::requests::counted_tags;
+pub(super) use self::requests::{page_token, place, range, size};
 use super::admin::Tenants;
 use crate::accept::idempotency::day;
 use crate::access::caller::Caller;
@@ -31,7 +31,6 @@ pub(crate) struct LogService {
     pub(crate) history: History,
     pub(crate) tenants: Tenants,
     pub(crate) erasures: Erasures,
-    pub(crate) clock: Arc<dyn Clock>,
 }
 
 #[tonic::async_trait]
@@ -81,7 +80,7 @@ impl Log for LogService {
         }
         let record = tenant.as_ref().map(|tenant| self.record(tenant));
         let counted = record.map(|record| record.map(|it| it.counted_tags).unwrap_or_default());
-        let (request, now) = (request.into_inner(), self.clock.now());
+        let (request, now) = (request.into_inner(), self.tenants.clock.now());
         let asked = requests::statistics(request, counted.as_deref(), now)?;
         let table = log.statistics(tenant.as_ref(), &asked).await;
         let answer = answers::statistics(table.map_err(status)?, &asked.dimensions);
@@ -94,7 +93,8 @@ impl Log for LogService {
     ) -> Result<Response<Usage>, Status> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
         let quotas = self.record(&tenant).map(|record| record.quotas);
-        let (alias, today) = (self.tenants.directory.alias(&tenant), day(self.clock.now()));
+        let alias = self.tenants.directory.alias(&tenant);
+        let today = day(self.tenants.clock.now());
         let messages_today = self.history.spent(&alias, today).await.map_err(|error| {
             tracing::warn!(%error, "use of a quota not read");
             let problem = "Redis is not responding, so the use of quotas is unknown; mail is still being sent";
@@ -114,19 +114,13 @@ impl LogService {
     /// The tenant of a request that names `asked`. An administrator's typo must not look like a tenant without mail.
     fn tenant<T>(&self, request: &Request<T>, asked: &str) -> Result<Tenant, Status> {
         let tenant = Caller::of(request).one_tenant(asked)?;
-        let checked = self.tenants.check_exists(&tenant);
-        match self.tenants.keys.has_network(&tenant) {
-            true => Ok(tenant),
-            false => checked.map(|()| tenant),
-        }
+        self.tenants.check_exists(&tenant)?;
+        Ok(tenant)
     }
 
     fn record(&self, tenant: &Tenant) -> Option<TenantRecord> {
         let record = self.tenants.directory.get(&tenant_key(tenant))?;
-        match &*record.value.ok()? {
-            DirectoryRecord::Tenant(record) => Some(record.clone()),
-            _ => None,
-        }
+        record.value.ok()?.tenant().cloned()
     }
 }
 

@@ -32,7 +32,6 @@ pub(super) fn services(
             history: deps.history.clone(),
             tenants: tenants.clone(),
             erasures: erasures.clone(),
-            clock: Arc::clone(&deps.clock),
         }))
         .add_service(ContentsServer::new(ContentsService {
             log: deps.log.clone(),

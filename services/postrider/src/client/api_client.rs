@@ -4,25 +4,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use api::v1::admin_client::AdminClient;
-use api::v1::audit_client::AuditClient;
-use api::v1::blocklists_client::BlocklistsClient;
-use api::v1::contents_client::ContentsClient;
-use api::v1::dmarc_reports_client::DmarcReportsClient;
-use api::v1::erasure_client::ErasureClient;
-use api::v1::identity_client::IdentityClient;
-use api::v1::limits_client::LimitsClient;
-use api::v1::log_client::LogClient;
-use api::v1::messages_client::MessagesClient;
-use api::v1::operations_client::OperationsClient;
-use api::v1::reputation_client::ReputationClient;
-use api::v1::sources_client::SourcesClient;
-use api::v1::submission_client::SubmissionClient;
-use api::v1::suppressions_client::SuppressionsClient;
-use api::v1::tls_client::TlsClient;
-use api::v1::tracking_client::TrackingClient;
-use api::v1::warm_ups_client::WarmUpsClient;
-use api::v1::webhooks_client::WebhooksClient;
 use api::v1::{
     ApiKey, ListDomainsRequest, ListKeysRequest, ListTenantsRequest, ListWebhooksRequest,
     SendingDomain, Tenant, Webhook,
@@ -64,6 +45,40 @@ pub struct ApiClient {
     key: WithKey,
 }
 
+macro_rules! services {
+    ($($name:ident: $module:ident::$client:ident,)*) => {
+        impl ApiClient {$(
+            /// The client of this service of `postrider.v1`.
+            pub fn $name(&self) -> api::v1::$module::$client<InterceptedService<Channel, WithKey>> {
+                api::v1::$module::$client::with_interceptor(self.channel.clone(), self.key.clone())
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
+            }
+        )*}
+    };
+}
+
+services! {
+    admin: admin_client::AdminClient,
+    audit: audit_client::AuditClient,
+    blocklists: blocklists_client::BlocklistsClient,
+    contents: contents_client::ContentsClient,
+    dmarc: dmarc_reports_client::DmarcReportsClient,
+    erasure: erasure_client::ErasureClient,
+    identity: identity_client::IdentityClient,
+    limits: limits_client::LimitsClient,
+    log: log_client::LogClient,
+    messages: messages_client::MessagesClient,
+    operations: operations_client::OperationsClient,
+    reputation: reputation_client::ReputationClient,
+    sources: sources_client::SourcesClient,
+    submission: submission_client::SubmissionClient,
+    suppressions: suppressions_client::SuppressionsClient,
+    tls: tls_client::TlsClient,
+    tracking: tracking_client::TrackingClient,
+    warm_ups: warm_ups_client::WarmUpsClient,
+    webhooks: webhooks_client::WebhooksClient,
+}
+
 impl ApiClient {
     /// Connects when the first call is made.
     pub fn new(args: &ServerArgs) -> anyhow::Result<Self> {
@@ -77,109 +92,6 @@ impl ApiClient {
             channel: endpoint.connect_lazy(),
             key: WithKey(key),
         })
-    }
-
-    /// `postrider.v1.Submission`.
-    pub fn submission(&self) -> SubmissionClient<InterceptedService<Channel, WithKey>> {
-        SubmissionClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
-    }
-
-    /// `postrider.v1.Blocklists`.
-    pub fn blocklists(&self) -> BlocklistsClient<InterceptedService<Channel, WithKey>> {
-        BlocklistsClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.DmarcReports`.
-    pub fn dmarc(&self) -> DmarcReportsClient<InterceptedService<Channel, WithKey>> {
-        DmarcReportsClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Admin`.
-    pub fn admin(&self) -> AdminClient<InterceptedService<Channel, WithKey>> {
-        AdminClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
-    }
-
-    /// `postrider.v1.Audit`.
-    pub fn audit(&self) -> AuditClient<InterceptedService<Channel, WithKey>> {
-        AuditClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Erasure`.
-    pub fn erasure(&self) -> ErasureClient<InterceptedService<Channel, WithKey>> {
-        ErasureClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Identity`.
-    pub fn identity(&self) -> IdentityClient<InterceptedService<Channel, WithKey>> {
-        IdentityClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Contents`.
-    pub fn contents(&self) -> ContentsClient<InterceptedService<Channel, WithKey>> {
-        ContentsClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
-    }
-
-    /// `postrider.v1.Suppressions`.
-    pub fn suppressions(&self) -> SuppressionsClient<InterceptedService<Channel, WithKey>> {
-        SuppressionsClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
-    }
-
-    /// `postrider.v1.Operations`.
-    pub fn operations(&self) -> OperationsClient<InterceptedService<Channel, WithKey>> {
-        OperationsClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
-    }
-
-    /// `postrider.v1.Tracking`.
-    pub fn tracking(&self) -> TrackingClient<InterceptedService<Channel, WithKey>> {
-        TrackingClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Reputation`.
-    pub fn reputation(&self) -> ReputationClient<InterceptedService<Channel, WithKey>> {
-        ReputationClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
-    }
-
-    /// `postrider.v1.WarmUps`.
-    pub fn warm_ups(&self) -> WarmUpsClient<InterceptedService<Channel, WithKey>> {
-        WarmUpsClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Sources`.
-    pub fn sources(&self) -> SourcesClient<InterceptedService<Channel, WithKey>> {
-        SourcesClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Limits`.
-    pub fn limits(&self) -> LimitsClient<InterceptedService<Channel, WithKey>> {
-        LimitsClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Log`.
-    pub fn log(&self) -> LogClient<InterceptedService<Channel, WithKey>> {
-        LogClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Tls`.
-    pub fn tls(&self) -> TlsClient<InterceptedService<Channel, WithKey>> {
-        TlsClient::with_interceptor(self.channel.clone(), self.key.clone())
-    }
-
-    /// `postrider.v1.Messages`.
-    pub fn messages(&self) -> MessagesClient<InterceptedService<Channel, WithKey>> {
-        MessagesClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
-    }
-
-    /// `postrider.v1.Webhooks`.
-    pub fn webhooks(&self) -> WebhooksClient<InterceptedService<Channel, WithKey>> {
-        WebhooksClient::with_interceptor(self.channel.clone(), self.key.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES)
     }
 
     /// All webhooks of a tenant. An empty name stands for all tenants.

@@ -1,9 +1,12 @@
 //! Checks the requests of the service `Log`.
 
+use std::fmt::Display;
+use std::str::FromStr;
+
 use api::json::short;
 use api::v1::{self, LogStatus, SearchRequest, StatisticsRequest};
 use message_log::{
-    Dimension, Filter, Interval, OTHER_PROVIDERS, Place, Recipient, Search, Statistics, Status,
+    Dimension, Filter, Interval, OTHER_PROVIDERS, Recipient, Search, Statistics, Status,
 };
 use model::{Address, Domain, RecipientKey, Timestamp};
 
@@ -158,7 +161,7 @@ fn distinct<T: PartialEq>(values: Vec<T>) -> Vec<T> {
     kept
 }
 
-fn range(
+pub(crate) fn range(
     since: Option<prost_types::Timestamp>,
     until: Option<prost_types::Timestamp>,
     violations: &mut Violations,
@@ -172,7 +175,7 @@ fn range(
 }
 
 /// A number of results. `None`: the default.
-fn size(asked: i32, max: usize) -> Result<Option<usize>, String> {
+pub(crate) fn size(asked: i32, max: usize) -> Result<Option<usize>, String> {
     match usize::try_from(asked) {
         Ok(0) => Ok(None),
         Ok(size) => Ok(Some(size.min(max))),
@@ -260,16 +263,17 @@ fn dimension(number: i32) -> Option<Dimension> {
     })
 }
 
-/// The token of the page that follows `place`.
-pub(super) fn page_token((time, job): Place) -> String {
-    format!("{}.{job}", time.as_microsecond())
+/// The token of the page that follows the entry with this time and id.
+pub(crate) fn page_token((time, id): (Timestamp, impl Display)) -> String {
+    format!("{}.{id}", time.as_microsecond())
 }
 
-fn place(token: &str) -> Result<Place, &'static str> {
+/// The time and the id in a page token.
+pub(crate) fn place<Id: FromStr>(token: &str) -> Result<(Timestamp, Id), &'static str> {
     let parse = || {
-        let (time, job) = token.split_once('.')?;
+        let (time, id) = token.split_once('.')?;
         let time = Timestamp::from_microsecond(time.parse().ok()?).ok()?;
-        Some((time, job.parse().ok()?))
+        Some((time, id.parse().ok()?))
     };
     parse().ok_or("is not the next_page_token of an earlier answer; begin again without it")
 }

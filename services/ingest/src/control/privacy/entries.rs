@@ -10,11 +10,11 @@ use tonic::{Request, Response, Status};
 
 use crate::access::caller::Caller;
 use crate::control::log;
-use crate::refusal::violations::{Violations, quoted, read_time};
+use crate::refusal::violations::{Violations, quoted};
 
-const DEFAULT_PAGE_SIZE: u16 = 100;
+const DEFAULT_PAGE_SIZE: usize = 100;
 /// A page of the largest entries fits into an answer.
-const MAX_PAGE_SIZE: u16 = 500;
+const MAX_PAGE_SIZE: usize = 500;
 
 /// The service `postrider.v1.Audit`.
 pub(crate) struct AuditService {
@@ -51,7 +51,7 @@ impl Audit for AuditService {
                 .filter_map(|record| Event::decode(&record.event[..]).ok())
                 .collect(),
             next_page_token: last
-                .map(|last| format!("{}.{}", last.at.as_microsecond(), last.id))
+                .map(|last| log::page_token((last.at, &last.id)))
                 .unwrap_or_default(),
         }))
     }
@@ -59,25 +59,16 @@ impl Audit for AuditService {
 
 fn search(request: ListAuditEntriesRequest, tenant: Option<Tenant>) -> Result<AuditSearch, Status> {
     let mut violations = Violations::default();
-    let mut time = |field, time: Option<_>| violations.check(field, read_time(&time?));
-    let (since, until) = (time("since", request.since), time("until", request.until));
+    let (since, until) = log::range(request.since, request.until, &mut violations);
     let before = match request.page_token.as_str() {
         "" => Some((until.unwrap_or(Timestamp::MAX), String::new())),
-        token => {
-            let problem = "is not the next_page_token of an earlier answer; begin again without it";
-            violations.check("page_token", place(token).ok_or(problem))
-        }
+        token => violations.check("page_token", log::place(token)),
     };
     if !request.method.is_empty() && !is_method_or_service(&request.method) {
         let problem = "is no method or service of the API; write it like Admin.RevokeKey, or Admin";
         violations.add("method", format!("{} {problem}", quoted(&request.method)));
     }
-    if request.page_size < 0 {
-        violations.add(
-            "page_size",
-            format!("is negative; give 1 to {MAX_PAGE_SIZE}, or 0 for the default"),
-        );
-    }
+    let size = violations.check("page_size", log::size(request.page_size, MAX_PAGE_SIZE));
     Ok(AuditSearch {
         before: violations.finish(before)?,
         tenant,
@@ -85,20 +76,8 @@ fn search(request: ListAuditEntriesRequest, tenant: Option<Tenant>) -> Result<Au
         key_name: request.key_name,
         method: request.method,
         since: since.unwrap_or_default(),
-        limit: match u16::try_from(request.page_size) {
-            Ok(0) => DEFAULT_PAGE_SIZE,
-            size => size.map_or(MAX_PAGE_SIZE, |size| size.min(MAX_PAGE_SIZE)),
-        },
+        limit: size.flatten().unwrap_or(DEFAULT_PAGE_SIZE) as u16,
     })
-}
-
-/// The time and the id in a page token.
-fn place(token: &str) -> Option<(Timestamp, String)> {
-    let (at, id) = token.split_once('.')?;
-    Some((
-        Timestamp::from_microsecond(at.parse().ok()?).ok()?,
-        id.to_owned(),
-    ))
 }
 
 /// A misspelt filter must not look like a trail in which nothing happened.

@@ -118,12 +118,7 @@ impl ErasureService {
         keys: &[RecipientKey],
     ) -> Result<(), Status> {
         if *caller == Caller::Admin {
-            let is_configured = self.tenants.keys.has_network(tenant);
-            return if is_configured {
-                Ok(())
-            } else {
-                self.tenants.check_exists(tenant)
-            };
+            return self.tenants.check_exists(tenant);
         }
         let is_new =
             |key: &&RecipientKey| self.erasures.erased_at(tenant.as_str(), **key).is_none();
