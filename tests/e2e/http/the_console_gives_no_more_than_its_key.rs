@@ -72,7 +72,7 @@ async fn start_console(
 ) -> anyhow::Result<String> {
     let listen = [("POSTRIDER__CONSOLE__LISTEN", "127.0.0.1:0")];
     cluster.start_service(&Service {
-        environment: &[&listen, environment].concat(),
+        environment: &[&listen[..], environment].concat(),
         ..Service::new(name, "console")
     })?;
     cluster.logged(name, "console is listening").await?;
@@ -222,7 +222,7 @@ async fn one_address_has_few_logins_in_progress(cluster: &mut Cluster) -> anyhow
     let url = start_console(
         cluster,
         "waiting-console",
-        &[("POSTRIDER__CONSOLE__API_URL", &api)],
+        &[("POSTRIDER__CONSOLE__API_URL", api.as_str())],
     )
     .await?;
     let stranger = Browser::new(&url)?;
