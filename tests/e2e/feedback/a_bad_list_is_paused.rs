@@ -83,7 +83,7 @@ async fn policies_are_set(cluster: &Cluster) -> anyhow::Result<()> {
     assert!(refused.is_err_and(|error| error.to_string().contains("complaint_percent: must be")));
     let by_tenant = cluster.verbs()?.run(&["guard", "remove"]).await?;
     assert!(
-        by_tenant.err.contains("needs the admin key"),
+        by_tenant.err.contains("needs an admin key"),
         "{by_tenant:?}"
     );
     Ok(())

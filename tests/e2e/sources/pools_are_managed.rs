@@ -104,7 +104,7 @@ async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {
             .run(&["source", "list"])
             .await?
             .err
-            .contains("needs the admin key")
+            .contains("needs an admin key")
     );
     Ok(())
 }

@@ -25,6 +25,8 @@ async fn content_is_kept_by_choice() -> anyhow::Result<()> {
     let setup = setup.configured(|config| config.nats.event_bytes = "16MiB".into());
     let mut cluster = setup.start_with(1).await?;
     cluster.start_service(&Service::new("events", "events-service"))?;
+    cluster.administer("tenant content acme on").await?;
+    cluster.administer("tenant content acme off").await?;
     let unkept = submit(&cluster, 0, letter("ann@gmail.example")).await?;
 
     let file = cluster.file("tenants.toml");
