@@ -20,7 +20,7 @@ pub struct RawConfig {
     /// Address and port of the console, which speaks plain HTTP. Publish it through a proxy with TLS. Empty:
     /// `postrider all` runs no console.
     pub listen: String,
-    /// The URL of the API, such as "https://mail.example.com". Empty: the port of `ingest.listen` on this machine.
+    /// The URL of the API, such as `https://mail.example.com`. Empty: the port of `ingest.listen` on this machine.
     pub api_url: String,
     /// The file with the secret that encrypts the session cookie: 32 random bytes in base64. Several consoles behind
     /// one address need the same secret. Empty: a new secret at each start, which ends all sessions.
