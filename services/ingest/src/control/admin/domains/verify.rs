@@ -19,7 +19,7 @@ impl Domains {
     /// Checks a domain at a client's request, and returns it with the findings.
     pub(crate) async fn verify(&self, found: &Found) -> Result<v1::SendingDomain, Status> {
         let warning = warning(&*self.dns, found.domain.name.as_str());
-        let (updated, warning) = join(self.update(found), warning).await;
+        let (updated, warning) = join(self.update_again_if_outdated(found), warning).await;
         let (current, records) = updated?;
         self.update_rivals(&current.domain).await;
         Ok(v1::SendingDomain {
@@ -61,6 +61,19 @@ impl Domains {
             records,
             ..self.show(&stored)
         })
+    }
+
+    /// A regular check that was stored first may have asked DNS before the records were published.
+    async fn update_again_if_outdated(
+        &self,
+        found: &Found,
+    ) -> Result<(Found, Vec<DnsRecord>), Status> {
+        let (current, records) = self.update(found).await?;
+        let stored = self.find(Some(&found.domain.tenant), &found.domain.name)?;
+        match stored.revision > current.revision {
+            true => self.update(&stored).await,
+            false => Ok((current, records)),
+        }
     }
 
     /// Checks the records of a domain, and stores the domain if it has changed.
