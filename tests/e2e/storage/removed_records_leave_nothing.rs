@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream;
 use queue::Queue;
 use runtime::{Shutdown, Tasks};
-use tests::{PATIENCE, Setup, eventually};
+use tests::{PATIENCE, Setup};
 
 use crate::PROGRAM;
 use crate::support::broker;
@@ -48,11 +48,14 @@ async fn removed_records_leave_nothing() -> anyhow::Result<()> {
     assert!(keys().eq(["back", "last"]));
     assert_eq!(stored().await?, 3, "a new marker stays");
 
-    skip_to_the_next_read().await?;
-    eventually("the marker is purged", PATIENCE, async || {
-        Ok((stored().await? == 2).then_some(()))
-    })
-    .await?;
+    // The watch may take a skip for missing heartbeats. It then starts anew, and purges only after another interval.
+    for _ in 0..30 {
+        if stored().await? == 3 {
+            skip_to_the_next_read().await?;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+    }
+    assert_eq!(stored().await?, 2, "the marker is purged");
     assert!(keys().eq(["back", "last"]));
     tasks.shutdown().request();
     cluster.finish().await

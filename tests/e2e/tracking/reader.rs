@@ -88,7 +88,10 @@ impl Reader {
                         continue;
                     }
                     let bytes = std::fs::read(file)?;
-                    let mail = MessageParser::default().parse(&bytes).unwrap_or_default();
+                    // A file is empty until the simulator has written it.
+                    let Some(mail) = MessageParser::default().parse(&bytes) else {
+                        continue;
+                    };
                     let to = mail.to().and_then(|to| to.first()?.address());
                     let html = mail.body_html(0).filter(|html| html.contains("</body>"));
                     if mail.subject() == Some(subject) && to == Some(recipient) && html.is_some() {
