@@ -162,7 +162,8 @@ impl Setup {
     /// lanes.
     pub async fn start_with(self, workers: usize) -> anyhow::Result<Cluster> {
         let mut cluster = self.start().await?;
-        cluster.start_services(workers).await?;
+        cluster.stack()?.start_ingest().await?;
+        cluster.start_workers(workers).await?;
         Ok(cluster)
     }
 
@@ -201,9 +202,9 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    async fn start_services(&mut self, workers: usize) -> anyhow::Result<()> {
+    /// Starts the first `workers` workers, and waits until they have divided the lanes.
+    pub async fn start_workers(&mut self, workers: usize) -> anyhow::Result<()> {
         let stack = self.stack()?;
-        stack.start_ingest().await?;
         let workers: Vec<String> = (1..=workers)
             .map(|number| format!("worker-{number}"))
             .collect();

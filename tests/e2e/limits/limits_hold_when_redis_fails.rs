@@ -70,12 +70,14 @@ async fn hold_through(fault: Fault) -> anyhow::Result<()> {
             config.delivery.limits.messages_per_connection = 50;
         })
         .saying_anything();
-    let mut cluster = setup.start_with(2).await?;
+    let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     let mut events = api.events().await?;
     let mut books = Books::default();
     let letters = (0..MESSAGES).map(|number| letter(&format!("customer@d{number}.gmail.example")));
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
+    // The workers start after the submissions, which a busy machine accepts more slowly than the limit sends.
+    cluster.start_workers(2).await?;
     books.read_until_ended(BEFORE, &mut events, TIMEOUT).await?;
 
     let began = SystemClock.now();
