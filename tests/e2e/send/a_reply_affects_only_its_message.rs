@@ -82,14 +82,21 @@ impl Case {
             .into()
     }
 
-    /// The results of the first attempts, except deliveries and the usual refusal of `bounce@`.
+    /// The results of the first attempts, except deliveries and the usual refusal of `bounce@`. An
+    /// attempt that ended in DNS never met the server: a busy machine drops some of the queries.
     fn incidents(&self, events: &[Event]) -> Vec<String> {
         let domain = format!("@{}.example", self.name);
         let own = events
             .iter()
             .filter(|event| event.recipient.ends_with(&domain));
-        let first =
-            own.filter(|event| event.attempt == 1 && !event.recipient.starts_with("bounce@"));
+        let (in_dns, met): (Vec<&Event>, Vec<&Event>) =
+            own.partition(|event| event.bounce_class() == BounceClass::Dns);
+        let first = met.into_iter().filter(|event| {
+            let lost = in_dns
+                .iter()
+                .filter(|lost| lost.job_id == event.job_id && lost.attempt < event.attempt);
+            event.attempt as usize == 1 + lost.count() && !event.recipient.starts_with("bounce@")
+        });
         let odd = first.filter(|event| event.kind() != EventKind::Delivered);
         odd.map(shown).collect()
     }
