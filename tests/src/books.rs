@@ -40,6 +40,7 @@ pub struct Books {
     jobs: HashMap<String, JobRecord>,
     ended: usize,
     accepted: usize,
+    may_report_duplicates: bool,
 }
 
 /// A message that arrived more than once.
@@ -76,6 +77,15 @@ pub struct Reconciled {
 }
 
 impl Books {
+    /// Books in which a job that arrived twice may have two `delivered` events, as after the loss of a worker together
+    /// with Redis.
+    pub fn reporting_duplicates() -> Self {
+        Self {
+            may_report_duplicates: true,
+            ..Self::default()
+        }
+    }
+
     /// The API accepted a message.
     pub fn accepted(&mut self, response: SubmitResponse) {
         for recipient in response.recipients {
@@ -159,7 +169,7 @@ impl Books {
             reconciled.strays(&left[..strays]);
             left = &left[strays..];
             let own = left.partition_point(|copy| copy.key() == record.key());
-            reconciled.compare(job, record, &left[..own]);
+            reconciled.compare(job, record, &left[..own], self.may_report_duplicates);
             left = &left[own..];
         }
         reconciled.strays(left);
@@ -174,7 +184,13 @@ impl Reconciled {
         self.faults.extend(copies.iter().map(fault));
     }
 
-    fn compare(&mut self, job: &str, record: &JobRecord, copies: &[Copy]) {
+    fn compare(
+        &mut self,
+        job: &str,
+        record: &JobRecord,
+        copies: &[Copy],
+        may_report_duplicates: bool,
+    ) {
         let recipient = &record.recipient;
         let mut fault = |text: String| self.faults.push(format!("{job} to {recipient} {text}"));
         if !record.is_accepted {
@@ -189,6 +205,8 @@ impl Reconciled {
             [EventKind::Delivered] => {}
             [kind] if !copies.is_empty() => fault(format!("is {kind:?}, but arrived")),
             [_] => {}
+            [EventKind::Delivered, EventKind::Delivered]
+                if may_report_duplicates && copies.len() > 1 => {}
             [..] => fault(format!("has several ends: {:?}", record.endings)),
         }
         if let [kind] = kinds[..] {

@@ -50,7 +50,7 @@ async fn a_learned_rate_outlives_a_worker_and_redis() -> anyhow::Result<()> {
         ..RawHiddenLimit::default()
     };
     let mut cluster = start(vec![limit], 4).await?;
-    let (api, mut books) = (cluster.api(0)?, Books::default());
+    let (api, mut books) = (cluster.api(0)?, Books::reporting_duplicates());
     let mut events = api.events().await?;
     submit_all(&api, letters(0..MESSAGES), |answer| books.accepted(answer)).await?;
     books
