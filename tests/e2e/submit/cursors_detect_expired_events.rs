@@ -49,6 +49,27 @@ async fn a_cursor_moves_on_without_events() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+async fn there_are_no_events_since_a_far_future() -> anyhow::Result<()> {
+    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let api = cluster.api(0)?;
+    api.submit(letter("ann@gmail.example")).await?;
+    api.events().await?.next().await.context("no event")??;
+    // Counted in 64 bits of nanoseconds, some of these times lie in the past.
+    for year in [2300, 2600, 9000] {
+        let since = format!("{year}-01-01T00:00:00Z").parse()?;
+        let request = WatchRequest {
+            start: Some(Start::Since(since)),
+            until_now: true,
+            ..WatchRequest::default()
+        };
+        let mut watched = api.messages().watch(request).await?;
+        let first = timeout(PATIENCE, watched.get_mut().next()).await?;
+        assert!(first.is_none(), "{year}: {first:?}");
+    }
+    cluster.finish().await
+}
+
+#[tokio::test]
 async fn an_expired_cursor_is_refused() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let (api, verbs) = (cluster.api(0)?, cluster.verbs()?);

@@ -482,7 +482,9 @@ fn deliver_policy(since: Since) -> Result<DeliverPolicy, QueueError> {
             start_sequence: seen.sequence.saturating_add(1),
         },
         Since::Time(at) => {
-            let start_time = time::OffsetDateTime::from_unix_timestamp_nanos(at.as_nanosecond());
+            // The nats-server counts nanoseconds in 64 bits, which overflow in 2262.
+            let nanoseconds = at.as_nanosecond().clamp(0, i64::MAX.into());
+            let start_time = time::OffsetDateTime::from_unix_timestamp_nanos(nanoseconds);
             let start_time = start_time.map_err(QueueError::from_request)?;
             DeliverPolicy::ByStartTime { start_time }
         }
