@@ -233,10 +233,11 @@ def hostile_mail_loads_nothing(admin, trap):
     # The browser reports what it blocks here, so this window's reports are no faults.
     page = admin.page.context.new_page()
     before = trap.connections
+    # The mail never fills a window, where it could pass for a page of the console.
     eventually("the content is kept", lambda: page.goto(f"{CONSOLE}/messages/{message}/html").ok)
-    expect(page.get_by_text("Harmless")).to_have_css("color", "rgb(0, 128, 0)")
-    page.goto(f"{CONSOLE}/messages/{message}?view=preview")
+    assert "view=preview" in page.url, page.url
     mail = page.frame_locator("iframe")
+    expect(mail.get_by_text("Harmless")).to_have_css("color", "rgb(0, 128, 0)")
     mail.get_by_text("Send").click(no_wait_after=True)
     expect(mail.get_by_text("Harmless")).to_be_visible()
     page.wait_for_load_state("networkidle")

@@ -106,7 +106,7 @@ async fn begin_session(
     key: &str,
 ) -> Result<HeaderValue, Status> {
     let browser = browser(peer, headers, &app.trusted_proxies);
-    let _permit = app.logins.admit(browser)?;
+    let _permit = app.logins.admit(model::client_network(browser))?;
     let client = Client::new(&app.login_channel, key, browser)?;
     client.identity().log_in(LogInRequest {}).await?;
     app.sessions.write(Cookie::Session, key, headers)

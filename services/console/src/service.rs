@@ -27,7 +27,7 @@ const LIMITS: HttpLimits = HttpLimits {
     // The live tail then connects again. A slow client is replaced earlier, if its place is needed.
     timeout: Duration::from_secs(30 * 60),
 };
-/// The most requests in progress: logins from one address, and pages and forms of one tenant.
+/// The most requests in progress: logins from one client network, and pages and forms of one tenant.
 const MAX_LOGINS: usize = 4;
 const MAX_VISITS: usize = 16;
 /// How long open requests may take at shutdown.

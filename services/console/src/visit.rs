@@ -56,6 +56,8 @@ pub(crate) struct Visit {
     /// For an admin key, the first tenants.
     pub(crate) tenants: Vec<String>,
     pub(crate) now: Timestamp,
+    /// Whether the browser says that the answer will fill a window, and not a frame.
+    pub(crate) fills_window: bool,
     path: String,
     referer: Option<Uri>,
     query: Pairs,
@@ -84,6 +86,8 @@ impl Visit {
         let path = request.uri().path().to_owned();
         let referer = request.headers().get(header::REFERER);
         let referer = referer.and_then(|referer| Uri::try_from(referer.as_bytes()).ok());
+        let destination = request.headers().get("sec-fetch-dest");
+        let fills_window = destination.is_some_and(|destination| destination == "document");
         let Query(query) = Query::<Pairs>::try_from_uri(request.uri()).map_err(unreadable)?;
         let mut fields = Pairs::new();
         if let Ok(parameters) = request.extract_parts::<RawPathParams>().await {
@@ -107,6 +111,7 @@ impl Visit {
             caller,
             browser,
             tenants,
+            fills_window,
             path,
             referer,
             query,

@@ -100,7 +100,13 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
 }
 
 pub(crate) async fn html(visit: Visit) -> Outcome {
-    let page = format!("{PROLOGUE}{}", disarm(&load(&visit).await?.html));
+    let content = load(&visit).await?;
+    // In a window of its own, the mail could pass for a page of the console, and its links could navigate.
+    if visit.fills_window {
+        let url = visit.url("/messages").segment(&visit.text("id"));
+        return Ok(Answer::Redirect(url.with("view", "preview")));
+    }
+    let page = format!("{PROLOGUE}{}", disarm(&content.html));
     let policy = [(header::CONTENT_SECURITY_POLICY, POLICY)];
     Ok(Answer::Other(
         (policy, axum::response::Html(page)).into_response(),
