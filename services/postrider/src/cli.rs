@@ -15,12 +15,12 @@ use telemetry::Telemetry;
 
 use crate::client::flow::{limit, suspend, tls, top};
 use crate::client::log::{self, stats, usage};
-use crate::client::message::{cancel, send, status, why};
+use crate::client::message::{cancel, content, send, status, why};
 use crate::client::privacy::{audit, erase, whoami};
 use crate::client::reputation::{self, guard};
 use crate::client::sources::{pool, relay, source};
 use crate::client::{
-    Output, apply, blocklist, content, domain, events, key, suppression, tenant, tracking, webhook,
+    Output, apply, blocklist, domain, events, key, suppression, tenant, tracking, webhook,
 };
 use crate::config::{Config, keys, reference};
 use crate::local::Playground;

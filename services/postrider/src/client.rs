@@ -4,7 +4,6 @@ mod api_client;
 pub mod apply;
 mod args;
 pub mod blocklist;
-pub mod content;
 pub mod domain;
 pub mod events;
 pub mod flow;

@@ -6,8 +6,8 @@ use api::json::to_json;
 use api::v1::{GetContentRequest, KeptContent};
 use clap::{Args, ValueEnum};
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
+use crate::client::api_client::{ApiClient, report};
+use crate::client::args::{Output, ServerArgs};
 use crate::print::{Cell, Column, Page, Table, local_time, print, print_data, print_stderr};
 
 /// Flags of `content`.
