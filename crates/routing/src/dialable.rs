@@ -75,6 +75,17 @@ impl Dialable {
     }
 }
 
+/// Whether `address` belongs to a private network, so that servers on the Internet see another one. Loopback does not.
+pub fn is_private(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => {
+            let is_carrier_grade_nat = matches!(address.octets(), [100, 64..=127, ..]);
+            address.is_private() || address.is_link_local() || is_carrier_grade_nat
+        }
+        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

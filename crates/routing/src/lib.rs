@@ -38,7 +38,7 @@ mod system;
 mod records;
 
 pub use dane::TlsaRecords;
-pub use dialable::{Dialable, NotDialable};
+pub use dialable::{Dialable, NotDialable, is_private};
 pub use error::RouteError;
 #[cfg(any(test, fuzzing))]
 pub use mta_sts::fuzz_sts_policy;

@@ -14,7 +14,6 @@ pub(crate) mod gauges;
 mod list;
 mod query;
 mod results;
-pub(crate) mod sources;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -32,7 +31,7 @@ use routing::Records;
 use self::claim::Claim;
 pub(crate) use self::list::List;
 use self::results::Earlier;
-use self::sources::Sources;
+use crate::sources::Sources;
 
 /// How often a process looks whether a round is due.
 const TICK: Duration = Duration::from_millis(500);

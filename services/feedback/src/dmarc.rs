@@ -22,9 +22,9 @@ use tokio::time::Instant;
 
 use self::limits::Limits;
 pub(crate) use self::transaction::{Transaction, Verdict};
-use crate::blocklists::sources::Sources;
 use crate::metrics::DMARC_REPORTS;
 use crate::service::Deps;
+use crate::sources::Sources;
 
 /// The largest mail that is read. RFC 7489 section 8 asks for 10 MB.
 const MAX_MAIL: usize = 10 << 20;

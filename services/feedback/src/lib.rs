@@ -28,6 +28,7 @@ mod listener;
 pub mod metrics;
 mod reader;
 mod service;
+mod sources;
 mod tenants;
 mod unsubscribe;
 

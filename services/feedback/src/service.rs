@@ -19,7 +19,6 @@ use tracking::LinkKeys;
 use verp::Keys;
 
 use crate::addressees::Addressees;
-use crate::blocklists::sources::Sources;
 use crate::blocklists::{self, Checker, List};
 use crate::config::{Config, SourceAddress};
 use crate::dmarc::Collector;
@@ -34,6 +33,7 @@ use crate::metrics::{Tally, dropped_connections};
 use crate::reader::Reader;
 use crate::reader::failures::FailureNotes;
 use crate::reader::repeats::Repeats;
+use crate::sources::Sources;
 use crate::tenants::Tenants;
 use crate::unsubscribe;
 

@@ -138,7 +138,7 @@ fn dns_is_silent() -> Finding {
 /// Checks that the source address resolves to our EHLO name, and that name back to the address.
 async fn reverse_dns(config: &Config, source: IpAddr, ehlo_name: &str) -> Finding {
     let about = "reverse dns";
-    if !is_public(source) {
+    if routing::is_private(source) || source.is_loopback() {
         return Finding::new(
             about,
             Grade::Doubtful,
@@ -180,19 +180,5 @@ async fn reverse_dns(config: &Config, source: IpAddr, ehlo_name: &str) -> Findin
             ),
             "Publish an A or AAAA record for the name with this address.",
         ),
-    }
-}
-
-fn is_public(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => {
-            let [a, b, ..] = address.octets();
-            let is_shared = a == 100 && (64..128).contains(&b);
-            !address.is_private()
-                && !address.is_loopback()
-                && !address.is_link_local()
-                && !is_shared
-        }
-        IpAddr::V6(address) => address.segments()[0] & 0xe000 == 0x2000,
     }
 }

@@ -234,7 +234,7 @@ pub(super) fn outgoing_address() -> Option<Ipv4Addr> {
 }
 
 pub(super) fn is_public(address: Ipv4Addr) -> bool {
-    !address.is_private() && !address.is_loopback() && !address.is_link_local()
+    !routing::is_private(address.into()) && !address.is_loopback()
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use futures_util::{StreamExt as _, stream};
 use model::{DEFAULT_NAME, DirectoryRecord, Pool, PoolName, Way};
 use queue::Directory;
-use routing::Records;
+use routing::{Records, is_private};
 
-use super::config::SourceAddress;
+use crate::blocklists::config::SourceAddress;
 
 /// How many EHLO names are resolved at a time.
 const CONCURRENCY: usize = 16;
@@ -51,6 +51,7 @@ impl Sources {
 
     async fn with_addresses(&self, source: SourceAddress) -> (SourceAddress, Vec<IpAddr>) {
         let own = source.address.map(|address| address.to_canonical());
+        // No list has a private address, so it would always seem clean.
         let mut addresses = Vec::from_iter(own.filter(|address| !is_private(*address)));
         if let (true, Some(name)) = (addresses.is_empty(), &source.ehlo_name) {
             addresses = self.dns.addresses(name).await;
@@ -59,17 +60,5 @@ impl Sources {
             addresses.truncate(MAX_ADDRESSES);
         }
         (source, addresses)
-    }
-}
-
-/// Whether receivers see another address. No list has a private one, so it would always seem clean.
-fn is_private(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => {
-            address.is_private()
-                || address.is_link_local()
-                || matches!(address.octets(), [100, 64..=127, ..])
-        }
-        IpAddr::V6(address) => address.is_unique_local() || address.is_unicast_link_local(),
     }
 }
