@@ -18,7 +18,7 @@ use api::v1::submit_request::Content;
 use classify::Classifier;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use history::{BounceMailClaim, History};
-use model::{Address, DirectoryRecord, EventKind, Failure, Reply, Tenant, tenant_key};
+use model::{Address, DirectoryRecord, EventKind, Failure, Reply, Tenant};
 use queue::{Directory, Failures, PulledFailure, QueueError, StoredFailure};
 use runtime::Shutdown;
 use tokio::time::sleep;
@@ -71,7 +71,10 @@ impl Bouncer {
     }
 
     async fn pull(&self, shutdown: &Shutdown) -> Result<(), QueueError> {
-        let pulled = self.failures.pull().await?;
+        let pulled = tokio::select! {
+            pulled = self.failures.pull() => pulled?,
+            () = shutdown.requested() => return Ok(()),
+        };
         let until_shutdown = pulled.take_until(Box::pin(shutdown.requested()));
         let taking = until_shutdown.try_for_each_concurrent(CONCURRENCY, |failure| async move {
             self.settle_one(failure).await;
@@ -191,9 +194,9 @@ impl Bouncer {
     }
 
     fn is_turned_off(&self, tenant: &Tenant) -> bool {
-        let record = self.directory.get(&tenant_key(tenant));
-        let record = record.and_then(|record| record.value.ok());
-        matches!(record.as_deref(), Some(DirectoryRecord::Tenant(tenant)) if tenant.without_bounce_mail)
+        self.directory
+            .tenant(tenant, |tenant| tenant.without_bounce_mail)
+            == Some(true)
     }
 }
 

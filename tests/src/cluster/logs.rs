@@ -13,6 +13,7 @@ const TAIL: usize = 12;
 /// deadline.
 const SLOW_MACHINE: &[&str] = &[
     "events not stored yet, publishing again",
+    "failures cannot be read, trying again",
     "job leases not confirmed by the nats-server",
     "redis does not answer, going on without histories",
     "no nats-server reported its state",
