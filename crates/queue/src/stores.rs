@@ -17,5 +17,6 @@ pub(crate) mod reports;
 mod sources;
 pub(crate) mod streams;
 pub(crate) mod suppressions;
+mod tenants;
 pub(crate) mod usage;
 pub(crate) mod webhooks;

@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use api::v1::Event;
 use futures_util::{Stream, StreamExt as _};
 use message_log::{Gap, MessageLog, Position, Writer};
-use model::{Clock, DirectoryRecord, Tenant, Timestamp, tenant_key};
+use model::{Clock, Tenant, Timestamp};
 use queue::{Cursor, EventReader, QueueError, RecordedBatch, Since};
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -175,11 +175,9 @@ impl Log {
     }
 
     fn counted_tags(&self, tenant: &Tenant) -> Vec<String> {
-        let record = self.forgotten.directory.get(&tenant_key(tenant));
-        match record.and_then(|record| record.value.ok()).as_deref() {
-            Some(DirectoryRecord::Tenant(tenant)) => tenant.counted_tags.clone(),
-            _ => Vec::new(),
-        }
+        let directory = &self.forgotten.directory;
+        let tags = directory.tenant(tenant, |tenant| tenant.counted_tags.clone());
+        tags.unwrap_or_default()
     }
 }
 

@@ -16,7 +16,7 @@ use axum::http::header::{
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use model::{DirectoryRecord, tenant_key};
+use model::DirectoryRecord;
 use queue::Directory;
 use runtime::{Tasks, serve_http};
 use telemetry::{Counter, Metrics};
@@ -147,10 +147,7 @@ async fn answer(
 
 /// Whether the tenant of `mail` has been removed or blocked, by the last known directory.
 fn is_disabled(mail: &Mail, directory: &Directory<DirectoryRecord>) -> bool {
-    let record = directory.get(&tenant_key(&mail.tenant));
-    let record = record.and_then(|record| record.value.ok());
-    let tenant = record.as_deref().and_then(DirectoryRecord::tenant);
-    tenant.is_some_and(|tenant| tenant.links_are_blocked)
+    directory.tenant(&mail.tenant, |tenant| tenant.links_are_blocked) == Some(true)
         || directory.was_removed_since(&mail.tenant, mail.due_at)
 }
 

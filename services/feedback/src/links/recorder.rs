@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1;
 use history::History;
-use model::{Clock, DirectoryRecord, EventKind, JobId, MessageId, Timestamp, tenant_key};
+use model::{Clock, DirectoryRecord, EventKind, JobId, MessageId, Timestamp};
 use parking_lot::Mutex;
 use prost::Message as _;
 use queue::{Directory, EventRecorder, OptOuts};
@@ -215,10 +215,10 @@ impl Recorder {
 
     /// Whether an event may name the recipient of `token` now.
     async fn may_name(&self, token: &Token, mail: &Mail) -> bool {
-        let record = self.directory.get(&tenant_key(&mail.tenant));
-        let record = record.and_then(|record| record.value.ok());
-        let tenant = record.as_deref().and_then(DirectoryRecord::tenant);
-        if !mail.is_individual || !tenant.is_some_and(|tenant| tenant.tracking.is_individual) {
+        let is_allowed = self
+            .directory
+            .tenant(&mail.tenant, |tenant| tenant.tracking.is_individual);
+        if !mail.is_individual || is_allowed != Some(true) {
             return false;
         }
         let has_opted_out = self.opt_outs.contains(&mail.tenant, token.recipient());

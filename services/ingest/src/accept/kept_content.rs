@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::internal::{ContentBatch, ContentRecord};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use model::{DirectoryRecord, RecipientKey, Tenant, tenant_key};
+use model::{DirectoryRecord, RecipientKey, Tenant};
 use parking_lot::Mutex;
 use prost::Message as _;
 use queue::{Contents, Directory};
@@ -65,11 +65,10 @@ impl ContentKeeper {
 
     /// Takes a copy of `content`, which is that of `draft` without tracked links, if its tenant wants that.
     pub(super) fn keep(&self, draft: &Draft, content: &Bytes) {
-        let record = self.directory.get(&tenant_key(&draft.tenant));
-        let is_wanted = record.is_some_and(|record| {
-            matches!(record.value.as_deref(), Ok(DirectoryRecord::Tenant(tenant)) if tenant.keep_content)
-        });
-        if !is_wanted {
+        let is_wanted = self
+            .directory
+            .tenant(&draft.tenant, |tenant| tenant.keep_content);
+        if is_wanted != Some(true) {
             return;
         }
         let copy = encode(draft, content);

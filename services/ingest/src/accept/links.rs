@@ -2,7 +2,7 @@
 //!
 //! Invariant: tracking never causes a refusal. A message that cannot be tracked is sent as it is.
 
-use model::{TrackingSettings, covering_domain, tenant_key};
+use model::{TrackingSettings, covering_domain};
 use smtp::mime::rewrite_html;
 use telemetry::{Counter, Metrics};
 use tracking::{BaseUrl, LinkKeys, Mail, PLACEHOLDER, Rewriter};
@@ -77,11 +77,9 @@ impl Acceptor {
 
     /// The tenant's settings, as the message changes them.
     fn tracking_settings(&self, draft: &Draft) -> TrackingSettings {
-        let record = self.directory.get(&tenant_key(&draft.tenant));
-        let record = record.and_then(|record| record.value.ok());
-        let tenant = record.as_deref().and_then(|record| record.tenant());
-        let settings = tenant
-            .map(|tenant| tenant.tracking.clone())
+        let settings = self
+            .directory
+            .tenant(&draft.tenant, |tenant| tenant.tracking.clone())
             .unwrap_or_default();
         TrackingSettings {
             opens: draft.tracking.opens.unwrap_or(settings.opens),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use api::v1::SubmittedRecipient;
 use history::{History, Spending, Spent};
-use model::{Clock, DirectoryRecord, MessageId, Quotas, Sabotage, Tenant, Timestamp, tenant_key};
+use model::{Clock, DirectoryRecord, MessageId, Quotas, Sabotage, Tenant, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use queue::Directory;
 use tokio::sync::watch;
@@ -180,10 +180,7 @@ impl QuotaMeter {
         if Sabotage::NoQuotas.is_on() {
             return None;
         }
-        match &*self.directory.get(&tenant_key(tenant))?.value.ok()? {
-            DirectoryRecord::Tenant(tenant) => Some(tenant.quotas),
-            _ => None,
-        }
+        self.directory.tenant(tenant, |tenant| tenant.quotas)
     }
 
     /// Charges the quota in Redis. `None`: Redis did not answer.

@@ -11,7 +11,7 @@ use api::v1::{
 };
 use history::History;
 use message_log::{LogError, MessageLog};
-use model::{JobDetails, Tenant, TenantRecord, Timestamp, tenant_key};
+use model::{JobDetails, Tenant, TenantRecord, Timestamp};
 use queue::Erasures;
 use tonic::{Code, Request, Response, Status};
 
@@ -119,8 +119,7 @@ impl LogService {
     }
 
     fn record(&self, tenant: &Tenant) -> Option<TenantRecord> {
-        let record = self.tenants.directory.get(&tenant_key(tenant))?;
-        record.value.ok()?.tenant().cloned()
+        self.tenants.directory.tenant(tenant, TenantRecord::clone)
     }
 }
 
