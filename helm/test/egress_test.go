@@ -1,7 +1,11 @@
 package test
 
 import (
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -35,4 +39,45 @@ func TestProxiesNeedTheirNode(t *testing.T) {
 	if _, err := render(values); err == nil || !strings.Contains(err.Error(), "nodeSelector") {
 		t.Errorf("a proxy without a node is not refused: %v", err)
 	}
+}
+
+const withProxy = `
+simulator: { enabled: true }
+ingest: { replicas: 1 }
+delivery: { replicas: 1 }
+egress: { passwordSecret: egress-password, proxies: [{ name: eu-1, nodeSelector: { mail: eu-1 } }] }
+config:
+  egress: { clients: [10.0.0.0/16], dialable: [127.0.0.0/8], ports: [2525] }
+  ingest: { admin_key_sha256: "%x" }
+  domains:
+    secret: AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=
+    spf_include: spf.mail.example.com
+    return_path_host: bounces.mail.example.com
+extraVolumes: [{ name: ledger, emptyDir: {} }]
+extraVolumeMounts: [{ name: ledger, mountPath: /ledger }]
+`
+
+func TestRunEgress(t *testing.T) {
+	const proxy, password, recipient = "postrider-egress-eu-1", "0123456789abcdef", "success@gmail.example"
+	const adminKey = "the-admin-key-of-the-test"
+	result := mustRender(t, fmt.Sprintf(withProxy, sha256.Sum256([]byte(adminKey))))
+	// Simulators listen on loopback, so the proxy needs its own. Only that one keeps a ledger.
+	simulator := workloadNamed(t, result, "postrider-delivery-default").template.Spec.InitContainers[0]
+	simulator.Env = append(simulator.Env, core.EnvVar{Name: "POSTRIDER__MAILSIM__LEDGER", Value: "/ledger/ledger"})
+	find[*apps.Deployment](t, result, proxy).Spec.Template.Spec.InitContainers = []core.Container{simulator}
+	n := newNode(t, result)
+	n.know("Secret egress-password", octets(map[string]string{"password": password}))
+	n.apply()
+
+	passwordFile := filepath.Join(n.dir, "password")
+	if err := os.WriteFile(passwordFile, []byte(password), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.succeed("source", "set", "eu-1", "--proxy", proxy+":1080", "--username", "eu-1", "--password-file", passwordFile, "--api-key", adminKey)
+	n.succeed("pool", "set", "proxied", "eu-1", "--allow-tenant", "trial", "--api-key", adminKey)
+	n.succeed("send", "--from", "shop@shop.example", "--to", recipient, "--pool", "proxied", "--subject", "Hello", "--text", "Hello")
+	n.wait("the message to arrive through the proxy", func() bool {
+		ledger, _ := os.ReadFile(filepath.Join(n.of(proxy)[0].dir, "volumes", "ledger", "ledger"))
+		return strings.Contains(string(ledger), recipient)
+	})
 }

@@ -2,6 +2,7 @@ package test
 
 import (
 	"fmt"
+	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -35,4 +36,35 @@ func TestTrackingRoutes(t *testing.T) {
 	if strings.Contains(result.notes, warning) || !strings.Contains(mustRender(t, unrouted).notes, warning) {
 		t.Error("the notes must warn if, and only if, links have no route")
 	}
+}
+
+var trackedLink = regexp.MustCompile(`"https://t\.mail\.example\.com(/[^"]+)"`)
+
+func TestRunTracking(t *testing.T) {
+	const target = "https://shop.example/sale"
+	n, result := newNewsletter(t)
+	n.succeed("send", "--from", "news@shop.example", "--to", "reader@gmail.example", "--subject", "Sale", "--track", "clicks", "--html", `<a href="`+target+`">Sale</a>`)
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.followRoute(result, "postrider-tracking", n.waitForLink(trackedLink)), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request.Host = "t.mail.example.com"
+	click := func(when string) {
+		t.Helper()
+		// Each click has a new connection, so the Service must have a ready pod.
+		answer, err := (&http.Transport{ResponseHeaderTimeout: patience}).RoundTrip(request)
+		if err != nil {
+			t.Fatalf("%s: %v", when, err)
+		}
+		answer.Body.Close()
+		if location := answer.Header.Get("Location"); answer.StatusCode != http.StatusFound || location != target {
+			t.Fatalf("%s: the link answers %s, and leads to %q", when, answer.Status, location)
+		}
+	}
+	click("while all pods run")
+	n.remove(n.of("postrider-nats")[0])
+	n.remove(n.of("postrider-redis")[0])
+	click("without NATS and Redis")
+	n.roll("postrider-feedback")
+	click("after feedback has started without NATS and Redis")
 }

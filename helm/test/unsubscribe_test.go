@@ -38,9 +38,10 @@ feedback: { enabled: true, replicas: 1 }
 ingest: { replicas: 1 }
 delivery: { replicas: 1 }
 unsubscribe: { parentRefs: [{ name: public }] }
+tracking: { parentRefs: [{ name: public }] }
 config:
   mailsim: { record: /inbox, zone_file: /inbox/zone, dns_listen: "0.0.0.0:5354" }
-  feedback: { unsubscribe_url: "https://mail.example.com/unsubscribe" }
+  feedback: { unsubscribe_url: "https://mail.example.com/unsubscribe", tracking_url: "https://t.mail.example.com" }
   delivery: { dns_servers: ["WORKER:5354"] }
   domains:
     secret: AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=
@@ -50,36 +51,18 @@ extraVolumes: [{ name: inbox, emptyDir: {} }]
 extraVolumeMounts: [{ name: inbox, mountPath: /inbox }]
 `
 
+const onlyWorker = "postrider-delivery-default-0"
+
 var unsubscribeLink = regexp.MustCompile(`<https://mail\.example\.com(/[^>]+)>`)
 
 func TestRunUnsubscribe(t *testing.T) {
-	const worker, reader = "postrider-delivery-default-0", "reader@gmail.example"
-	n := newNode(t, &rendered{})
-	result := mustRender(t, strings.Replace(newsletter, "WORKER", n.network.address(worker), 1))
-	n.load(result)
-	n.apply()
-	inbox := filepath.Join(n.dir, "pods", worker, "volumes", "inbox")
-	n.addDomain("shop.example", filepath.Join(inbox, "zone"))
+	const reader = "reader@gmail.example"
+	n, result := newNewsletter(t)
 	n.succeed("send", "--from", "news@shop.example", "--to", reader, "--class", "bulk", "--subject", "News", "--text", "News")
-	var link []string
-	n.wait("a delivered message with a link", func() bool {
-		files, _ := filepath.Glob(filepath.Join(inbox, "*"))
-		return slices.ContainsFunc(files, func(file string) bool {
-			link = unsubscribeLink.FindStringSubmatch(read(t, file))
-			return link != nil
-		})
-	})
+	url := n.followRoute(result, "postrider-unsubscribe", n.waitForLink(unsubscribeLink))
 	if strings.Contains(n.succeed("suppression", "list"), reader) {
 		t.Fatal("the reader is suppressed before the click")
 	}
-
-	// The test acts as the Gateway, and follows the route.
-	rule := find[*gateway.HTTPRoute](t, result, "postrider-unsubscribe").Spec.Rules[0]
-	if !strings.HasPrefix(link[1], *rule.Matches[0].Path.Value+"/") {
-		t.Fatalf("the route does not match %s", link[1])
-	}
-	backend := rule.BackendRefs[0]
-	url := fmt.Sprintf("http://%s:%d%s", n.network.address("service "+string(backend.Name)), *backend.Port, link[1])
 	client := http.Client{Transport: &http.Transport{}, Timeout: patience}
 	answer, err := client.Post(url, "application/x-www-form-urlencoded", strings.NewReader("List-Unsubscribe=One-Click"))
 	if err != nil {
@@ -90,6 +73,45 @@ func TestRunUnsubscribe(t *testing.T) {
 		t.Fatal(answer.Status)
 	}
 	n.wait("the reader to be suppressed", func() bool { return strings.Contains(n.succeed("suppression", "list"), reader) })
+}
+
+// newNewsletter runs the chart with the values `newsletter`, and the verified domain shop.example.
+func newNewsletter(t *testing.T) (*node, *rendered) {
+	t.Helper()
+	n := newNode(t, &rendered{})
+	result := mustRender(t, strings.Replace(newsletter, "WORKER", n.network.address(onlyWorker), 1))
+	n.load(result)
+	n.apply()
+	n.addDomain("shop.example", filepath.Join(n.inbox(), "zone"))
+	return n, result
+}
+
+func (n *node) inbox() string { return filepath.Join(n.dir, "pods", onlyWorker, "volumes", "inbox") }
+
+// waitForLink waits until a delivered message has a link, and returns the pattern's first group.
+func (n *node) waitForLink(pattern *regexp.Regexp) string {
+	n.t.Helper()
+	var link []string
+	n.wait("a delivered message with a link", func() bool {
+		files, _ := filepath.Glob(filepath.Join(n.inbox(), "*"))
+		return slices.ContainsFunc(files, func(file string) bool {
+			// Quoted-printable breaks long lines.
+			link = pattern.FindStringSubmatch(strings.ReplaceAll(read(n.t, file), "=\r\n", ""))
+			return link != nil
+		})
+	})
+	return link[1]
+}
+
+// followRoute acts as the Gateway: it returns the URL to which an HTTPRoute sends a path.
+func (n *node) followRoute(from *rendered, name, path string) string {
+	n.t.Helper()
+	rule := find[*gateway.HTTPRoute](n.t, from, name).Spec.Rules[0]
+	if !strings.HasPrefix(path, *rule.Matches[0].Path.Value+"/") {
+		n.t.Fatalf("the route does not match %s", path)
+	}
+	backend := rule.BackendRefs[0]
+	return fmt.Sprintf("http://%s:%d%s", n.network.address("service "+string(backend.Name)), *backend.Port, path)
 }
 
 // addDomain adds a sending domain, publishes its records in the simulator's zone file, and waits until it is verified.
