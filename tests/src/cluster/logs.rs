@@ -10,19 +10,17 @@ use serde_json::Value;
 const TAIL: usize = 12;
 
 /// Warnings that a slow machine can cause in any test, when Redis or the nats-server misses a
-/// deadline.
+/// deadline. So can every warning that ends in [`RETRY`].
 const SLOW_MACHINE: &[&str] = &[
     "events not stored yet, publishing again",
-    "failures cannot be read, trying again",
     "job leases not confirmed by the nats-server",
     "redis does not answer, going on without histories",
     "no nats-server reported its state",
-    "queue not ready, trying again",
     "redis does not answer, each worker keeps to its share of the limits",
     "timeline not read",
     "waiting webhook requests not counted",
-    "webhook requests not stored yet, trying again",
 ];
+const RETRY: &str = ", trying again";
 /// The texts that report a missed deadline.
 const TOO_LATE: [&str; 5] = [
     "connection closed",
@@ -68,7 +66,7 @@ fn is_unexpected(line: &str, allowed: &[&str]) -> bool {
     };
     let is_loud = matches!(entry["level"].as_str(), Some("WARN" | "ERROR"));
     let message = entry["message"].as_str().unwrap_or_default();
-    let is_slowness = SLOW_MACHINE.contains(&message)
+    let is_slowness = (SLOW_MACHINE.contains(&message) || message.ends_with(RETRY))
         && entry["error"]
             .as_str()
             .is_some_and(|error| TOO_LATE.iter().any(|late| error.contains(late)));
@@ -99,6 +97,9 @@ mod tests {
         assert!(is_unexpected(warn, &[]));
         assert!(!is_unexpected(warn, &["redis is unavailable"]));
         assert!(!is_unexpected(r#"{"level":"INFO","message":"up"}"#, &[]));
+        let retry = r#"{"level":"WARN","message":"not read, trying again","error":"timed out"}"#;
+        assert!(!is_unexpected(retry, &[]));
+        assert!(is_unexpected(&retry.replace("timed out", "denied"), &[]));
         assert!(is_unexpected(
             "thread 'main' panicked at",
             &["redis is unavailable"]
