@@ -91,6 +91,7 @@ async fn compare(
         let accepted = demo::send_for(cluster, SENDING, pause).await?;
         let truth = || truth(cluster, &accepted);
         try_join_all(jobs.iter().map(|job| shows(prometheus, job, truth))).await?;
+        demo::send_bad_lists(cluster).await?;
         try_join_all(
             jobs.iter()
                 .map(|job| no_panel_is_empty(prometheus, job, began)),

@@ -14,6 +14,8 @@ use tokio::time::{Instant, interval};
 pub(crate) const SERVICES: [&str; 6] = [
     "ingest", "worker-1", "worker-2", "feedback", "events", "egress",
 ];
+/// The domain of each tenant.
+const SENDERS: [&str; 2] = ["acme.example", "globex.example"];
 const PROVIDERS: [&str; 5] = ["gmail", "outlook", "yahoo", "limited", "strict"];
 /// Special recipients, each with the number of rounds between its messages.
 const MAILBOXES: [(&str, usize); 7] = [
@@ -26,7 +28,7 @@ const MAILBOXES: [(&str, usize); 7] = [
     ("latebounce", 13),
 ];
 
-/// Starts two tenants, two workers with their own addresses, and providers of which one has a low limit, one is
+/// Starts two tenants, two workers with their own addresses, and providers of which two have low limits, one is
 /// held to a limit of ours, and one distrusts us.
 pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
     let setup = Setup::new(program)
@@ -37,15 +39,26 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
             config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()];
             config.feedback.tracking_url = "https://t.postrider.example".into();
             config.feedback.unsubscribe_listen = "127.0.0.1:0".into();
+            config.feedback.guard = true;
             config.delivery.providers = vec![
-                named("gmail"),
-                named("outlook"),
-                named("yahoo"),
-                limited("limited", 1),
+                named("gmail", learning()),
+                named("outlook", RawProviderLimits::default()),
+                named("yahoo", learning()),
+                named(
+                    "limited",
+                    RawProviderLimits {
+                        rate: Some("1/s, 10000/d".into()),
+                        ..RawProviderLimits::default()
+                    },
+                ),
             ];
             config.delivery.retry_delays = vec!["5s".into(), "1h".into()];
             config.mailsim.providers = vec![
-                provider("gmail"),
+                mailsim::config::RawProvider {
+                    max_connections: Some(2),
+                    latency: "100ms".into(),
+                    ..provider("gmail")
+                },
                 provider("outlook"),
                 mailsim::config::RawProvider {
                     rate_limit: Some("1/s".into()),
@@ -66,6 +79,7 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
     cluster
         .shared_out(&["worker-1", "worker-2"], PATIENCE)
         .await?;
+    cluster.administer("guard set --action warn").await?;
     start_proxy(&mut cluster).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
@@ -109,11 +123,33 @@ async fn start_proxy(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 /// A provider that has a name on the dashboards.
-fn named(name: &str) -> RawProvider {
+fn named(name: &str, limits: RawProviderLimits) -> RawProvider {
     RawProvider {
-        limits: RawProviderLimits::default(),
+        limits,
         ..limited(name, 1)
     }
+}
+
+fn learning() -> RawProviderLimits {
+    RawProviderLimits {
+        learning: Some(true),
+        ..RawProviderLimits::default()
+    }
+}
+
+/// Both tenants send to dead addresses. The guard warns one, and pauses the other.
+pub(crate) async fn send_bad_lists(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster
+        .administer("guard set --tenant globex --action pause")
+        .await?;
+    for (tenant, from) in SENDERS.into_iter().enumerate() {
+        let letters = (0..150).map(|number| SubmitRequest {
+            campaign: "bought".into(),
+            ..sent_by(from, bulk(&format!("bounce+{number}@outlook.example")))
+        });
+        submit_all(&cluster.api(tenant)?, letters, drop).await?;
+    }
+    Ok(())
 }
 
 /// Submits mail of all kinds for `time`, with `pause` between rounds. Returns the recipients that were accepted.
@@ -130,7 +166,7 @@ pub(crate) async fn send_for(
         if Instant::now() >= until {
             break;
         }
-        for (api, from) in tenants.iter().zip(["acme.example", "globex.example"]) {
+        for (api, from) in tenants.iter().zip(SENDERS) {
             submit_all(api, letters(from, round), |answer| {
                 accepted.extend(answer.recipients.into_iter().map(|one| one.recipient))
             })
@@ -153,15 +189,19 @@ fn letters(from: &str, round: usize) -> Vec<SubmitRequest> {
     let letters = due.flat_map(|(mailbox, every)| {
         PROVIDERS.map(|provider| {
             let to = format!("{mailbox}+{round}@{provider}.example");
-            let mut letter = match every {
+            let letter = match every {
                 1 => bulk(&to),
                 _ => letter(&to),
             };
-            if let Some(Content::Parts(parts)) = &mut letter.content {
-                parts.from = format!("news@{from}");
-            }
-            letter
+            sent_by(from, letter)
         })
     });
     letters.collect()
+}
+
+fn sent_by(domain: &str, mut letter: SubmitRequest) -> SubmitRequest {
+    if let Some(Content::Parts(parts)) = &mut letter.content {
+        parts.from = format!("news@{domain}");
+    }
+    letter
 }
