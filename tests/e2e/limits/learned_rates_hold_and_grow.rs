@@ -13,10 +13,14 @@ use crate::PROGRAM;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-async fn start(hidden_limits: Vec<RawHiddenLimit>, workers: usize) -> anyhow::Result<Cluster> {
+async fn start(
+    learning: bool,
+    hidden_limits: Vec<RawHiddenLimit>,
+    workers: usize,
+) -> anyhow::Result<Cluster> {
     let setup = Setup::new(PROGRAM).administered().saying_anything();
     let setup = setup.configured(|config| {
-        config.delivery.limits.learning = true;
+        config.delivery.limits.learning = learning;
         config.mailsim.providers = vec![RawProvider {
             hidden_limits,
             ..provider("hiding")
@@ -49,7 +53,7 @@ async fn a_learned_rate_outlives_a_worker_and_redis() -> anyhow::Result<()> {
         messages: 100,
         ..RawHiddenLimit::default()
     };
-    let mut cluster = start(vec![limit], 4).await?;
+    let mut cluster = start(true, vec![limit], 4).await?;
     let (api, mut books) = (cluster.api(0)?, Books::reporting_duplicates());
     let mut events = api.events().await?;
     submit_all(&api, letters(0..MESSAGES), |answer| books.accepted(answer)).await?;
@@ -76,23 +80,34 @@ async fn a_learned_rate_outlives_a_worker_and_redis() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
+/// The messages per second that this machine accepts and sends if no rate is learned.
+async fn full_speed() -> anyhow::Result<f64> {
+    const MESSAGES: usize = 20_000;
+    let cluster = start(false, Vec::new(), 2).await?;
+    let (api, started_at) = (cluster.api(0)?, SystemClock.now());
+    submit_all(&api, letters(0..MESSAGES), drop).await?;
+    let rate = peak_rate(&cluster.ledger()?, started_at, f64::MAX);
+    cluster.finish().await?;
+    Ok(rate)
+}
+
 #[tokio::test]
 #[ignore = "takes two minutes: make proof"]
 async fn a_receiver_without_limits_gets_full_speed_within_90_seconds() -> anyhow::Result<()> {
-    /// Messages per second: about what two cores accept and send, one call at a time.
-    const OFFERED: usize = 1500;
-    let cluster = start(Vec::new(), 2).await?;
+    // A steady load needs some CPU to spare.
+    let offered = (full_speed().await? * 0.8).min(1500.0) as usize;
+    let cluster = start(true, Vec::new(), 2).await?;
     let (api, started_at) = (cluster.api(0)?, SystemClock.now());
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     for second in 0..90 {
         seconds.tick().await;
-        let numbers = second * OFFERED..(second + 1) * OFFERED;
+        let numbers = second * offered..(second + 1) * offered;
         submit_all(&api, letters(numbers), drop).await?;
     }
     let ledger = cluster.ledger()?;
-    let rates = [30.0, 60.0, 90.0].map(|seconds| peak_rate(&ledger, started_at, seconds));
-    println!("messages per second within 30, 60 and 90 s: {rates:?}");
-    assert!(rates[0] < OFFERED as f64 / 2.0, "a new path starts slowly");
-    assert!(rates[2] >= OFFERED as f64 * 0.95);
+    let rates = [10.0, 30.0, 90.0].map(|seconds| peak_rate(&ledger, started_at, seconds));
+    println!("of {offered} messages per second, within 10, 30 and 90 s: {rates:?}");
+    assert!(rates[0] < offered as f64 / 4.0, "a new path starts slowly");
+    assert!(rates[2] >= offered as f64 * 0.95);
     cluster.finish().await
 }
