@@ -75,14 +75,14 @@ func (c *cluster) turnOnAutoscaling() {
 	upgrade("3")
 }
 
-// Releases that people upgrade from: the last commit, and an older one.
-var earlier = []string{"HEAD~1", "HEAD~20"}
+// Charts that people upgrade from, by the number of commits that have changed the templates since.
+var earlier = []int{1, 10}
 
 // upgrade goes from an older chart to this one and back under load, and then scales and removes the release.
 func (c *cluster) upgrade() {
 	c.write("trial.yaml", trial)
-	for _, commit := range earlier {
-		old := c.checkOut(commit)
+	for _, changes := range earlier {
+		old := c.checkOut(changes)
 		c.must("helm install postrider %s/helm/postrider --namespace mail --create-namespace --values trial.yaml --wait --timeout 5m", old)
 		for _, change := range []string{
 			"helm upgrade postrider helm/postrider --values trial.yaml",
@@ -108,10 +108,11 @@ func (c *cluster) remove() {
 	}, &left)
 }
 
-// checkOut gives a directory with the chart as it was.
-func (c *cluster) checkOut(commit string) string {
+// checkOut gives a directory with the chart as it was before its last changes.
+func (c *cluster) checkOut(changes int) string {
 	c.t.Helper()
-	dir := c.file(strings.ReplaceAll(commit, "~", "-"))
+	commit := strings.TrimSpace(c.must("git -C %s rev-list --first-parent --max-count=1 --skip=%d HEAD -- helm/postrider/templates", c.repository, changes))
+	dir := c.file(commit)
 	// Older charts link to files of deploy.
 	c.must("mkdir %[1]s; git -C %[2]s archive %[3]s helm deploy | tar --extract --directory %[1]s", dir, c.repository, commit)
 	return dir
