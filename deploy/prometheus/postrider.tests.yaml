@@ -13,6 +13,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="staging/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider",}', values: '0x150' }
@@ -48,6 +49,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="staging/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider",}', values: '0x150' }
@@ -103,6 +105,10 @@ tests:
       - { series: 'postrider_delivery_source_up{job="PostriderSourceDown-0/postrider",source="mta-1"}', values: '1x5 0x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider",source="mta-1",provider="google",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0+1x150' }
+      - { series: 'postrider_service_ready{job="PostriderSourceBlocked-0/postrider",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-1/postrider",source="mta-1",provider="google",outcome="blocked"}', values: '_x90 500x60' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-1/postrider",source="mta-1",provider="yahoo",outcome="blocked"}', values: '_x90 500x60' }
+      - { series: 'postrider_service_ready{job="PostriderSourceBlocked-1/postrider",service="delivery"}', values: '1x150' }
       - { series: 'postrider_blocklist_listed_addresses{job="PostriderSourceListed-0/postrider",source="mta-1",list="spamhaus"}', values: '0x5 1x150' }
       - { series: 'postrider_blocklist_listed_domains{job="PostriderDomainListed-0/postrider",tenant="acme",list="dbl"}', values: '1x150' }
       - { series: 'postrider_blocklist_up{job="PostriderBlocklistDown-0/postrider",list="spamhaus"}', values: '0x150' }
@@ -111,6 +117,8 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider",tenant="acme",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider",tenant="acme",outcome="bounced"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider",tenant="acme",outcome="deferred"}', values: '0+1000x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-2/postrider",tenant="acme",outcome="bounced"}', values: '_x90 500x60' }
+      - { series: 'postrider_service_ready{job="PostriderBounces-2/postrider",service="delivery"}', values: '1x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="PostriderComplaints-0/postrider",tenant="acme",kind="complained"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderComplaints-0/postrider",tenant="acme",outcome="delivered"}', values: '0+100x150' }
       - { series: 'postrider_ingest_guard_warnings{job="PostriderGuardWarns-0/postrider",tenant="acme"}', values: '1x150' }
@@ -150,11 +158,13 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceDown",job="PostriderSourceDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceListed",job="PostriderSourceListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainListed",job="PostriderDomainListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBlocklistDown",job="PostriderBlocklistDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderComplaints",job="PostriderComplaints-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderGuardWarns",job="PostriderGuardWarns-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCopiesMissing",job="PostriderCopiesMissing-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -177,6 +187,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="staging/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider",}', values: '0x150' }
@@ -208,6 +219,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="no-worker/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="no-worker/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="no-worker/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="no-worker/postrider",}', values: '0x150' }
@@ -237,6 +249,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="frozen-worker/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="frozen-worker/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="frozen-worker/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="frozen-worker/postrider",}', values: '0x150' }
@@ -265,6 +278,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="our-rate-limit/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="our-rate-limit/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="our-rate-limit/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="our-rate-limit/postrider",}', values: '0x150' }
@@ -293,6 +307,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="provider-rate-limit/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="provider-rate-limit/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="provider-rate-limit/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="provider-rate-limit/postrider",}', values: '0x150' }
@@ -322,6 +337,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="refused-connections/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="refused-connections/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="refused-connections/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="refused-connections/postrider",}', values: '0x150' }
@@ -352,6 +368,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="blocklist/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="blocklist/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="blocklist/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="blocklist/postrider",}', values: '0x150' }
@@ -382,6 +399,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="port-25-blocked/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="port-25-blocked/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="port-25-blocked/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="port-25-blocked/postrider",}', values: '0x150' }
@@ -409,6 +427,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="silent-server/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="silent-server/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="silent-server/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="silent-server/postrider",}', values: '0x150' }
@@ -437,6 +456,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="half-bounces/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="half-bounces/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="half-bounces/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="half-bounces/postrider",}', values: '0x150' }
@@ -467,6 +487,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="redis-down/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="redis-down/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="redis-down/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="redis-down/postrider",}', values: '0+60x150' }
@@ -493,6 +514,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="nats-down/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="nats-down/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="nats-down/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="nats-down/postrider",}', values: '0x150' }
@@ -521,6 +543,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="redis-full/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="redis-full/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="redis-full/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="redis-full/postrider",}', values: '0x150' }
@@ -549,6 +572,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="store-full/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_missing_copies{job="store-full/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="store-full/postrider",}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="store-full/postrider",}', values: '0+60x150' }
@@ -577,6 +601,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="certificate/postrider",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="certificate/postrider",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="certificate/postrider",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="certificate/postrider",}', values: '0x150' }
@@ -636,6 +661,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider-delivery",}', values: '0x150' }
@@ -671,6 +697,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider-delivery",}', values: '0x150' }
@@ -724,6 +751,10 @@ tests:
       - { series: 'postrider_delivery_source_up{job="PostriderSourceDown-0/postrider-delivery",source="mta-1"}', values: '1x5 0x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider-delivery",source="mta-1",provider="google",outcome="blocked"}', values: '0+1x150' }
       - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-0/postrider-delivery",source="mta-1",provider="yahoo",outcome="blocked"}', values: '0+1x150' }
+      - { series: 'postrider_service_ready{job="PostriderSourceBlocked-0/postrider-delivery",service="delivery"}', values: '1x150' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-1/postrider-delivery",source="mta-1",provider="google",outcome="blocked"}', values: '_x90 500x60' }
+      - { series: 'postrider_delivery_source_outcomes_total{job="PostriderSourceBlocked-1/postrider-delivery",source="mta-1",provider="yahoo",outcome="blocked"}', values: '_x90 500x60' }
+      - { series: 'postrider_service_ready{job="PostriderSourceBlocked-1/postrider-delivery",service="delivery"}', values: '1x150' }
       - { series: 'postrider_blocklist_listed_addresses{job="PostriderSourceListed-0/postrider-delivery",source="mta-1",list="spamhaus"}', values: '0x5 1x150' }
       - { series: 'postrider_blocklist_listed_domains{job="PostriderDomainListed-0/postrider-delivery",tenant="acme",list="dbl"}', values: '1x150' }
       - { series: 'postrider_blocklist_up{job="PostriderBlocklistDown-0/postrider-delivery",list="spamhaus"}', values: '0x150' }
@@ -732,6 +763,8 @@ tests:
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider-delivery",tenant="acme",outcome="deferred"}', values: '0+1000x150' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-2/postrider-delivery",tenant="acme",outcome="bounced"}', values: '_x90 500x60' }
+      - { series: 'postrider_service_ready{job="PostriderBounces-2/postrider-delivery",service="delivery"}', values: '1x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="PostriderComplaints-0/postrider-feedback",tenant="acme",kind="complained"}', values: '0+1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderComplaints-0/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+100x150' }
       - { series: 'postrider_ingest_guard_warnings{job="PostriderGuardWarns-0/postrider-ingest",tenant="acme"}', values: '1x150' }
@@ -770,11 +803,13 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderProviderDefers",job="PostriderProviderDefers-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceDown",job="PostriderSourceDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceBlocked",job="PostriderSourceBlocked-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceListed",job="PostriderSourceListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainListed",job="PostriderDomainListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBlocklistDown",job="PostriderBlocklistDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderComplaints",job="PostriderComplaints-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderGuardWarns",job="PostriderGuardWarns-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderCopiesMissing",job="PostriderCopiesMissing-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -797,6 +832,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="staging/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="staging/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="staging/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="staging/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="staging/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="staging/postrider-delivery",}', values: '0x150' }
@@ -828,6 +864,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="no-worker/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="no-worker/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="no-worker/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="no-worker/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="no-worker/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="no-worker/postrider-delivery",}', values: '0x150' }
@@ -857,6 +894,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="frozen-worker/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="frozen-worker/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="frozen-worker/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="frozen-worker/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="frozen-worker/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="frozen-worker/postrider-delivery",}', values: '0x150' }
@@ -885,6 +923,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="our-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="our-rate-limit/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="our-rate-limit/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="our-rate-limit/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="our-rate-limit/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="our-rate-limit/postrider-delivery",}', values: '0x150' }
@@ -913,6 +952,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="provider-rate-limit/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="provider-rate-limit/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="provider-rate-limit/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="provider-rate-limit/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="provider-rate-limit/postrider-delivery",}', values: '0x150' }
@@ -942,6 +982,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="refused-connections/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="refused-connections/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="refused-connections/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="refused-connections/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="refused-connections/postrider-delivery",}', values: '0x150' }
@@ -972,6 +1013,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="blocklist/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="blocklist/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="blocklist/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="blocklist/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="blocklist/postrider-delivery",}', values: '0x150' }
@@ -1002,6 +1044,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="port-25-blocked/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="port-25-blocked/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="port-25-blocked/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="port-25-blocked/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="port-25-blocked/postrider-delivery",}', values: '0x150' }
@@ -1029,6 +1072,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="silent-server/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="silent-server/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="silent-server/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="silent-server/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="silent-server/postrider-delivery",}', values: '0x150' }
@@ -1057,6 +1101,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="half-bounces/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="half-bounces/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="half-bounces/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="half-bounces/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="half-bounces/postrider-delivery",}', values: '0x150' }
@@ -1087,6 +1132,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="redis-down/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="redis-down/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-down/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="redis-down/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="redis-down/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="redis-down/postrider-delivery",}', values: '0+60x150' }
@@ -1113,6 +1159,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="nats-down/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="nats-down/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="nats-down/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="nats-down/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="nats-down/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="nats-down/postrider-delivery",}', values: '0x150' }
@@ -1141,6 +1188,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="redis-full/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="redis-full/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="redis-full/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="redis-full/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="redis-full/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="redis-full/postrider-delivery",}', values: '0x150' }
@@ -1169,6 +1217,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="store-full/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="store-full/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="store-full/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_missing_copies{job="store-full/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="store-full/postrider-delivery",}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="store-full/postrider-delivery",}', values: '0+60x150' }
@@ -1197,6 +1246,7 @@ tests:
       - { series: 'postrider_delivery_outcomes_total{job="certificate/postrider-delivery",provider="google",class="bulk",outcome="quarantined"}', values: '0x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+98x150' }
       - { series: 'postrider_feedback_tenant_events_total{job="certificate/postrider-feedback",tenant="acme",kind="complained"}', values: '0x140 1x10' }
+      - { series: 'postrider_delivery_tenant_outcomes_total{job="certificate/postrider-delivery",tenant="globex",outcome="bounced"}', values: '500x150' }
       - { series: 'postrider_queue_usage_ratio{job="certificate/postrider-ingest",}', values: '0.2x150' }
       - { series: 'postrider_queue_missing_copies{job="certificate/postrider-ingest",stream="EVENTS"}', values: '0x150' }
       - { series: 'postrider_throttle_local{job="certificate/postrider-delivery",}', values: '0x150' }

@@ -11,10 +11,14 @@ mod webhooks;
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, SOURCE_OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
 use ingest::metrics::{MISSING_COPIES, QUEUE_USAGE, RECIPIENTS, WAITING_OLDEST};
+use postrider::health_port::READY;
 use telemetry::Metric;
 
 use super::query::{ENDED, ON_REQUEST, of};
 use super::rules::{Alert, Severity};
+
+/// A counter whose series appears late, and has counted everything by its first sample.
+const BEFORE_FIRST_SAMPLE: &str = "_x90 500x60";
 
 /// Every alert, the most urgent first.
 pub(crate) fn alerts() -> Vec<Alert> {
@@ -57,6 +61,10 @@ pub(crate) fn alerts() -> Vec<Alert> {
 /// A series of `metric` with these labels.
 pub(crate) fn series(metric: &Metric, labels: &str) -> String {
     format!("{}{{{labels}}}", metric.prometheus_name())
+}
+
+fn running_worker() -> (String, &'static str) {
+    (series(&READY, "service=\"delivery\""), "1x150")
 }
 
 fn nothing_delivered() -> Alert {
@@ -220,9 +228,12 @@ fn provider_defers() -> Alert {
 fn source_is_blocked() -> Alert {
     let blocked = of(&SOURCE_OUTCOMES).only("outcome", "blocked").over("1h");
     let blocked = blocked.increase(&["source", "provider"]);
-    let at = |provider: &str| {
-        let labels = format!("source=\"mta-1\",provider=\"{provider}\",outcome=\"blocked\"");
-        (series(&SOURCE_OUTCOMES, &labels), "0+1x150")
+    let refusals = |values| {
+        let at = |provider| {
+            let labels = format!("source=\"mta-1\",provider=\"{provider}\",outcome=\"blocked\"");
+            (series(&SOURCE_OUTCOMES, &labels), values)
+        };
+        vec![at("google"), at("yahoo"), running_worker()]
     };
     Alert {
         name: "PostriderSourceBlocked",
@@ -243,7 +254,7 @@ fn source_is_blocked() -> Alert {
             "Until then, take the source out of its pools with `postrider pool set`. Their other sources take over its \
              mail within seconds.",
         ],
-        faults: vec![vec![at("google"), at("yahoo")]],
+        faults: vec![refusals("0+1x150"), refusals(BEFORE_FIRST_SAMPLE)],
     }
 }
 
@@ -259,6 +270,7 @@ fn mail_bounces() -> Alert {
     };
     let half = vec![acme("delivered", "0+10x150"), acme("bounced", "0+10x150")];
     let among_deferrals = [half.clone(), vec![acme("deferred", "0+1000x150")]].concat();
+    let first_campaign = vec![acme("bounced", BEFORE_FIRST_SAMPLE), running_worker()];
     Alert {
         name: "PostriderBounces",
         query: format!("{bounced} / {ended} > 0.1 and {bounced} > 20"),
@@ -281,7 +293,7 @@ fn mail_bounces() -> Alert {
             "If one provider refuses everything, hold its mail back until you know why: `postrider suspend --provider P \
              --for 2h --reason TEXT`.",
         ],
-        faults: vec![half, among_deferrals],
+        faults: vec![half, among_deferrals, first_campaign],
     }
 }
 

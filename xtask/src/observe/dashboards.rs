@@ -163,7 +163,7 @@ fn providers() -> Dashboard {
 fn sources() -> Dashboard {
     let outcomes = shown(&SOURCE_OUTCOMES).only("source", "$source");
     let deferred = outcomes.clone().only("outcome", "deferred");
-    let blocked = outcome_rate(&outcomes, "blocked", &["source", "provider"]);
+    let blocked = outcomes.clone().only("outcome", "blocked").over("1h");
     let (by, name) = (&["source"], "{{source}}");
     Dashboard {
         name: "sources",
@@ -188,9 +188,9 @@ fn sources() -> Dashboard {
             .thresholds(DEFERRAL_RATE)
             .link("providers"),
             Panel::lines(
-                "Blocked because of reputation",
-                PER_SECOND,
-                nonzero(&blocked),
+                "Blocked because of reputation, per hour",
+                COUNT,
+                nonzero(&blocked.increase(&["source", "provider"])),
                 "{{source}} at {{provider}}",
                 "Refusals that name the address or the sender's domain as the reason. Empty \
                  while there are none.",

@@ -6,6 +6,7 @@
 
 use std::fmt::Write as _;
 
+use postrider::health_port::READY;
 use telemetry::{Kind, Metric};
 
 /// Matches the end of a job that names a service.
@@ -16,6 +17,8 @@ pub(crate) const ENDED: &str = "delivered|bounced|expired";
 pub(crate) const ON_REQUEST: &str = "scheduled|suspended|deferred";
 /// Streams that are full by design: they remove their oldest entries.
 pub(crate) const ROLLING_STREAMS: &str = "DMARC|EVENTS|UNREAD_REPORTS";
+/// Labels whose values a process does not know at its start. Their series begin with the first count, not at zero.
+const OPEN_LABELS: [&str; 2] = ["source", "tenant"];
 /// Allows for one lost export at OTLP's default interval of 60 s.
 const MAX_SAMPLE_AGE: &str = "150s";
 
@@ -83,7 +86,23 @@ impl Series {
 
     /// The increase over the window, by `labels`.
     pub(crate) fn increase(&self, labels: &[&str]) -> String {
-        self.aggregate("sum", labels, &format!("increase({})", self.range("")))
+        let increase = format!("increase({})", self.range(""));
+        if !OPEN_LABELS.iter().any(|it| self.metric.labels.contains(it)) {
+            return self.aggregate("sum", labels, &increase);
+        }
+        // Prometheus ignores what a series has counted before its first sample, which can be a whole campaign.
+        let (value, is_new) = (self.now(), self.is_new());
+        let from_zero = format!("{value} and {is_new} unless {value} <= {increase}");
+        self.aggregate("sum", labels, &format!("({from_zero}) or {increase}"))
+    }
+
+    /// The series that began within the window: they have fewer samples than their process.
+    fn is_new(&self) -> String {
+        let (own, process) = (self.range(""), of(&READY).over(self.window).range(""));
+        let by = "(job, instance)";
+        format!(
+            "count_over_time({own}) < on {by} group_left max by {by} (count_over_time({process}))"
+        )
     }
 
     /// The values now, added up by `labels`.

@@ -157,6 +157,11 @@ fn healthy_traffic() -> Recording {
             series(&TENANT_EVENTS, "tenant=\"acme\",kind=\"complained\""),
             "0x140 1x10",
         ),
+        // Bounces from before Prometheus began to record.
+        (
+            series(&TENANT_OUTCOMES, "tenant=\"globex\",outcome=\"bounced\""),
+            "500x150",
+        ),
         (series(&QUEUE_USAGE, ""), "0.2x150"),
         (series(&MISSING_COPIES, "stream=\"EVENTS\""), "0x150"),
         (series(&LOCAL_LIMITS, ""), "0x150"),
