@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use classify::SmtpStage;
 use model::{EventKind, Timestamp};
-use throttle::SlotGuard;
+use throttle::{Limits, SlotGuard};
 use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
 use self::admit::other_source_is_free;
 use self::attempt::{IsFirst, attempt};
@@ -36,6 +37,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// [`MIN_TOKEN_TIMEOUT`].
 const TOKEN_TIMEOUT_FACTOR: u32 = 12;
 const MIN_TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// A message that takes longer than this to prepare needs a new token.
+const MAX_TOKEN_AGE: Duration = Duration::from_millis(750);
 
 /// Sends the site's jobs until none is left, the connection is used up, its slot is preempted, or
 /// shutdown begins.
@@ -282,9 +285,21 @@ async fn wait_for_message(
             () = other_source_is_free(sender, site, claim) => return None,
             () = slot.wanted() => return None,
         }
+        let granted_at = Instant::now();
         if let Some(outgoing) = first_sendable(sender, site, encoding, slot, turn).await {
+            if granted_at.elapsed() > MAX_TOKEN_AGE {
+                replace_token(slot, &limits).await;
+            }
             return Some(outgoing);
         }
+        slot.refund();
+    }
+}
+
+/// Takes a new token for a message that took long to prepare, usually because Redis failed during its send lock. The
+/// bucket has filled up meanwhile, so with its old token the message would come on top of a full burst.
+async fn replace_token(slot: &SlotGuard, limits: &Limits) {
+    if timeout(MIN_TOKEN_TIMEOUT, slot.token(limits)).await.is_ok() {
         slot.refund();
     }
 }
