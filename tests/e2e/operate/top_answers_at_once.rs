@@ -30,11 +30,12 @@ async fn top_answers_at_once() -> anyhow::Result<()> {
     plan(&cluster, mails, domains).await?;
 
     let (api, mut longest) = (cluster.admin()?, Duration::ZERO);
-    // A large backlog is estimated until ingest has read it.
+    // A large backlog is outdated or estimated until ingest has read it.
     eventually("the count is exact", PATIENCE, async || {
         let (answer, took) = top(&api, Grouping::Domain).await?;
         longest = longest.max(took);
-        Ok((!answer.estimated).then_some(()))
+        let is_complete = answer.total.unwrap_or_default().waiting == mails as u64;
+        Ok((is_complete && !answer.estimated).then_some(()))
     })
     .await?;
     for round in 0..ROUNDS {

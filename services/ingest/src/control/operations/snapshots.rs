@@ -29,6 +29,8 @@ const FRESH_FACTOR: u32 = 4;
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a caller waits for a new snapshot before it uses the last one.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+/// From this many waiting jobs on, a count can take longer than [`REFRESH_TIMEOUT`] on an idle machine.
+const LARGE_BACKLOG: u64 = 5000;
 /// The maximum bytes of domain names in one query. A NATS message is limited to 1 MB.
 const MAX_QUERY_BYTES: usize = 512 << 10;
 
@@ -201,13 +203,17 @@ async fn take_snapshots(
 
 /// Replaces the snapshot that callers get when a new one takes too long. Otherwise it would be as old as the last
 /// call, perhaps days. Wakes no caller.
+///
+/// The first caller gets a fallback only if the backlog is large. Otherwise it waits for the exact count.
 fn renew_fallback(snapshots: &watch::Sender<Option<Taken>>, taken: Result<Snapshot, QueueError>) {
     let renewed = taken.ok().map(|snapshot| Snapshot {
         is_background: true,
         ..snapshot
     });
+    let waiting = renewed.iter().flat_map(|snapshot| &snapshot.count.waiting);
+    let is_large = waiting.map(|group| group.jobs).sum::<u64>() >= LARGE_BACKLOG;
     snapshots.send_if_modified(|last| {
-        if matches!(last, Some(Ok(_))) {
+        if is_large || matches!(last, Some(Ok(_))) {
             *last = renewed.map(Arc::new).map(Ok);
         }
         false
