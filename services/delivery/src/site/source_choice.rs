@@ -56,7 +56,11 @@ impl Use {
 
     /// Whether it has its share of the connections of a heavier source that can get no more.
     fn has_share_of(&self, other: &Self, now: Instant) -> bool {
-        let share = f64::from(other.connected.max(1)) * self.weight / other.weight;
+        let mut share = f64::from(other.connected.max(1)) * self.weight / other.weight;
+        // Each worker has few connections. If all rounded up, a light source would get as many as a heavy one.
+        if self.sent / self.weight > other.sent / other.weight {
+            share = share.floor().max(1.0);
+        }
         other.weight > self.weight
             && other.was_full(FULL_TIME, now)
             && f64::from(self.claimed) >= share
@@ -206,6 +210,21 @@ mod tests {
         let first = |_: &u32| choice(&[3, 1]).order(vec![0, 1], Instant::now())[0] == 0;
         let heavy = (0..10_000).filter(first).count();
         assert!(heavy.abs_diff(7500) < 300, "{heavy}");
+    }
+
+    /// Its share is 1.33 connections.
+    #[tokio::test]
+    async fn a_lighter_source_gets_part_of_a_connection_only_while_it_is_behind() {
+        let (mut choice, now) = (choice(&[3, 2]), Instant::now());
+        for source in [0, 0, 1] {
+            choice.claim(source);
+            choice.record_connect(source);
+        }
+        choice.record_full(0, now);
+        for (sent, may_connect) in [([1500.0, 900.0], true), ([1500.0, 1100.0], false)] {
+            (choice.0[0].sent, choice.0[1].sent) = sent.into();
+            assert_eq!(choice.order(vec![0, 1], now).contains(&1), may_connect);
+        }
     }
 
     #[tokio::test]
