@@ -58,8 +58,8 @@ impl Use {
     fn has_share_of(&self, other: &Self, now: Instant) -> bool {
         let mut share = f64::from(other.connected.max(1)) * self.weight / other.weight;
         // Each worker has few connections. If all rounded up, a light source would get as many as a heavy one.
-        if self.sent / self.weight > other.sent / other.weight {
-            share = share.floor().max(1.0);
+        if other.connected > 0 && self.sent / self.weight > other.sent / other.weight {
+            share = share.floor();
         }
         other.weight > self.weight
             && other.was_full(FULL_TIME, now)
@@ -212,19 +212,21 @@ mod tests {
         assert!(heavy.abs_diff(7500) < 300, "{heavy}");
     }
 
-    /// Its share is 1.33 connections.
+    /// Its share is two thirds of a connection.
     #[tokio::test]
     async fn a_lighter_source_gets_part_of_a_connection_only_while_it_is_behind() {
         let (mut choice, now) = (choice(&[3, 2]), Instant::now());
-        for source in [0, 0, 1] {
-            choice.claim(source);
-            choice.record_connect(source);
-        }
+        choice.claim(0);
+        choice.record_connect(0);
         choice.record_full(0, now);
         for (sent, may_connect) in [([1500.0, 900.0], true), ([1500.0, 1100.0], false)] {
             (choice.0[0].sent, choice.0[1].sent) = sent.into();
             assert_eq!(choice.order(vec![0, 1], now).contains(&1), may_connect);
         }
+        choice.record_disconnect(0);
+        choice.record_full(0, now);
+        let order = choice.order(vec![0, 1], now);
+        assert!(order.contains(&1), "a site without a connection gets one");
     }
 
     #[tokio::test]
