@@ -5,15 +5,13 @@ use mailsim::config::{Policy, RawDownWindow, RawMx, RawProvider, Tls};
 use postrider::config::{RawConfig, RawOwnLanes};
 
 /// Providers as the demo has them, and one that takes no mail at all.
+///
+/// Learned limits and the guard are on, as in every installation. A test that turns one off says why.
 pub fn world() -> RawConfig {
     let mut config = RawConfig::default();
     config.nats.ack_wait = "10s".into();
     config.delivery.retry_delays = ["2s", "3s", "4s"].map(String::from).into();
     config.delivery.ehlo_name = "mail.postrider.example".into();
-    // Tests send at full speed from the first message on.
-    config.delivery.limits.learning = false;
-    // Many tests send to dead addresses on purpose.
-    config.feedback.guard = false;
     config.mailsim.greylist = "1s".into();
     config.mailsim.providers = vec![
         provider("gmail"),
