@@ -32,6 +32,7 @@ pub struct MachineRules {
 struct UserAgentRule {
     reason: String,
     is: Vec<String>,
+    begins: Vec<String>,
     has_all: Vec<String>,
     has_any: Vec<String>,
 }
@@ -68,6 +69,7 @@ impl UserAgentRule {
     fn matches(&self, user_agent: &str) -> bool {
         let has = |pattern: &String| user_agent.contains(pattern);
         self.is.iter().any(|value| value == user_agent)
+            || self.begins.iter().any(|it| user_agent.starts_with(it))
             || self.has_any.iter().any(has)
             || !self.has_all.is_empty() && self.has_all.iter().all(has)
     }
@@ -129,6 +131,38 @@ mod tests {
             (by(""), Some("scanner")),
         ] {
             assert_eq!(rules.reason(&visit), reason, "{visit:?}");
+        }
+    }
+
+    #[test]
+    fn an_apps_link_preview_is_a_machine_and_its_browser_is_not() {
+        let rules = MachineRules::builtin().unwrap();
+        let reason = |user_agent| {
+            rules.reason(&Visit {
+                user_agent,
+                ..PERSON
+            })
+        };
+        for preview in [
+            "WhatsApp/2.23.20.0 A",
+            "TelegramBot (like TwitterBot)",
+            "Mozilla/5.0 (Windows NT 6.1; WOW64) SkypeUriPreview Preview/0.5",
+            "Mozilla/5.0 (compatible; Discordbot/2.0)",
+            "Mozilla/5.0 (compatible; Bluesky Cardyb/1.1; +mailto:support@bsky.app)",
+            "http.rb/5.1.1 (Mastodon/4.2.0; +https://mastodon.example/)",
+            "Snap URL Preview Service; bot; snapchat",
+            "Viber/20.1 CFNetwork/1404.0.5 Darwin/22.3.0",
+        ] {
+            assert_eq!(reason(preview), Some("scanner"), "{preview}");
+        }
+        for person in [
+            "Mozilla/5.0 (Linux; Android 14) Chrome/126.0 Mobile Telegram-Android/11.1.3",
+            "Mozilla/5.0 (iPhone) Mobile/15E148 Snapchat/12.9 (like Safari/8617.2)",
+            "Mozilla/5.0 (iPhone) Mobile/15E148 [Pinterest/iOS]",
+            "Microsoft Office/16.0 (Windows NT 10.0; Microsoft Outlook 16.0.17029; Pro)",
+            "YahooMailProxy; https://help.yahoo.com/kb/yahoo-mail-proxy-SLN28749.html",
+        ] {
+            assert_eq!(reason(person), None, "{person}");
         }
     }
 }

@@ -22,6 +22,8 @@ use crate::{BaseUrl, LinkKeys, Mail, PLACEHOLDER};
 const MAX_LINKS: usize = 500;
 /// Longer targets stay, because the tracked URL would be too long for some mail programs.
 const MAX_TARGET_BYTES: usize = 1400;
+/// Gmail cuts off a message after 102 KB. HTML of this size can grow to that by its encoding, so its pixel comes first.
+const LONG_HTML_BYTES: usize = 64 << 10;
 /// How much of a link's content is searched for the word "unsubscribe".
 const MAX_CONTENT_BYTES: usize = 300;
 /// A URL with one of these is taken for an unsubscribe link.
@@ -97,12 +99,13 @@ impl Rewriter {
             }
         }
         if self.settings.opens {
-            let (at, url) = (document.end_of_body.unwrap_or(html.len()), self.url(""));
-            let pixel =
-                format!(r#"<img src="{url}" width="1" height="1" alt="" style="border:0">"#);
+            let urls: usize = edits.iter().map(|(_, url)| url.len()).sum();
+            let is_long = html.len() + urls > LONG_HTML_BYTES;
+            let start = document.start_of_body.filter(|_| is_long);
+            let at = start.or(document.end_of_body).unwrap_or(html.len());
             edits.insert(
                 edits.partition_point(|(place, _)| place.start < at),
-                (at..at, pixel),
+                (at..at, self.pixel()),
             );
         }
         let added: usize = edits.iter().map(|(_, text)| text.len()).sum();
@@ -117,6 +120,12 @@ impl Rewriter {
         }
         out.extend_from_slice(&html[copied..]);
         Some(out)
+    }
+
+    /// The pixel. As a block, it adds no empty line.
+    fn pixel(&self) -> String {
+        let url = self.url("");
+        format!(r#"<img src="{url}" width="1" height="1" alt="" style="display:block;border:0">"#)
     }
 
     /// The tracked URL for `target`. It needs no escaping, even as a value without quotes.

@@ -3,6 +3,7 @@
 //! It only skips over text, comments and other tags, which is many times faster than a full tokenizer. The fuzz target
 //! compares the result with one, html5gum.
 
+use std::collections::HashSet;
 use std::ops::Range;
 
 use memchr::{memchr, memchr_iter, memmem};
@@ -13,6 +14,11 @@ pub(crate) const MAX_ANCHORS: usize = 2000;
 const RAW_TEXT: [&str; 9] = [
     "style", "title", "script", "textarea", "xmp", "iframe", "noembed", "noframes", "noscript",
 ];
+/// The elements that are links. Outlook's buttons are the shapes of VML.
+const LINKS: [&str; 2] = ["a", "area"];
+const OUTLOOK_LINKS: [&str; 6] = ["a", "area", "v:roundrect", "v:rect", "v:oval", "v:shape"];
+/// The elements with which a document begins if it has no `body` tag.
+const CONTENT: [&str; 5] = ["a", "center", "div", "p", "table"];
 /// The attributes that exempt a link, each with the value that it needs. The first is ours, and the others are those of
 /// Amazon SES, Postmark, SendGrid, SparkPost and Mailgun.
 const EXEMPTIONS: [(&str, Option<&str>); 6] = [
@@ -27,8 +33,10 @@ const EXEMPTIONS: [(&str, Option<&str>); 6] = [
 /// What the rewriter needs to know about a document.
 #[derive(Debug, Default)]
 pub(crate) struct Document {
-    /// The `a` and `area` elements that have an `href` and no exemption, in order.
+    /// The links that have an `href` and no exemption, in order.
     pub(crate) anchors: Vec<Anchor>,
+    /// Where the content of the body begins.
+    pub(crate) start_of_body: Option<usize>,
     /// Where the last `</body>` begins.
     pub(crate) end_of_body: Option<usize>,
 }
@@ -39,6 +47,25 @@ pub(crate) struct Anchor {
     pub(crate) href: Range<usize>,
     /// Where its content begins.
     pub(crate) content: usize,
+    is_exempt: bool,
+    /// Whether it is in a conditional comment, which only Outlook reads.
+    is_conditional: bool,
+}
+
+impl Document {
+    fn add(&mut self, anchors: impl IntoIterator<Item = Anchor>) {
+        let room = MAX_ANCHORS - self.anchors.len();
+        self.anchors.extend(anchors.into_iter().take(room));
+    }
+
+    /// Removes the exempt links, and their copies for Outlook, which rarely have the attribute too.
+    fn remove_exempt(&mut self, html: &[u8]) {
+        let href = |anchor: &Anchor| &html[anchor.href.clone()];
+        let exempt = self.anchors.iter().filter(|anchor| anchor.is_exempt);
+        let exempt: HashSet<&[u8]> = exempt.map(href).collect();
+        let stays = |it: &Anchor| it.is_exempt || it.is_conditional && exempt.contains(href(it));
+        self.anchors.retain(|anchor| !stays(anchor));
+    }
 }
 
 /// Reads `html`. `None` if it ends inside a tag, a comment or raw text, because programs repair that in different ways.
@@ -47,11 +74,15 @@ pub(crate) fn scan(html: &[u8]) -> Option<Document> {
     while cursor.skip_past(b'<').is_some() {
         let start = cursor.at - 1;
         match html[cursor.at..] {
-            [b'!', b'-', b'-', ..] => cursor.comment()?,
+            [b'!', b'-', b'-', ..] => document.add(conditional_links(html, cursor.comment()?)),
             [letter, ..] if letter.is_ascii_alphabetic() => {
-                let has_room = document.anchors.len() < MAX_ANCHORS;
-                let anchor = cursor.element()?.filter(|_| has_room);
-                document.anchors.extend(anchor);
+                let name = cursor.tag_name();
+                document.add(cursor.element(name, &LINKS)?);
+                if document.start_of_body.is_none() && is(name, "body") {
+                    document.start_of_body = Some(cursor.at);
+                } else if document.start_of_body.is_none() && is_any(name, &CONTENT) {
+                    document.start_of_body = Some(start);
+                }
             }
             [b'/', letter, ..] if letter.is_ascii_alphabetic() => {
                 cursor.at += 1;
@@ -64,7 +95,33 @@ pub(crate) fn scan(html: &[u8]) -> Option<Document> {
             _ => {}
         }
     }
+    document.remove_exempt(html);
     Some(document)
+}
+
+/// The links in the `text` of a comment such as `<!--[if mso]> ... <![endif]-->`.
+fn conditional_links(html: &[u8], text: Range<usize>) -> impl Iterator<Item = Anchor> {
+    let (html, at) = (&html[..text.end], text.start);
+    let is_conditional = html.get(at..at + 3).is_some_and(|it| is(it, "[if"));
+    let at = if is_conditional { at } else { text.end };
+    let mut cursor = Cursor { html, at };
+    let next = move || loop {
+        cursor.skip_past(b'<')?;
+        if !cursor.peek()?.is_ascii_alphabetic() {
+            continue;
+        }
+        let name = cursor.tag_name();
+        // Without quotes, a tracked URL that ends in "--" would end the comment.
+        if let Some(anchor) = cursor.element(name, &OUTLOOK_LINKS)?
+            && matches!(html[anchor.href.start - 1], b'"' | b'\'')
+        {
+            return Some(Anchor {
+                is_conditional,
+                ..anchor
+            });
+        }
+    };
+    std::iter::from_fn(next)
 }
 
 /// A position in a document. Its methods return `None` if the document ends too early.
@@ -74,23 +131,24 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// Reads a start tag from its name on, and any raw text after it. Returns the link, if it is one.
-    fn element(&mut self) -> Option<Option<Anchor>> {
-        let (html, name) = (self.html, self.tag_name());
-        if is(name, "a") || is(name, "area") {
+    /// Reads a start tag after its `name`, and any raw text after it. Returns the link, if it is one of `links`.
+    fn element(&mut self, name: &[u8], links: &[&str]) -> Option<Option<Anchor>> {
+        let html = self.html;
+        if is_any(name, links) {
             let (mut href, mut is_exempt) = (None, false);
             self.attributes(|name, value| match is(name, "href") {
                 true => drop(href.get_or_insert(value)),
                 false => is_exempt |= exempts(name, &html[value]),
             })?;
-            let content = self.at;
-            return Some(
-                href.filter(|_| !is_exempt)
-                    .map(|href| Anchor { href, content }),
-            );
+            return Some(href.map(|href| Anchor {
+                href,
+                content: self.at,
+                is_exempt,
+                is_conditional: false,
+            }));
         }
         self.attributes(|_, _| {})?;
-        if RAW_TEXT.iter().any(|raw| is(name, raw)) {
+        if is_any(name, &RAW_TEXT) {
             self.raw_text(name)?;
         }
         // This element never ends.
@@ -134,8 +192,8 @@ impl<'a> Cursor<'a> {
         Some(start..self.at - 1)
     }
 
-    /// Skips a comment, from its `!--` on. The links in Outlook's conditional comments stay as they are.
-    fn comment(&mut self) -> Option<()> {
+    /// Skips a comment, from its `!--` on. Returns the place of its text.
+    fn comment(&mut self) -> Option<Range<usize>> {
         let start = self.at + "!--".len();
         let text = &self.html[start..];
         let is_end = |end: &usize| {
@@ -145,7 +203,7 @@ impl<'a> Cursor<'a> {
             )
         };
         self.at = start + memchr_iter(b'>', text).find(is_end)? + 1;
-        Some(())
+        Some(start..self.at - 1)
     }
 
     /// Skips to the end tag of the element `name`.
@@ -189,6 +247,10 @@ fn ends_name(byte: u8) -> bool {
 
 fn is(text: &[u8], word: &str) -> bool {
     text.eq_ignore_ascii_case(word.as_bytes())
+}
+
+fn is_any(text: &[u8], words: &[&str]) -> bool {
+    words.iter().any(|word| is(text, word))
 }
 
 fn exempts(name: &[u8], value: &[u8]) -> bool {

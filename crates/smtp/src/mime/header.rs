@@ -47,10 +47,17 @@ impl<'a> Fields<'a> {
         Some(charset.to_ascii_lowercase())
     }
 
-    /// Whether the entity is a file, and not a part of the text.
+    /// Whether the entity is a file, and not a part of the text. Apple Mail attaches files as `inline`, with a name.
     pub(super) fn is_attachment(&self) -> bool {
-        let disposition = self.value("Content-Disposition").unwrap_or_default();
-        disposition.to_ascii_lowercase().starts_with("attachment")
+        let [disposition, kind] = ["Content-Disposition", TYPE]
+            .map(|name| self.value(name).unwrap_or_default().to_ascii_lowercase());
+        // A name may be encoded or continued: `filename*0*=` (RFC 2231).
+        let has = |value: &str, name: &str| {
+            let parameters = value.split(';').skip(1);
+            let mut names = parameters.filter_map(|it| it.split(['=', '*']).next());
+            names.any(|found| found.trim() == name)
+        };
+        disposition.starts_with("attachment") || has(&disposition, "filename") || has(&kind, "name")
     }
 
     /// Whether a field has a signature or a checksum of the body.

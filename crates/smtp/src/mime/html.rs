@@ -65,8 +65,13 @@ fn find_html<'a>(entity: &'a [u8], role: Role, depth: usize, found: &mut Vec<&'a
         ("text", "html", _) if found.len() < MAX_PARTS => found.push(entity),
         ("multipart", "signed" | "encrypted", _) => {}
         ("multipart", _, Some(boundary)) => {
+            let before = found.len();
             for part in multipart::parts(body, boundary) {
                 find_html(part, Role::within(&kind), depth - 1, found);
+                // The other parts are the files that this HTML refers to (RFC 2387).
+                if kind.sub() == "related" && found.len() > before {
+                    break;
+                }
             }
         }
         _ => {}
@@ -111,6 +116,25 @@ mod tests {
             "Content-Type: text/html\r\nContent-Transfer-Encoding: BASE64\r\n\r\nPGEg\r\nYj1jPg==";
         let after = "Content-Type: text/html\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n<A B=3DC>";
         assert_eq!(shouted(&message(before)), Some(message(after)));
+    }
+
+    #[test]
+    fn html_files_stay() {
+        for (kind, fields, changed) in [
+            ("mixed", "\r\nContent-Disposition: inline", 2),
+            (
+                "mixed",
+                "\r\nContent-Disposition: inline;\r\n\tFileName=a",
+                1,
+            ),
+            ("mixed", "\r\nContent-Disposition: inline; filename*0*=a", 1),
+            ("mixed", "; charset=utf-8; name=\"a.html\"", 1),
+            ("related", "\r\nContent-ID: <frame>", 1),
+        ] {
+            let second = HTML.replace("text/html", &format!("text/html{fields}"));
+            let out = shouted(&multipart(kind, &[HTML, &second])).unwrap();
+            assert_eq!(out.matches("HELLO").count(), changed, "{out}");
+        }
     }
 
     #[test]

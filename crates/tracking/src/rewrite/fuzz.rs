@@ -48,8 +48,7 @@ pub fn fuzz(html: &[u8]) {
     let Some(rewritten) = rewriter.rewrite(html, "utf-8") else {
         return;
     };
-    let pixel = rewriter.url("");
-    let pixel = format!(r#"<img src="{pixel}" width="1" height="1" alt="" style="border:0">"#);
+    let pixel = rewriter.pixel();
     let at = memmem::find(&rewritten, pixel.as_bytes()).expect("there is a pixel");
     let mut restored = [&rewritten[..at], &rewritten[at + pixel.len()..]].concat();
     let anchors = |html: &[u8]| scan(html).expect("it was read before").anchors;
@@ -82,6 +81,12 @@ fn tokens(html: &[u8]) -> Vec<Token> {
         .filter(|token| !matches!(token, Token::Error(_)))
         .collect();
     for token in &mut tokens {
+        // A conditional comment can have links, but must remain one comment.
+        if let Token::Comment(text) = token
+            && text.value.0.to_ascii_lowercase().starts_with(b"[if")
+        {
+            text.value.0.clear();
+        }
         if let Token::StartTag(tag) = token
             && matches!(&tag.name[..], b"a" | b"area")
             && let Some(href) = tag.attributes.get_mut(b"href".as_slice())

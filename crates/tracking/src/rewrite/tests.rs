@@ -65,6 +65,14 @@ fn a_target_is_what_a_browser_would_open() {
             "http://a.example",
         ),
         (
+            "<!--[if mso]><v:roundrect href='http://a.example/?a&amp;b'><v:fill href='http://b.example'/><![endif]-->",
+            "http://a.example/?a&b",
+        ),
+        (
+            "<!--[IF gte mso 9]><td><a href=\"http://a.example\"><![endif]-->",
+            "http://a.example",
+        ),
+        (
             "<a href=http://a.example>Shop</a> or unsubscribe",
             "http://a.example",
         ),
@@ -92,6 +100,8 @@ fn some_links_stay() {
         "<a href='https://app.example/x'><a href='https://WWW.app.example:8443'>",
         "<a href='https://a.example/Unsubscribe/1'><a href='https://a.example/bye?a=1&amp;b'>",
         "<a href='https://a.example/x'><b>Unsubscribe</b></a>",
+        "<!--[if mso]><v:rect href='https://a.example'><![endif]--><a href='https://a.example' data-no-track>",
+        "<!--[if mso]><a href=https://a.example><a href='https://a.example --> '>",
         &long,
     ] {
         assert_eq!(targets(html, "utf-8"), [""; 0], "{html}");
@@ -151,6 +161,24 @@ fn the_pixel_is_the_last_thing_in_the_body() {
                 .target,
             None
         );
+    }
+}
+
+#[test]
+fn the_pixel_of_a_long_message_comes_before_gmails_cut() {
+    let settings = TrackingSettings {
+        opens: true,
+        ..clicks()
+    };
+    // Only the tracked links make it long.
+    let content = LINK.repeat(100) + &"x".repeat(55 << 10);
+    for before in ["<!DOCTYPE html><title>a</title>", "<html><BODY class='>'>"] {
+        let html = format!("{before}<div>{content}</div></body>");
+        fuzz(html.as_bytes());
+        let mut rewriter = rewriter(settings.clone(), "");
+        let rewritten = rewriter.rewrite(html.as_bytes(), "").unwrap();
+        let expected = format!("{before}{}<div>", rewriter.pixel());
+        assert!(rewritten.starts_with(expected.as_bytes()), "{before}");
     }
 }
 
