@@ -2484,7 +2484,12 @@ func (c *Client) RemoveLimits(ctx context.Context, provider string) (*RemoveLimi
 }
 
 // SearchLog finds mail, newest first.
-func (c *Client) SearchLog(ctx context.Context, fields SearchLogParams) (*SearchResponse, error) {
+func (c *Client) SearchLog(ctx context.Context, fields SearchLogParams) iter.Seq2[LogEntry, error] {
+	return pages[LogEntry](ctx, c, "/v1/log", fields, "entries")
+}
+
+// SearchLogPage returns one page of entries, with coverage.
+func (c *Client) SearchLogPage(ctx context.Context, fields SearchLogParams) (*SearchResponse, error) {
 	return call[SearchResponse](ctx, c, "GET", "/v1/log", fields)
 }
 
@@ -2499,7 +2504,12 @@ func (c *Client) RetryMessages(ctx context.Context, fields RetryRequest) (*Retry
 }
 
 // GetMessage returns a message with all its recipients, or one recipient's job, by its id.
-func (c *Client) GetMessage(ctx context.Context, id string, fields GetMessageParams) (*GetResponse, error) {
+func (c *Client) GetMessage(ctx context.Context, id string, fields GetMessageParams) iter.Seq2[JobStatus, error] {
+	return pages[JobStatus](ctx, c, "/v1/messages/"+url.PathEscape(id), fields, "jobs")
+}
+
+// GetMessagePage returns one page of jobs, with message_id.
+func (c *Client) GetMessagePage(ctx context.Context, id string, fields GetMessageParams) (*GetResponse, error) {
 	return call[GetResponse](ctx, c, "GET", "/v1/messages/"+url.PathEscape(id), fields)
 }
 
@@ -2544,7 +2554,12 @@ func (c *Client) GetQueue(ctx context.Context, fields GetQueueParams) (*TopRespo
 }
 
 // GetReputation returns the results of the last 7 days for each source, sending domain and tenant, and checks them against the rules of Gmail, Yahoo and Microsoft for bulk senders.
-func (c *Client) GetReputation(ctx context.Context, fields GetReputationParams) (*GetReputationResponse, error) {
+func (c *Client) GetReputation(ctx context.Context, fields GetReputationParams) iter.Seq2[TenantReputation, error] {
+	return pages[TenantReputation](ctx, c, "/v1/reputation", fields, "tenants")
+}
+
+// GetReputationPage returns one page of tenants, with counted_at, problems, sources.
+func (c *Client) GetReputationPage(ctx context.Context, fields GetReputationParams) (*GetReputationResponse, error) {
 	return call[GetReputationResponse](ctx, c, "GET", "/v1/reputation", fields)
 }
 

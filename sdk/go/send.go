@@ -26,27 +26,43 @@ func (e *RecipientsRefusedError) Error() string {
 	return "postrider: " + strings.Join(reasons, "; ")
 }
 
-// Send sends a message once, however often the request has to be repeated. To call it again after an error without
-// risking a duplicate, set IdempotencyKey.
+// SendError wraps every error of Send and SendBatch.
+type SendError struct {
+	Err error
+	// IdempotencyKeys has the key of each message, in their order. Sending the same messages with these keys again
+	// cannot duplicate them.
+	IdempotencyKeys []string
+}
+
+func (e *SendError) Error() string { return e.Err.Error() }
+func (e *SendError) Unwrap() error { return e.Err }
+
+// Send sends a message once, however often the request has to be repeated.
 //
-// It returns a *RecipientsRefusedError if no recipient was accepted. Otherwise check the Error of each recipient.
+// The error wraps a *RecipientsRefusedError if no recipient was accepted. Otherwise check the Error of each recipient.
 func (c *Client) Send(ctx context.Context, message SubmitRequest) (*SubmitResponse, error) {
-	response, err := submit(ctx, c, "/v1/messages", withKey(message), recipientErrors)
+	message = withKey(message)
+	response, err := submit(ctx, c, "/v1/messages", message, recipientErrors)
 	if err == nil && len(recipientErrors(response)) == len(response.Recipients) {
-		return nil, &RecipientsRefusedError{response}
+		err = &RecipientsRefusedError{response}
 	}
-	return response, err
+	if err != nil {
+		return nil, &SendError{err, []string{message.IdempotencyKey}}
+	}
+	return response, nil
 }
 
 // SendBatch sends up to 500 messages. Each result has either Accepted or Refused.
 func (c *Client) SendBatch(ctx context.Context, messages []SubmitRequest) ([]SubmitResult, error) {
 	var request SubmitBatchRequest
+	var keys []string
 	for _, message := range messages {
-		request.Messages = append(request.Messages, withKey(message))
+		message = withKey(message)
+		request.Messages, keys = append(request.Messages, message), append(keys, message.IdempotencyKey)
 	}
 	response, err := submit(ctx, c, "/v1/messages/batch", request, batchErrors)
 	if err != nil {
-		return nil, err
+		return nil, &SendError{err, keys}
 	}
 	return response.Results, nil
 }

@@ -32,7 +32,7 @@ PATIENCE = 120
 
 class Proxy(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    tries, not_before = Counter(), Counter()
+    tries, not_before, tunnels = Counter(), Counter(), []
 
     def forward(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -85,6 +85,10 @@ class Proxy(BaseHTTPRequestHandler):
         self.send_header("Retry-After", "2")
         self.end_headers()
         self.wfile.write(body)
+
+    def do_CONNECT(self):
+        self.tunnels.append((self.path, self.headers["Proxy-Authorization"]))
+        self.send_error(403)
 
     do_GET = do_POST = do_PUT = do_DELETE = forward
 
@@ -169,15 +173,21 @@ def main():
         call("POST", "/v1/keys", {"name": f"page-{name}", "scopes": ["read"]})
     wait_until("the suppression is in force", lambda: "manual" in call("GET", "/v1/suppressions/gone@gmail.example"))
 
-    expected = Counter({"ann@gmail.example": len(LANGUAGES)})
+    found = [f"found{number}@gmail.example" for number in range(3)]
+    call("POST", "/v1/messages", {"from": "you@shop.example", "to": found, "text": "Hi", "tags": {"company": "Smith, Inc."}})
+    wait_until("the log has the message", lambda: all(one in call("GET", "/v1/log") for one in found))
+
+    expected = Counter({"ann@gmail.example": len(LANGUAGES)}) + Counter(found)
     for language in LANGUAGES:
         project, example, scenario = install(language)
         subprocess.run(example, cwd=project, check=True, timeout=PATIENCE, capture_output=True)
         proxied = {"POSTRIDER_SERVER": f"http://127.0.0.1:{proxy.server_port}", "DIRECT": f"http://{SERVER}", "WEBHOOKS": webhooks()}
+        proxied |= dict.fromkeys(["http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"], f"http://a:b%40@127.0.0.1:{proxy.server_port}")
         subprocess.run(scenario, cwd=project, check=True, timeout=PATIENCE, env=os.environ | proxied)
         expected.update(f"{language}-{name}@gmail.example" for name in [*range(MESSAGES), "partial", "batch0", "batch1"])
         print(f"{language}: the scenario passed", flush=True)
 
+    assert Proxy.tunnels == [("postrider.invalid:443", "Basic YTpiQA==")] * 2, f"Python and Go use the proxy: {Proxy.tunnels}"
     # A duplicate has been accepted by now, even if it has not arrived yet.
     events = call("GET", "/v1/events?kinds=accepted&since=1970-01-01T00:00:00Z&until_now=true")
     jobs = set(re.findall(r'"job_id":"([^"]+)"', events))

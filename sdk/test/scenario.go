@@ -32,7 +32,7 @@ func main() {
 		}()
 	}
 	sending.Wait()
-	found := must(client.GetMessage(ctx, sent[0].MessageID, postrider.GetMessageParams{}))
+	found := must(client.GetMessagePage(ctx, sent[0].MessageID, postrider.GetMessageParams{}))
 	check(found.Jobs[0].Recipient == "go-0@gmail.example", found)
 	refusals()
 	lists()
@@ -59,10 +59,19 @@ func refusals() {
 	moved := postrider.Client{Server: redirect.URL, APIKey: client.APIKey}
 	_, err = moved.AddSuppression(ctx, postrider.AddSuppressionRequest{Recipient: gone})
 	check(errors.As(err, &refused) && refused.Status == http.StatusMovedPermanently, err)
+	var lost *postrider.SendError
+	unreachable := postrider.Client{Server: "https://postrider.invalid", APIKey: client.APIKey}
+	_, err = unreachable.SendBatch(ctx, []postrider.SubmitRequest{{}, {IdempotencyKey: "own"}})
+	check(errors.As(err, &lost) && lost.IdempotencyKeys[0] != "" && lost.IdempotencyKeys[1] == "own", err)
 }
 
 func lists() {
-	var keys []string
+	var found, keys []string
+	for entry, err := range client.SearchLog(ctx, postrider.SearchLogParams{Tags: []string{"company=Smith, Inc."}, PageSize: 2}) {
+		found = append(found, must(entry, err).Recipient)
+	}
+	slices.Sort(found)
+	check(slices.Equal(found, []string{"found0@gmail.example", "found1@gmail.example", "found2@gmail.example"}), found)
 	for key, err := range client.ListKeys(ctx, postrider.ListKeysParams{PageSize: 1}) {
 		keys = append(keys, must(key, err).Name)
 	}

@@ -1,7 +1,7 @@
 // The scenario of run.py in TypeScript.
 import assert from "node:assert/strict";
 
-import { ApiError, Client, RecipientsRefusedError, type SubmitRequest, verifyWebhook, WebhookError } from "postrider";
+import { ApiError, Client, RecipientsRefusedError, type SubmitRequest, TransportError, verifyWebhook, WebhookError } from "postrider";
 import { Webhook } from "standardwebhooks";
 
 const client = new Client();
@@ -10,7 +10,7 @@ const message = (name: string | number): SubmitRequest => ({ from: "you@shop.exa
 
 const sent = await Promise.all(Array.from({ length: 100 }, (_, number) => client.send(message(number))));
 assert(sent.every((one) => one.replayed));
-assert.equal((await client.getMessage(sent[0].message_id)).jobs[0].recipient, "typescript-0@gmail.example");
+assert.equal((await client.getMessagePage(sent[0].message_id)).jobs[0].recipient, "typescript-0@gmail.example");
 
 const attachments = [{ filename: "a.bin", content: Buffer.from([0, 255]) }];
 const partial = await client.send({ ...message("partial"), bcc: GONE, subject: "😊".slice(0, 1), attachments, send_at: new Date() });
@@ -24,8 +24,17 @@ await assert.rejects(client.send(camelCase), { idempotencyKey: "typescript" });
 // @ts-expect-error: there is no second argument.
 await assert.rejects(client.send(message("options"), { idempotencyKey: "typescript" }), TypeError);
 await assert.rejects(client.send({ ...message("date"), send_at: new Date("tomorrow") }), TypeError);
+const bytes = Buffer.from("a");
+const mixedUp: object[] = [{ html: bytes }, { cc: [bytes] }, { tags: { content: bytes.buffer } }, { raw: "QUJD" }, { attachments: [{ content: "ABCD1234" }] }];
+for (const wrong of mixedUp) await assert.rejects(client.send({ ...message("mixed-up"), ...wrong }), /TypeError: .* must be (a string|bytes)/);
+const lost = new Client({ server: "http://127.0.0.1:1", maxRetries: 0 }).sendBatch([{}, { idempotency_key: "own" }]);
+await assert.rejects(lost, (error) => error instanceof TransportError && /^[\w-]{36},own$/.test(`${error.idempotencyKeys}`));
 const results = await client.sendBatch([message("batch0"), message("batch1"), {}]);
 assert.deepEqual(results.map(Object.keys), [["accepted"], ["accepted"], ["refused"]]);
+
+const found = [];
+for await (const entry of client.searchLog({ tags: ["company=Smith, Inc."], page_size: 2 })) found.push(entry.recipient);
+assert.deepEqual(found.sort(), [0, 1, 2].map((number) => `found${number}@gmail.example`));
 
 const keys = [];
 for await (const key of client.listKeys({ page_size: 1 })) keys.push(key.name);

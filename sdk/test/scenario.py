@@ -19,7 +19,7 @@ def message(name):
 with ThreadPoolExecutor(20) as pool:
     sent = list(pool.map(lambda number: client.send(**message(number)), range(100)))
 assert all(one["replayed"] for one in sent)
-assert client.get_message(sent[0]["message_id"])["jobs"][0]["recipient"] == "python-0@gmail.example"
+assert [job["recipient"] for job in client.get_message(sent[0]["message_id"])] == ["python-0@gmail.example"]
 
 file = {"filename": "a.bin", "content": bytes(range(256))}
 partial = client.send(**message("partial"), bcc=GONE, attachments=[file], send_at=datetime.now(timezone.utc))
@@ -31,8 +31,21 @@ with check.assertRaises(postrider.ApiError) as misspelt:
 assert (misspelt.exception.status, misspelt.exception.errors[0]["field"]) == (400, "class")
 with check.assertRaisesRegex(postrider.ApiError, "unknown or revoked API key"):
     postrider.Client(os.environ["DIRECT"], "x" * 40).send(**message("large") | {"text": "x" * 20_000_000})
-results = client.send_batch([message("batch0"), message("batch1"), {}])
+for name, wrong in [("html", b"<p>"), ("cc", [b"a@b.example"]), ("tags", {"content": bytearray(1)}), ("raw", "QUJD"),
+                    ("attachments", [file | {"content": "ABCD1234"}])]:
+    with check.assertRaisesRegex(TypeError, "must be (a str|bytes)"):
+        client.send(**message("mixed-up"), **{name: wrong})
+results = client.send_batch([message("batch0"), message("batch1"), {"to": [float("nan")]}])
 assert [list(result) for result in results] == [["accepted"], ["accepted"], ["refused"]]
+
+with check.assertRaisesRegex(postrider.TransportError, "through the proxy") as lost:
+    postrider.Client("https://postrider.invalid", max_retries=0).send_batch([{}, {"idempotency_key": "own"}])
+assert lost.exception.idempotency_keys[0] and lost.exception.idempotency_keys[1] == "own"
+assert postrider.Client("http://postrider.invalid", max_retries=0).get_identity() == client.get_identity()
+
+found = client.search_log(tags=["company=Smith, Inc."], page_size=2)
+assert sorted(entry["recipient"] for entry in found) == [f"found{number}@gmail.example" for number in range(3)]
+assert client.search_log_page()["coverage"]
 
 assert [key["name"] for key in client.list_keys(page_size=1)][-3:] == ["page-a", "page-b", "page-c"]
 assert client.remove_suppression("a/b?c@gmail.example") == {"removed": 0}

@@ -72,7 +72,7 @@ export interface Arrival {
 }
 
 export interface Attachment {
-  content?: string | Uint8Array;
+  content?: Uint8Array | ArrayBuffer;
   /** If it is set, the part is inline, and the HTML can refer to it as "cid:<content_id>". */
   content_id?: string;
   /** A media type such as "application/pdf", but not multipart/*. */
@@ -1711,7 +1711,7 @@ export interface SubmitRequest {
   /** The IP pool to send from. */
   pool?: string;
   /** A complete RFC 5322 message: the header section (at most 1 MiB) and the body. */
-  raw?: string | Uint8Array;
+  raw?: Uint8Array | ArrayBuffer;
   /** The recipients (RFC 5321 RCPT TO), 1 to 1,000 addresses: "ann@example.com". */
   recipients?: Array<string>;
   /** The Reply-To field; may be empty. */
@@ -2145,13 +2145,17 @@ export declare class Calls {
   /** Removes the settings of a provider, so that the configuration and the defaults apply again. */
   removeLimits(provider: string): Promise<RemoveLimitsResponse>;
   /** Finds mail, newest first. */
-  searchLog(fields?: SearchLogParams): Promise<SearchResponse>;
+  searchLog(fields?: SearchLogParams): AsyncGenerator<LogEntry>;
+  /** Returns one page of entries, with coverage. */
+  searchLogPage(fields?: SearchLogParams): Promise<SearchResponse>;
   /** Cancels the selected mail of one tenant, if it was accepted before the call and is not sent yet. */
   cancelMessages(fields?: CancelSelectedRequest): Promise<CancelSelectedResponse>;
   /** Makes the selected mail due now, if it is deferred or was put off because its provider is slow. */
   retryMessages(fields?: RetryRequest): Promise<RetryResponse>;
   /** Returns a message with all its recipients, or one recipient's job, by its id. */
-  getMessage(id: string, fields?: GetMessageParams): Promise<GetResponse>;
+  getMessage(id: string, fields?: GetMessageParams): AsyncGenerator<JobStatus>;
+  /** Returns one page of jobs, with message_id. */
+  getMessagePage(id: string, fields?: GetMessageParams): Promise<GetResponse>;
   /** Cancels a message for all its recipients, or one recipient's job, if it is not sent yet. */
   cancelMessage(id: string): Promise<CancelResponse>;
   /** Returns a message as it was accepted, without the fields that are added for each recipient, such as its signature. */
@@ -2169,7 +2173,9 @@ export declare class Calls {
   /** Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant. */
   getQueue(fields?: GetQueueParams): Promise<TopResponse>;
   /** Returns the results of the last 7 days for each source, sending domain and tenant, and checks them against the rules of Gmail, Yahoo and Microsoft for bulk senders. */
-  getReputation(fields?: GetReputationParams): Promise<GetReputationResponse>;
+  getReputation(fields?: GetReputationParams): AsyncGenerator<TenantReputation>;
+  /** Returns one page of tenants, with counted_at, problems, sources. */
+  getReputationPage(fields?: GetReputationParams): Promise<GetReputationResponse>;
   /** Returns all sources, sorted by name. */
   listSources(): AsyncGenerator<Source>;
   /** Adds a source, or replaces the one with this name. */

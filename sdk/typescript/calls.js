@@ -27,10 +27,12 @@ export class Calls extends Transport {
   listLimits(fields) { return this._call("GET", `/v1/limits`, fields); }
   setLimits(fields) { return this._call("POST", `/v1/limits`, fields); }
   removeLimits(provider, fields) { return this._call("DELETE", `/v1/limits/${encodeURIComponent(provider)}`, fields); }
-  searchLog(fields) { return this._call("GET", `/v1/log`, fields); }
+  searchLog(fields) { return this._pages(`/v1/log`, fields, "entries"); }
+  searchLogPage(fields) { return this._call("GET", `/v1/log`, fields); }
   cancelMessages(fields) { return this._call("POST", `/v1/messages/cancel`, fields); }
   retryMessages(fields) { return this._call("POST", `/v1/messages/retry`, fields); }
-  getMessage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}`, fields); }
+  getMessage(id, fields) { return this._pages(`/v1/messages/${encodeURIComponent(id)}`, fields, "jobs"); }
+  getMessagePage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}`, fields); }
   cancelMessage(id, fields) { return this._call("POST", `/v1/messages/${encodeURIComponent(id)}/cancel`, fields); }
   getMessageContent(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}/content`, fields); }
   explainMessage(id, fields) { return this._call("GET", `/v1/messages/${encodeURIComponent(id)}/explain`, fields); }
@@ -39,7 +41,8 @@ export class Calls extends Transport {
   setPool(fields) { return this._call("POST", `/v1/pools`, fields); }
   removePool(name, fields) { return this._call("DELETE", `/v1/pools/${encodeURIComponent(name)}`, fields); }
   getQueue(fields) { return this._call("GET", `/v1/queue`, fields); }
-  getReputation(fields) { return this._call("GET", `/v1/reputation`, fields); }
+  getReputation(fields) { return this._pages(`/v1/reputation`, fields, "tenants"); }
+  getReputationPage(fields) { return this._call("GET", `/v1/reputation`, fields); }
   listSources(fields) { return this._pages(`/v1/sources`, fields, "sources"); }
   setSource(fields) { return this._call("POST", `/v1/sources`, fields); }
   removeSource(name, fields) { return this._call("DELETE", `/v1/sources/${encodeURIComponent(name)}`, fields); }

@@ -32,6 +32,8 @@ export declare class Client extends Calls {
 export declare class PostriderError extends Error {
   /** From `send`: sending the same message with this key again cannot duplicate it. */
   idempotencyKey?: string;
+  /** From `sendBatch`: the same for each message, in their order. */
+  idempotencyKeys?: string[];
 }
 
 /** The server refused the request. */

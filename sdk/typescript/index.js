@@ -3,6 +3,7 @@ import { createHmac, randomUUID, timingSafeEqual } from "node:crypto";
 
 import { Calls } from "./calls.js";
 import { ApiError, RecipientsRefusedError, TransportError, WebhookError } from "./errors.js";
+import { bytesOf } from "./transport.js";
 
 export * from "./errors.js";
 
@@ -14,7 +15,7 @@ const TOLERANCE = 300;
 export class Client extends Calls {
   async send(message, options) {
     refuseKeyIn(options);
-    const keyed = withKey(message);
+    const keyed = prepared(message);
     try {
       const response = await this.#submit("/v1/messages", keyed, recipientErrors);
       if (response.recipients.every((one) => one.error)) throw new RecipientsRefusedError(response);
@@ -28,7 +29,13 @@ export class Client extends Calls {
   async sendBatch(messages, options) {
     refuseKeyIn(options);
     const errorsOf = ({ results }) => results.flatMap((one) => one.refused ?? recipientErrors(one.accepted));
-    return (await this.#submit("/v1/messages/batch", { messages: messages.map(withKey) }, errorsOf)).results;
+    const keyed = messages.map(prepared);
+    try {
+      return (await this.#submit("/v1/messages/batch", { messages: keyed }, errorsOf)).results;
+    } catch (error) {
+      error.idempotencyKeys = keyed.map((message) => message.idempotency_key);
+      throw error;
+    }
   }
 
   async *watchEvents(fields = {}, { signal } = {}) {
@@ -72,9 +79,20 @@ export class Client extends Calls {
   }
 }
 
-/** The server reads `idempotencyKey` too, so a random key must not replace it. */
-function withKey({ idempotencyKey, ...message }) {
-  return { ...message, idempotency_key: message.idempotency_key || idempotencyKey || randomUUID() };
+/** The message with its bytes in base64, and with a key. The server reads `idempotencyKey` too, so a random key must not replace it. */
+function prepared({ idempotencyKey, raw, attachments, ...message }) {
+  const encoded = (file) => ({ ...file, content: base64("content", file?.content) });
+  return {
+    ...message,
+    raw: base64("raw", raw),
+    attachments: Array.isArray(attachments) ? attachments.map(encoded) : attachments,
+    idempotency_key: message.idempotency_key || idempotencyKey || randomUUID(),
+  };
+}
+
+function base64(name, value) {
+  if (typeof value === "string") throw new TypeError(`${name}: must be bytes; use Buffer.from(text) for text, or Buffer.from(text, "base64") for base64`);
+  return bytesOf(value)?.toString("base64") ?? value;
 }
 
 /** Other services' SDKs take the key in a second argument. Ignoring it would send duplicates. */

@@ -1,5 +1,6 @@
 // Requests, retries and paging.
 import { setTimeout as sleep } from "node:timers/promises";
+import { isAnyArrayBuffer } from "node:util/types";
 
 import { ApiError, PostriderError, TransportError } from "./errors.js";
 
@@ -89,5 +90,12 @@ function toJson(name, value) {
   if (this[name] instanceof Date && value === null) throw new TypeError(`${name}: is an invalid Date`);
   // A string that was cut inside an emoji is not Unicode, and the server would refuse the whole request.
   if (typeof value === "string") return value.toWellFormed();
-  return this[name] instanceof Uint8Array ? Buffer.from(this[name]).toString("base64") : value;
+  if (bytesOf(this[name])) throw new TypeError(`${name}: must be a string; decode the bytes`);
+  return value;
+}
+
+/** A Buffer for any kind of bytes, and undefined for other values. */
+export function bytesOf(value) {
+  if (ArrayBuffer.isView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+  return isAnyArrayBuffer(value) ? Buffer.from(value) : undefined;
 }

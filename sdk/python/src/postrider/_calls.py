@@ -105,8 +105,12 @@ class Calls(Transport):
         """Removes the settings of a provider, so that the configuration and the defaults apply again."""
         return self._call("DELETE", f"/v1/limits/{segment(provider)}", {})
 
-    def search_log(self, **fields: Unpack[types.SearchLogParams]) -> types.SearchResponse:
+    def search_log(self, **fields: Unpack[types.SearchLogParams]) -> Iterator[types.LogEntry]:
         """Finds mail, newest first."""
+        return self._pages("/v1/log", fields, "entries")
+
+    def search_log_page(self, **fields: Unpack[types.SearchLogParams]) -> types.SearchResponse:
+        """Returns one page of entries, with coverage."""
         return self._call("GET", "/v1/log", fields)
 
     def cancel_messages(self, **fields: Unpack[types.CancelSelectedRequest]) -> types.CancelSelectedResponse:
@@ -117,8 +121,12 @@ class Calls(Transport):
         """Makes the selected mail due now, if it is deferred or was put off because its provider is slow."""
         return self._call("POST", "/v1/messages/retry", fields)
 
-    def get_message(self, id: str, **fields: Unpack[types.GetMessageParams]) -> types.GetResponse:
+    def get_message(self, id: str, **fields: Unpack[types.GetMessageParams]) -> Iterator[types.JobStatus]:
         """Returns a message with all its recipients, or one recipient's job, by its id."""
+        return self._pages(f"/v1/messages/{segment(id)}", fields, "jobs")
+
+    def get_message_page(self, id: str, **fields: Unpack[types.GetMessageParams]) -> types.GetResponse:
+        """Returns one page of jobs, with message_id."""
         return self._call("GET", f"/v1/messages/{segment(id)}", fields)
 
     def cancel_message(self, id: str) -> types.CancelResponse:
@@ -153,8 +161,12 @@ class Calls(Transport):
         """Returns how much mail is waiting, and what limits it, by provider, recipient domain or tenant."""
         return self._call("GET", "/v1/queue", fields)
 
-    def get_reputation(self, **fields: Unpack[types.GetReputationParams]) -> types.GetReputationResponse:
+    def get_reputation(self, **fields: Unpack[types.GetReputationParams]) -> Iterator[types.TenantReputation]:
         """Returns the results of the last 7 days for each source, sending domain and tenant, and checks them against the rules of Gmail, Yahoo and Microsoft for bulk senders."""
+        return self._pages("/v1/reputation", fields, "tenants")
+
+    def get_reputation_page(self, **fields: Unpack[types.GetReputationParams]) -> types.GetReputationResponse:
+        """Returns one page of tenants, with counted_at, problems, sources."""
         return self._call("GET", "/v1/reputation", fields)
 
     def list_sources(self) -> Iterator[types.Source]:

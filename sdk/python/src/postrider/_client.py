@@ -1,5 +1,6 @@
 """The calls that are more than one request: sending, and following events."""
 
+import base64
 import json
 import uuid
 from email.utils import parsedate_to_datetime
@@ -22,7 +23,7 @@ class Client(Calls):
 
         Raises RecipientsRefusedError if no recipient was accepted. Otherwise check the `error` of each recipient.
         """
-        keyed = with_key(message)
+        keyed = prepared(message)
         try:
             response = self._submit("/v1/messages", keyed, recipient_errors)
             if all(recipient["error"] for recipient in response["recipients"]):
@@ -34,8 +35,12 @@ class Client(Calls):
 
     def send_batch(self, messages: Iterable[types.SubmitRequest]) -> list[types.SubmitResult]:
         """Sends up to 500 messages. Each result has either `accepted` or `refused`."""
-        request = {"messages": [with_key(message) for message in messages]}
-        return self._submit("/v1/messages/batch", request, batch_errors)["results"]
+        keyed = [prepared(message) for message in messages]
+        try:
+            return self._submit("/v1/messages/batch", {"messages": keyed}, batch_errors)["results"]
+        except PostriderError as error:
+            error.idempotency_keys = [message["idempotency_key"] for message in keyed]
+            raise
 
     def watch_events(self, **fields: Unpack[types.WatchEventsParams]) -> Iterator[types.WatchResponse]:
         """Yields events as they happen, and reconnects without missing any. `event` is None if only the cursor moves."""
@@ -75,14 +80,22 @@ class Client(Calls):
             retries += 1
 
 
-def with_key(message: Mapping[str, Any]) -> dict[str, Any]:
-    fields = without_aliases(message)
-    for name in ("subject", "text", "html"):
-        if isinstance(fields.get(name), bytes):
-            raise TypeError(f"{name}: must be a str; decode the bytes")
+def prepared(message: Mapping[str, Any]) -> dict[str, Any]:
+    """The message with its bytes in base64, and with an idempotency key."""
+    fields = in_base64(without_aliases(message), "raw")
+    if isinstance(files := fields.get("attachments"), (list, tuple)):
+        fields["attachments"] = [in_base64(file, "content") if isinstance(file, Mapping) else file for file in files]
     # The server reads this spelling too, so a random key must not replace it.
     camel_case = fields.pop("idempotencyKey", None)
     return fields | {"idempotency_key": fields.get("idempotency_key") or camel_case or str(uuid.uuid4())}
+
+
+def in_base64(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
+    value = fields.get(name)
+    if isinstance(value, str):
+        raise TypeError(f"{name}: must be bytes; use text.encode() for text, or base64.b64decode(text) for base64")
+    is_bytes = isinstance(value, (bytes, bytearray, memoryview))
+    return {**fields, name: base64.b64encode(fields[name]).decode()} if is_bytes else dict(fields)
 
 
 def recipient_errors(response: types.SubmitResponse) -> list[types.SubmitError]:

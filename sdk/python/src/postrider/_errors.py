@@ -6,6 +6,8 @@ class PostriderError(Exception):
 
     #: From `Client.send`: sending the same message with this key again cannot duplicate it.
     idempotency_key: str | None = None
+    #: From `Client.send_batch`: the same for each message, in their order.
+    idempotency_keys: list[str] | None = None
 
 
 class ApiError(PostriderError):

@@ -3,14 +3,17 @@
 import base64
 import http.client
 import json
+import math
 import os
 import random
 import ssl
 import time
 from contextlib import closing, contextmanager, suppress
 from datetime import datetime, timedelta
+from ipaddress import ip_address
 from typing import Any, Iterator, Mapping
-from urllib.parse import quote, urlencode, urlsplit
+from urllib.parse import SplitResult, quote, unquote, urlencode, urlsplit
+from urllib.request import getproxies, proxy_bypass
 
 from ._errors import ApiError, PostriderError, TransportError
 
@@ -30,6 +33,7 @@ class Transport:
         if not self._api_key:
             raise ValueError("api_key: is missing; pass it, or set POSTRIDER_API_KEY")
         self._tls = (ssl_context or ssl.create_default_context()) if self._server.scheme == "https" else None
+        self._proxy = proxy_for(self._server)
         self._timeout, self._max_retries = timeout, max_retries
 
     def _call(self, method: str, path: str, fields: Mapping[str, Any]) -> Any:
@@ -71,27 +75,52 @@ class Transport:
     @contextmanager
     def _open(self, method: str, path: str, fields: Mapping[str, Any]) -> Iterator[http.client.HTTPResponse]:
         """Each request has its own connection, so threads and forked processes can share a client."""
-        body: bytes | None = json.dumps(without_aliases(fields), default=to_json).encode()
+        body: bytes | None = json.dumps(to_json("", without_aliases(fields))).encode()
         if body and method in ("GET", "DELETE"):
             plain = {name: json.dumps(value) if isinstance(value, bool) else value
                      for name, value in json.loads(body).items() if value is not None}
             path, body = f"{path}?{urlencode(plain, doseq=True)}", None
         headers = {"Authorization": f"Bearer {self._api_key}", "Content-Type": "application/json"}
-        host = self._server.netloc
-        connection = (http.client.HTTPSConnection(host, timeout=self._timeout, context=self._tls) if self._tls
-                      else http.client.HTTPConnection(host, timeout=self._timeout))
+        host, target = self._server.netloc, self._server.path.rstrip("/") + path
+        peer = self._proxy.netloc.rpartition("@")[2] if self._proxy else host
+        connection = (http.client.HTTPSConnection(peer, timeout=self._timeout, context=self._tls) if self._tls
+                      else http.client.HTTPConnection(peer, timeout=self._timeout))
+        if self._proxy and self._tls:
+            connection.set_tunnel(host, headers=proxy_login(self._proxy))
+        elif self._proxy:
+            target, headers = f"http://{host}{target}", headers | proxy_login(self._proxy)
         try:
             with closing(connection):
                 connection.connect()
                 # The server can refuse a request without reading its body. Its answer says why.
                 with suppress(ConnectionError, ssl.SSLEOFError):
-                    connection.request(method, self._server.path.rstrip("/") + path, body, headers)
+                    connection.request(method, target, body, headers)
                 response = connection.getresponse()
                 if response.status != 200:
                     raise api_error(response.read(), response.status, response.headers.get("Retry-After", ""))
                 yield response
         except (OSError, http.client.HTTPException, json.JSONDecodeError) as error:
-            raise TransportError(f"no answer from {host}: {error}") from error
+            through = f" through the proxy {peer}" if self._proxy else ""
+            raise TransportError(f"no answer from {host}{through}: {error}") from error
+
+
+def proxy_for(server: SplitResult) -> SplitResult | None:
+    """The proxy in HTTPS_PROXY or HTTP_PROXY, unless the server is in NO_PROXY or on this machine."""
+    url = getproxies().get(server.scheme)
+    if not url or server.hostname == "localhost" or proxy_bypass(server.netloc):
+        return None
+    with suppress(ValueError):
+        if ip_address(server.hostname or "").is_loopback:
+            return None
+    proxy = urlsplit(url if "://" in url else f"http://{url}")
+    if proxy.scheme != "http":
+        raise ValueError(f"{server.scheme.upper()}_PROXY: write a URL that begins with http://, or add the server to NO_PROXY")
+    return proxy if proxy.port else proxy._replace(netloc=f"{proxy.netloc}:80")
+
+
+def proxy_login(proxy: SplitResult) -> dict[str, str]:
+    login = unquote(f"{proxy.username}:{proxy.password or ''}").encode()
+    return {"Proxy-Authorization": f"Basic {base64.b64encode(login).decode()}"} if proxy.username else {}
 
 
 def api_error(body: bytes, status: int, retry_after: str = "") -> ApiError:
@@ -108,14 +137,24 @@ def without_aliases(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {name.removesuffix("_"): value for name, value in fields.items()}
 
 
-def to_json(value: object) -> str:
-    if isinstance(value, bytes):
-        return base64.b64encode(value).decode()
+def to_json(name: str, value: object) -> Any:
+    """The value of the field `name` in JSON's types."""
+    if isinstance(value, Mapping):
+        return {key: to_json(key, item) for key, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [to_json(name, item) for item in value]
+    # pandas has NaN for a missing value. It is not JSON, and the server would refuse a whole batch.
+    if isinstance(value, float) and not math.isfinite(value):
+        return None
+    if value is None or isinstance(value, (str, int, float)):
+        return value
     if isinstance(value, timedelta):
         return f"{value.total_seconds():f}s"
     if isinstance(value, datetime) and value.tzinfo:
         return value.isoformat()
-    raise TypeError(f"cannot send this {type(value).__name__}; use JSON's types, bytes, timedelta, or datetime with a time zone")
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        raise TypeError(f"{name}: must be a str; decode the bytes")
+    raise TypeError(f"{name}: cannot send this {type(value).__name__}; use JSON's types, timedelta, or datetime with a time zone")
 
 
 def segment(text: str) -> str:

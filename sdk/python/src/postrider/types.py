@@ -58,7 +58,7 @@ Arrival = TypedDict("Arrival", {
 })
 
 Attachment = TypedDict("Attachment", {
-    "content": "str | bytes",
+    "content": "bytes",
     "content_id": "str",
     "content_type": "str",
     "filename": "str",
@@ -1266,7 +1266,7 @@ SubmitRequest = TypedDict("SubmitRequest", {
     "lifetime_seconds": "int",
     "list": "str",
     "pool": "str",
-    "raw": "str | bytes",
+    "raw": "bytes",
     "recipients": "list[str]",
     "reply_to": "str",
     "require_tls": "bool",
