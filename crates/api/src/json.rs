@@ -60,7 +60,8 @@ impl JsonError {
     }
 
     /// Puts a field name or an index such as `[2]` in front of the path.
-    fn within(mut self, parent: &str) -> Self {
+    #[must_use]
+    pub fn within(mut self, parent: &str) -> Self {
         let is_name = !self.field.is_empty() && !self.field.starts_with('[');
         self.field = format!("{parent}{}{}", if is_name { "." } else { "" }, self.field);
         self

@@ -23,7 +23,7 @@ const CASES: [(&str, &str, u16, &str); 14] = [
     (SEND, r#"{"from": "a@acme.example", "to": "bob", "text": "Hi"}"#, 400, r#"to[0]: "bob" "#),
     (SEND, r#"{"from": "a@acme.example", "text": "Hi"}"#, 400, "recipients: is empty; give at least one address, here or in to"),
     (SEND, r#"{"from": "a@acme.example", "text": "Hi", "recipients": "a@b.example", "bcc": "c@b.example"}"#, 400, "bcc: cannot be combined"),
-    ("POST /v1/messages/batch", r#"{"messages": [{}, {"class": "x"}]}"#, 400, "messages[1].class: unknown value"),
+    ("POST /v1/messages/batch", r#"{"messages": {}}"#, 400, "messages: must be an array"),
     ("POST /v1/domains/a.example/verify", r#"{"name": "b.example"}"#, 400, r#"request: "name" is given twice"#),
     ("POST /v1/tenants", r#"{"name": "globex"}"#, 403, "this needs an admin key"),
     ("GET /v1/messages", "", 405, "this path does not support the method; use POST"),

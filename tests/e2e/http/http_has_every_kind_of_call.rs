@@ -47,10 +47,28 @@ async fn submit_with_keys(http: &Http) -> anyhow::Result<BTreeSet<String>> {
         serde_json::from_str(&post("POST /v1/messages", "one", large.to_string()).await?)?;
     let mut ids = vec![one["message_id"].clone()];
 
-    let batch = json!({ "messages": vec![message("batch"); BATCH] });
+    let mut messages = vec![message("batch"); BATCH];
+    let odd = [
+        json!({ "to": [null] }),
+        json!({ "tags": { "a": 1 } }),
+        json!({ "body": "" }),
+        json!(7),
+    ];
+    messages.splice(1..1, odd);
+    let batch = json!({ "messages": messages });
     let batch: Value =
         serde_json::from_str(&post("POST /v1/messages/batch", "batch", batch.to_string()).await?)?;
-    let results = batch["results"].as_array().context("no results")?;
+    let mut results = batch["results"].as_array().context("no results")?.clone();
+    let details = [
+        "to[0]: must",
+        "tags: must",
+        "message: unknown",
+        "message: must",
+    ];
+    for (result, detail) in results.drain(1..5).zip(details) {
+        let found = result["refused"]["detail"].as_str().unwrap_or_default();
+        assert!(found.starts_with(detail), "{result}");
+    }
     ids.extend(
         results
             .iter()
@@ -58,14 +76,21 @@ async fn submit_with_keys(http: &Http) -> anyhow::Result<BTreeSet<String>> {
     );
 
     let lines = [large, message("small")].map(|message| json!({ "message": message }));
-    let lines = format!("{}\r\n\n{}\n{{\"mesage\": 1}}", lines[0], lines[1]);
+    let odd = json!({ "reference": "odd", "message": { "subject": 1 } });
+    let lines = format!("{}\r\n\n{odd}\n{}\n{{\"mesage\": 1}}", lines[0], lines[1]);
     let answers = post("POST /v1/messages/stream", "stream", lines).await?;
     let mut answers: Vec<Value> = answers
         .lines()
         .map(serde_json::from_str)
         .collect::<Result<_, _>>()?;
     let last = answers.pop().context("no answer")?;
-    assert_eq!(last["error"]["errors"][0]["field"], "lines[2]", "{last}");
+    assert_eq!(last["error"]["errors"][0]["field"], "lines[3]", "{last}");
+    let odd = answers.iter().position(|it| it["reference"] == "odd");
+    let odd = answers.remove(odd.context("the odd message has no answer")?);
+    assert_eq!(
+        odd["result"]["refused"]["detail"],
+        "subject: must be a string"
+    );
     ids.extend(
         answers
             .iter()

@@ -1,6 +1,7 @@
 //! The gRPC service `Submission`: one message, a batch, or a stream. [`SubmissionAgent`] does the work.
 
 mod key_order;
+mod unreadable;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -17,6 +18,7 @@ use runtime::Shutdown;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::key_order::{KeyOrder, Turn};
+pub(crate) use self::unreadable::Unreadable;
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
 use crate::accept::recipients::default_recipients;
@@ -28,7 +30,7 @@ use crate::refusal::violations::{Violations, status};
 /// The maximum number of messages in progress for one batch or stream.
 const MAX_IN_PROGRESS: usize = 256;
 /// The maximum number of messages in a batch.
-const BATCH_LIMIT: usize = 500;
+pub(crate) const BATCH_LIMIT: usize = 500;
 /// The largest answer that gRPC clients read by default, in bytes.
 const ANSWER_LIMIT: usize = 4 << 20;
 /// The estimated size of an answer: for each recipient, without its address, and for each message,
@@ -77,14 +79,22 @@ impl Submission for SubmissionService {
     ) -> Result<Response<SubmitBatchResponse>, Status> {
         let tenant = tenant_of(&request)?;
         let agent = self.agent_for(&request);
+        let unreadable = Unreadable::of(&request);
         let mut messages = request.into_inner().messages;
         messages.iter_mut().for_each(default_recipients);
         check_batch(&messages)?;
         let mut order = KeyOrder::default();
         let results = stream::iter(messages)
-            .map(|message| {
+            .enumerate()
+            .map(|(index, message)| {
                 let turn = order.turn(&message.idempotency_key);
-                accept(&agent, &tenant, message, None, turn)
+                accept(
+                    &agent,
+                    &tenant,
+                    unreadable.check(index, message),
+                    None,
+                    turn,
+                )
             })
             .buffered(MAX_IN_PROGRESS)
             .collect()
@@ -102,6 +112,7 @@ impl Submission for SubmissionService {
         let permits = request.extensions().get::<MessagePermits>().cloned();
         let permits = permits.unwrap_or_default();
         let agent = self.agent_for(&request);
+        let unreadable = Unreadable::of(&request);
         let input_error = Arc::new(OnceLock::new());
         let first_error = Arc::clone(&input_error);
         let shutdown = self.shutdown.clone();
@@ -114,7 +125,7 @@ impl Submission for SubmissionService {
                 future::ready(message.map_err(|status| first_error.set(status)).ok())
             })
             .map(move |message| (message, permits.next()));
-        let answers = stream_answers(agent, tenant, messages);
+        let answers = stream_answers(agent, tenant, unreadable, messages);
         let final_status = final_status(input_error, self.shutdown.clone());
         Ok(Response::new(Box::pin(answers.chain(final_status))))
     }
@@ -124,15 +135,18 @@ impl Submission for SubmissionService {
 fn stream_answers(
     agent: SubmissionAgent,
     tenant: Tenant,
+    unreadable: Unreadable,
     messages: impl Stream<Item = (SubmitStreamRequest, Option<Permit>)> + Send,
 ) -> impl Stream<Item = Result<SubmitStreamResponse, Status>> + Send {
     let mut order = KeyOrder::default();
     messages
-        .map(move |(message, memory)| {
+        .enumerate()
+        .map(move |(index, (message, memory))| {
             let (agent, tenant) = (agent.clone(), tenant.clone());
             let SubmitStreamRequest { reference, message } = message;
             let message = message.unwrap_or_default();
             let turn = order.turn(&message.idempotency_key);
+            let message = unreadable.check(index, message);
             async move {
                 let result = accept(&agent, &tenant, message, memory, turn).await;
                 Ok(SubmitStreamResponse {
@@ -190,12 +204,17 @@ fn check_batch(messages: &[SubmitRequest]) -> Result<(), Refusal> {
 async fn accept(
     agent: &SubmissionAgent,
     tenant: &Tenant,
-    message: SubmitRequest,
+    message: Result<SubmitRequest, Refusal>,
     memory: Option<Permit>,
     mut turn: Turn,
 ) -> SubmitResult {
     turn.wait().await;
-    let outcome = match agent.accept(tenant, message, Origin::Api, memory).await {
+    let message = message.inspect_err(|refusal| agent.tally.refuse_early(refusal));
+    let answer = match message {
+        Ok(message) => agent.accept(tenant, message, Origin::Api, memory).await,
+        Err(refusal) => Err(refusal),
+    };
+    let outcome = match answer {
         Ok(accepted) => Outcome::Accepted(accepted),
         Err(refused) => Outcome::Refused(refused.into()),
     };

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use api::json::{JsonError, read_message};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
-use bytes::Bytes;
-use prost_reflect::{DynamicMessage, Kind};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value as Field};
 use serde_json::{Map, Value};
 use tonic::Status;
 
@@ -14,7 +13,10 @@ use super::problem::Problem;
 use super::routes::{self, Endpoint, Exchange};
 use crate::accept::idempotency::KEY_LIMIT;
 use crate::access::keys::FORWARDED_FOR;
+use crate::content::raw::without_bom;
 use crate::grpc::admission::{Framing, JsonBody};
+use crate::grpc::submission::{BATCH_LIMIT, Unreadable};
+use crate::refusal::Refusal;
 use crate::refusal::violations::{Violations, quoted};
 
 /// The headers that the call keeps.
@@ -35,6 +37,7 @@ struct Head {
     uri: Uri,
     idempotency_key: Option<String>,
     last_event_id: Option<String>,
+    unreadable: Unreadable,
 }
 
 /// Finds the endpoint of `request`, and builds its call. The body is not read: admission does that.
@@ -49,14 +52,16 @@ pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), 
         uri: std::mem::replace(&mut parts.uri, Uri::from_static(&endpoint.grpc_path)),
         idempotency_key: text(&parts.headers, "idempotency-key"),
         last_event_id: text(&parts.headers, "last-event-id"),
+        unreadable: Unreadable::default(),
     };
+    parts.extensions.insert(head.unreadable.clone());
     parts.extensions.insert(JsonBody {
         framing: match endpoint.exchange {
             Exchange::Lines => Framing::Lines,
             Exchange::Objects | Exchange::Events => Framing::Whole,
         },
         convert: Arc::new(move |body, index| {
-            head.message(body, index)
+            head.message(&body, index)
                 .map_err(|error| head.refusal(error, index))
         }),
     });
@@ -81,7 +86,7 @@ fn text(headers: &HeaderMap, name: &str) -> Option<String> {
 
 impl Head {
     /// Builds message number `index` of the call.
-    fn message(&self, body: Bytes, index: usize) -> Result<DynamicMessage, JsonError> {
+    fn message(&self, body: &[u8], index: usize) -> Result<DynamicMessage, JsonError> {
         let mut object = parse(body)?;
         for (name, value) in self.query()? {
             set(&mut object, &name, value, "the query")?;
@@ -97,10 +102,40 @@ impl Head {
             object.remove("since");
             object.insert("after_cursor".into(), cursor.as_str().into());
         }
-        read_message(&self.endpoint.call.input(), Value::Object(object))
+        self.read(object, index)
     }
 
-    /// The fields in the query. A list is given by repeating its name, or with commas.
+    /// Converts `object` to the request. Each mail of a batch or stream is read by itself, so that an error in it
+    /// refuses no other.
+    fn read(&self, mut object: Object, line: usize) -> Result<DynamicMessage, JsonError> {
+        let input = self.endpoint.call.input();
+        let is_mail = |kind: &MessageDescriptor| kind.name() == "SubmitRequest";
+        let mails = input.fields().find_map(|field| {
+            let mail = field.kind().as_message().filter(|it| is_mail(it))?.clone();
+            let read = |(index, json)| {
+                Field::Message(read_message(&mail, json).unwrap_or_else(|error| {
+                    self.unreadable.add(index, refusal("message", error));
+                    DynamicMessage::new(mail.clone())
+                }))
+            };
+            let value = match object.get_mut(field.name())? {
+                json if !field.is_list() => read((line, json.take())),
+                Value::Array(all) if all.len() <= BATCH_LIMIT => {
+                    Field::List(all.drain(..).enumerate().map(read).collect())
+                }
+                _ => return None,
+            };
+            Some((field, value))
+        });
+        let mut request = read_message(&input, Value::Object(object))?;
+        if let Some((field, value)) = mails {
+            request.set_field(&field, value);
+        }
+        Ok(request)
+    }
+
+    /// The fields in the query. A list is given by repeating its name. Commas separate only enum values, because a
+    /// text can contain one.
     fn query(&self) -> Result<Object, JsonError> {
         let (mut object, request) = (Object::new(), self.endpoint.call.input());
         let query = self.uri.query().unwrap_or_default();
@@ -116,7 +151,8 @@ impl Head {
                         .entry(name)
                         .or_insert_with(|| Value::Array(Vec::new()));
                     if let Value::Array(items) = list {
-                        items.extend(text.split(',').map(Value::from));
+                        let is_enum = field.kind().as_enum().is_some();
+                        items.extend(text.split(|c: char| is_enum && c == ',').map(Value::from));
                     }
                     continue;
                 }
@@ -172,30 +208,59 @@ impl Head {
     }
 
     fn refusal(&self, error: JsonError, index: usize) -> Status {
-        let field = match (self.endpoint.exchange, error.field.as_str()) {
-            (Exchange::Lines, "") => format!("lines[{index}]"),
-            (Exchange::Lines, field) => format!("lines[{index}].{field}"),
-            (_, "") => "request".to_owned(),
-            (_, field) => field.to_owned(),
-        };
-        let mut violations = Violations::default();
-        violations.add(field, error.problem);
-        violations.into_refusal().into()
+        match self.endpoint.exchange {
+            Exchange::Lines => refusal("", error.within(&format!("lines[{index}]"))).into(),
+            Exchange::Objects | Exchange::Events => refusal("request", error).into(),
+        }
     }
 }
 
+/// Names the field of `error`, or else the `whole` object.
+fn refusal(whole: &str, error: JsonError) -> Refusal {
+    let field = Some(&*error.field).filter(|field| !field.is_empty());
+    let mut violations = Violations::default();
+    violations.add(field.unwrap_or(whole), error.problem);
+    violations.into_refusal()
+}
+
 /// Parses a body as JSON, whatever its Content-Type says: `curl -d` calls it a form.
-fn parse(body: Bytes) -> Result<Object, JsonError> {
+fn parse(body: &[u8]) -> Result<Object, JsonError> {
+    let body = without_bom(body);
+    let parsed =
+        || serde_json::from_slice(body).or_else(|_| serde_json::from_slice(&well_formed(body)));
     let problem = match body.trim_ascii_start() {
         [] => return Ok(Object::new()),
-        [b'{', ..] => match serde_json::from_slice(&body) {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] => "is in UTF-16; send it as UTF-8".to_owned(),
+        [b'{', ..] => match parsed() {
             Ok(object) => return Ok(object),
+            Err(error) if str::from_utf8(body).is_err() => format!("is not UTF-8: {error}; send it as UTF-8"),
             Err(error) => format!("is not valid JSON: {error}; correct it there"),
         },
         _ => "must be a JSON object, such as {\"name\": \"value\"}; forms and arrays are not supported".to_owned(),
     };
     let field = String::new();
     Err(JsonError { field, problem })
+}
+
+/// Replaces each unpaired surrogate in `json` by U+FFFD. A string that was cut inside an emoji has one, which JSON's
+/// grammar allows (RFC 8259 section 8.2).
+fn well_formed(json: &[u8]) -> Vec<u8> {
+    const ESCAPE: usize = r"\ufffd".len();
+    let unit = |at: usize| {
+        let digits = json.get(at..at + ESCAPE)?.strip_prefix(br"\u")?;
+        u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+    };
+    let (mut mended, mut at) = (json.to_vec(), 0);
+    while let Some(found) = json.get(at..).and_then(|rest| memchr::memchr(b'\\', rest)) {
+        at += found;
+        match (unit(at), unit(at + ESCAPE)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => at += ESCAPE,
+            (Some(0xd800..0xe000), _) => mended[at..at + ESCAPE].copy_from_slice(br"\ufffd"),
+            _ => {}
+        }
+        at += 2;
+    }
+    mended
 }
 
 /// Sets a field, unless it already has another value. `source` says where `value` comes from.
@@ -211,4 +276,45 @@ fn set(object: &mut Object, name: &str, value: Value, source: &str) -> Result<()
     }
     *known = value;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1::{LogStatus, SearchRequest};
+    use axum::body::Body;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn commas_in_a_query_separate_enum_values_but_not_texts() {
+        let uri = "/v1/log?tags=company%3DSmith%2C+Inc.&tags=a=1,2&statuses=bounced,opened";
+        let request = Request::get(uri).body(Body::empty()).unwrap();
+        let (_, call) = to_grpc(request).ok().unwrap();
+        let convert = &call.extensions().get::<JsonBody>().unwrap().convert;
+        let read: SearchRequest = convert("".into(), 0).unwrap().transcode_to().unwrap();
+        assert_eq!(read.tags, ["company=Smith, Inc.", "a=1,2"]);
+        let statuses: Vec<LogStatus> = read.statuses().collect();
+        assert_eq!(statuses, [LogStatus::Bounced, LogStatus::Opened]);
+    }
+
+    #[test]
+    fn odd_but_valid_json_is_read() {
+        for (body, text) in [
+            ("\u{feff}{\"a\": \"b\"}", "b"),
+            (r#"{"a": "\ud83d\ude00\ud83d"}"#, "😀\u{fffd}"),
+            (r#"{"a": "\uDE00 \\ud83d"}"#, "\u{fffd} \\ud83d"),
+        ] {
+            let parsed = Value::Object(parse(body.as_bytes()).unwrap());
+            assert_eq!(parsed, json!({ "a": text }));
+        }
+    }
+
+    #[test]
+    fn another_encoding_is_named() {
+        for body in [&b"\xff\xfe{\0}\0"[..], b"{\0}\0", b"{\"a\": \"\xfc\"}"] {
+            let problem = parse(body).unwrap_err().problem;
+            assert!(problem.ends_with("send it as UTF-8"), "{problem}");
+        }
+    }
 }
