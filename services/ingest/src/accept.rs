@@ -51,6 +51,7 @@ use self::readiness::Readiness;
 use self::screening::Screened;
 use crate::access::memory::Memory;
 use crate::config::Config;
+use crate::content::options::with_options;
 use crate::metrics::Submission;
 use crate::refusal::{Reason, Refusal};
 
@@ -144,11 +145,12 @@ impl Acceptor {
             .await;
         self.complete_key(&draft, &recipients).await;
         let message_id = draft.id.to_string();
+        let warnings = warning.into_iter().chain(untracked);
         Ok(SubmitResponse {
             message_id,
             recipients: draft.requested.answers(recipients),
             replayed: false,
-            warnings: warning.into_iter().chain(untracked).collect(),
+            warnings: warnings.chain(draft.warnings.clone()).collect(),
         })
     }
 
@@ -172,6 +174,11 @@ impl Acceptor {
     ) -> Result<(Draft, EarlierCall), Refusal> {
         let now = self.clock.now();
         let today = day(now);
+        let request = match origin {
+            Origin::Api => self.compute(tenant, request, with_options).await?,
+            // An SMTP session has read the options already.
+            Origin::Smtp(_) | Origin::BounceMail => request,
+        };
         let request = separate_key(request, self.directory.removal(tenant));
         let (draft, repeated) = self.draft(tenant, request, now, today, origin).await?;
         let (Some(repeated), Some(key)) = (repeated, &draft.idempotency) else {
@@ -198,16 +205,25 @@ impl Acceptor {
         day: u32,
         origin: &Origin,
     ) -> Result<(Draft, Option<SubmitRequest>), Refusal> {
-        let is_large = request.encoded_len() >= LARGE_REQUEST;
         let (own, config, origin) = (tenant.clone(), Arc::clone(&self.config), origin.clone());
-        let check = move || {
+        let check = move |request: SubmitRequest| {
             let keyed = (!request.idempotency_key.is_empty()).then(|| request.clone());
             let draft = Draft::check(request, &own, &config, now, day, &origin)?;
             Ok((draft, keyed))
         };
-        match is_large {
-            true => self.memory.compute(tenant, check).await?,
-            false => check(),
+        self.compute(tenant, request, check).await
+    }
+
+    /// Runs `work` on `request`: at once if it is small, and otherwise on a blocking thread.
+    async fn compute<T: Send + 'static>(
+        &self,
+        tenant: &Tenant,
+        request: SubmitRequest,
+        work: impl FnOnce(SubmitRequest) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        match request.encoded_len() >= LARGE_REQUEST {
+            true => self.memory.compute(tenant, move || work(request)).await?,
+            false => work(request),
         }
     }
 
@@ -458,7 +474,7 @@ fn replay(draft: &Draft) -> SubmitResponse {
         message_id: draft.id.to_string(),
         recipients: draft.requested.answers(recipients.collect()),
         replayed: true,
-        warnings: Vec::new(),
+        warnings: draft.warnings.clone(),
     }
 }
 

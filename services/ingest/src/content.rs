@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk;
 pub(crate) mod compose;
+pub(crate) mod options;
 pub(crate) mod raw;
 pub(crate) mod received;
 pub(crate) mod summary;
@@ -17,4 +18,6 @@ pub(crate) struct CheckedContent {
     pub(crate) from: Address,
     /// Whether each copy still needs a To field of its own.
     pub(crate) needs_to: bool,
+    /// Probable mistakes that do not stop the message.
+    pub(crate) warnings: Vec<String>,
 }

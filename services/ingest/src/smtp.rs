@@ -6,7 +6,6 @@
 //! 250 is answered only after the queue has synced every recipient's job.
 
 mod access;
-mod fields;
 mod guesses;
 mod message_memory;
 mod proxy;

@@ -289,6 +289,15 @@ async fn other_protocols(cluster: &Cluster, reader: &Reader, http: &Http) -> any
         "{clicks:?}"
     );
 
+    let headers = json!([{ "name": "X-Postrider-Track", "value": "none" }]);
+    let message = json!({ "from": "shop@acme.example", "to": ANN, "subject": "none", "html": HTML, "headers": headers });
+    http.call("POST /v1/messages", &message).await?;
+    let none = reader.open("none", ANN).await?;
+    assert!(
+        none.pixels.is_empty() && !none.links[0].contains("/t/"),
+        "{none:?}"
+    );
+
     let tracking = json!({ "clicks": false, "anonymous": true });
     let message = json!({ "from": "shop@acme.example", "to": ANN, "subject": "http", "html": HTML, "tracking": tracking });
     http.call("POST /v1/messages", &message).await?;

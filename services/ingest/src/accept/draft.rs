@@ -70,6 +70,8 @@ pub(crate) struct Draft {
     pub(crate) content: Bytes,
     /// Whether each copy gets a To field with only its own recipient.
     pub(crate) individual_to: bool,
+    /// Probable mistakes in the content, for the answer.
+    pub(crate) warnings: Vec<String>,
     /// How the message changes its tenant's tracking settings.
     pub(crate) tracking: MessageTracking,
     /// Whether the content has tracked links.
@@ -153,6 +155,7 @@ impl Draft {
                 expires_at: send_at.unwrap_or(now).checked_add(lifetime).ok()?,
                 content: content.bytes.into(),
                 individual_to: content.needs_to,
+                warnings: content.warnings,
                 tracking: request.tracking.unwrap_or_default(),
                 is_tracked: false,
             })
@@ -390,6 +393,7 @@ fn content(
                 bytes: canonical.bytes,
                 from: canonical.from,
                 needs_to: false,
+                warnings: Vec::new(),
             };
             ("raw", checked)
         }

@@ -3,6 +3,7 @@
 mod addresses;
 mod body;
 mod encoded_words;
+mod files;
 mod invitation;
 mod names;
 mod own_fields;
@@ -14,6 +15,7 @@ use model::{Address, MessageId, Timestamp};
 use self::addresses::{address_field, all_named, named};
 use self::body::content;
 pub(crate) use self::encoded_words::decoded;
+use self::files::Shown;
 pub(crate) use self::names::{QUOTED_LIMIT, phrase, unquoted};
 use self::own_fields::{own_fields, text_field};
 use super::CheckedContent;
@@ -45,7 +47,8 @@ pub(crate) fn compose(
     };
     let subject = readable("parts.subject", &parts.subject, violations);
     let own_fields = own_fields(&parts.headers, violations);
-    let content = content(parts, violations);
+    let shown = Shown::by(parts);
+    let content = content(parts, &shown, violations);
     let (from, subject, content) = (from?, subject?, content?);
 
     let address = from.address.clone();
@@ -68,6 +71,7 @@ pub(crate) fn compose(
         bytes,
         from: address,
         needs_to: to.is_empty(),
+        warnings: shown.warnings(&parts.attachments),
     })
 }
 
@@ -92,8 +96,15 @@ fn readable(field: &str, text: &str, violations: &mut Violations) -> Option<Stri
     if !check_length(field, text, violations) {
         return None;
     }
-    let text = decoded(text).trim().to_owned();
+    let text = unfolded(&decoded(text));
     check_line(field, &text, violations).then_some(text)
+}
+
+/// Joins folded lines (RFC 5322 section 2.2.3), replaces tabs by spaces, and trims. A line break that would begin
+/// another field stays.
+pub(crate) fn unfolded(text: &str) -> String {
+    let text = text.trim().replace('\t', " ");
+    text.replace("\r\n ", " ").replace("\n ", " ")
 }
 
 fn check_length(field: &str, text: &str, violations: &mut Violations) -> bool {

@@ -20,7 +20,8 @@ pub(crate) use smtp::mime::{LINE_LIMIT, with_crlf};
 
 use self::author::Author;
 use self::charset::Charset;
-pub(crate) use self::header::with_repaired_header;
+pub(crate) use self::header::repaired_header;
+use super::options::is_option;
 
 /// The maximum bytes of a header section. Large providers accept half of this, or less.
 pub(crate) const HEADER_LIMIT: usize = 1 << 20;
@@ -42,15 +43,13 @@ const SINGLE: [&str; 10] = [
 /// Fields that are removed: blind copies, and the fields that a final delivery adds (RFC 5321
 /// section 4.4), as in a message taken from a mailbox. Delivered-To stays, because it detects
 /// loops. Content-Length would be wrong after a repair.
-const REMOVED: [&str; 7] = [
+const REMOVED: [&str; 6] = [
     "Bcc",
     "Resent-Bcc",
     "Return-Path",
     "Envelope-To",
     "Delivery-Date",
     "Content-Length",
-    // From an earlier delivery. Reports must name the new one.
-    "X-Postrider-Token",
 ];
 /// Fields that are removed if they are empty.
 const NEVER_EMPTY: [&str; 7] = [
@@ -228,6 +227,7 @@ pub(crate) fn value(field: &[u8]) -> &[u8] {
 fn is_left_out(field: &[u8]) -> bool {
     let is_one_of = |names: &[&str]| names.iter().any(|name| is(field, name));
     is_one_of(&REMOVED)
+        || is_option(field)
         || is_one_of(&NEVER_EMPTY) && is_blank(value(field))
         || is(field, "Message-ID") && !is_message_id(value(field))
         || is(field, "Date") && date(value(field)).is_none()

@@ -43,6 +43,7 @@ mod tests {
             let content = CheckedContent {
                 bytes: format!("{header}\r\n\r\nSubject: in the body\r\n").into(),
                 from: "me@shop.example".parse().unwrap(),
+                warnings: Vec::new(),
                 needs_to: false,
             };
             summary(&content).subject

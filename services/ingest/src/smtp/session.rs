@@ -13,11 +13,11 @@ use smtp::server::{
 use super::access::LoginError;
 use super::message_memory::MessageMemory;
 use super::sessions::OpenSession;
-use super::{SmtpServer, fields, submit};
+use super::{SmtpServer, submit};
 use crate::accept::origin::{Origin, SmtpOrigin};
 use crate::accept::quotas::Allowance;
 use crate::access::memory::or_busy;
-use crate::content::raw::with_repaired_header;
+use crate::content::options::with_options;
 use crate::content::received::Received;
 use crate::refusal::Refusal;
 
@@ -215,15 +215,13 @@ impl Session {
 fn request(envelope: Envelope, content: Vec<u8>) -> Result<SubmitRequest, Refusal> {
     let sender = envelope.sender.address;
     let recipients = envelope.recipients.iter();
-    let mut request = SubmitRequest {
+    with_options(SubmitRequest {
+        content: Some(Content::Raw(content.into())),
         sender: sender.map_or_else(|| "<>".to_owned(), |address| address.to_string()),
         recipients: recipients.map(|one| one.address.to_string()).collect(),
         require_tls: envelope.sender.require_tls,
         ..SubmitRequest::default()
-    };
-    let content = fields::take(with_repaired_header(content), &mut request)?;
-    request.content = Some(Content::Raw(content.into()));
-    Ok(request)
+    })
 }
 
 impl Handler for Session {

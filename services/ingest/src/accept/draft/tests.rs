@@ -232,7 +232,7 @@ fn the_senders_class_and_campaign_come_first() {
 }
 
 #[test]
-fn a_forwarded_message_loses_its_old_token() {
-    let draft = check(raw("X-Postrider-Token: old")).unwrap();
-    assert!(!String::from_utf8_lossy(&draft.content).contains("X-Postrider-Token"));
+fn options_and_the_token_of_an_earlier_delivery_are_not_sent() {
+    let draft = check(raw("X-Postrider-Token: old\r\nX-Postrider-Tags: a=1")).unwrap();
+    assert!(!String::from_utf8_lossy(&draft.content).contains("X-Postrider-"));
 }

@@ -1,12 +1,12 @@
 //! Builds the body: text, HTML with its images, and attached files.
 
-use std::collections::HashSet;
-
 use api::v1::{Attachment, MessageParts};
-use lettre::message::header::{ContentTransferEncoding, ContentType};
-use lettre::message::{Attachment as Part, Body, MultiPart, MultiPartBuilder, SinglePart};
-use percent_encoding::percent_decode_str;
+use lettre::message::header::{
+    ContentDisposition, ContentId, ContentTransferEncoding, ContentType,
+};
+use lettre::message::{Body, MultiPart, MultiPartBuilder, SinglePart};
 
+use super::files::{Shown, content_id};
 use super::invitation::{FILE_NAME, FILE_TYPE, invitation};
 use super::{check_line, readable};
 use crate::content::raw::{LINE_LIMIT, with_crlf, without_bom};
@@ -46,19 +46,28 @@ impl Content {
 
 /// Builds the body. Inline images are grouped with the HTML (multipart/related, RFC 2387). An
 /// invitation is an alternative to the text. Other files are attached.
-pub(super) fn content(parts: &MessageParts, violations: &mut Violations) -> Option<Content> {
-    let ids = shown_ids(&parts.html);
-    let (mut shown, mut attached) = (Vec::new(), Vec::new());
+pub(super) fn content(
+    parts: &MessageParts,
+    shown: &Shown,
+    violations: &mut Violations,
+) -> Option<Content> {
+    let (mut inline, mut attached) = (Vec::new(), Vec::new());
     let mut invited = None;
     for (index, attachment) in parts.attachments.iter().enumerate() {
         let field = format!("parts.attachments[{index}]");
         let invitation = invitation(attachment);
-        let files = if ids.contains(&attachment.content_id.to_ascii_lowercase()) {
-            &mut shown
+        let files = if shown.has(attachment) {
+            &mut inline
         } else {
             &mut attached
         };
-        files.extend(file(&field, attachment, invitation.is_some(), violations));
+        files.extend(file(
+            &field,
+            attachment,
+            invitation.is_some(),
+            shown,
+            violations,
+        ));
         invited = invited.or(invitation);
     }
     for (field, text) in [("parts.text", &parts.text), ("parts.html", &parts.html)] {
@@ -81,7 +90,7 @@ pub(super) fn content(parts: &MessageParts, violations: &mut Violations) -> Opti
         .then(|| Content::Single(SinglePart::plain(text_with_crlf(&parts.text))));
     let html = (!parts.html.is_empty()).then(|| {
         let html = Content::Single(SinglePart::html(text_with_crlf(&parts.html)));
-        html.followed_by(shown, MultiPart::related())
+        html.followed_by(inline, MultiPart::related())
     });
     // From the plainest to the richest (RFC 2046 section 5.1.4).
     let forms = [plain, html, invited.map(Content::Single)];
@@ -102,21 +111,6 @@ fn alternative(mut forms: Vec<Content>) -> Content {
     )
 }
 
-/// The content ids that `html` refers to (RFC 2392). They are lowercased, because the scheme is
-/// case-insensitive and some programs also change the case of the id.
-fn shown_ids(html: &str) -> HashSet<String> {
-    let is_end = |c: char| c.is_whitespace() || "\"')>;,&".contains(c);
-    let html = html.to_ascii_lowercase();
-    let urls = html.split("cid:").skip(1);
-    let ids = urls.filter_map(|rest| rest.split(is_end).next());
-    // The id may be percent-encoded or not.
-    let both = |id| {
-        let decoded = percent_decode_str(id).decode_utf8_lossy();
-        [id.to_owned(), decoded.to_ascii_lowercase()]
-    };
-    ids.filter(|id| !id.is_empty()).flat_map(both).collect()
-}
-
 /// Converts line ends to CRLF. lettre's own conversion takes quadratic time.
 pub(super) fn text_with_crlf(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\n', "\r\n")
@@ -126,6 +120,7 @@ fn file(
     field: &str,
     attachment: &Attachment,
     is_invitation: bool,
+    shown: &Shown,
     violations: &mut Violations,
 ) -> Option<SinglePart> {
     let (filename, media_type) = match (&*attachment.filename, &*attachment.content_type) {
@@ -134,7 +129,7 @@ fn file(
         (name, "") => (name, "application/octet-stream"),
         given => given,
     };
-    let content_id = &attachment.content_id;
+    let content_id = content_id(attachment);
     let content_type = violations.check(format!("{field}.content_type"), content_type(media_type));
     let filename = readable(&format!("{field}.filename"), filename, violations);
     let id_at = format!("{field}.content_id");
@@ -154,12 +149,18 @@ fn file(
     }
     let body = encoded(media_type, &attachment.content);
     let body = violations.check(format!("{field}.content"), body)?;
-    let part = match (filename, content_id.as_str()) {
-        (name, "") => Part::new(name),
-        (name, id) if name.is_empty() => Part::new_inline(id.to_owned()),
-        (name, id) => Part::new_inline_with_name(id.to_owned(), name),
+    // Some mail programs hide an inline file that the HTML does not show.
+    let disposition = match (shown.has(attachment), filename.as_str()) {
+        (true, "") => ContentDisposition::inline(),
+        (true, name) => ContentDisposition::inline_with_name(name),
+        (false, "") => ContentDisposition::attachment(content_id),
+        (false, name) => ContentDisposition::attachment(name),
     };
-    is_identified.then(|| part.body(body, content_type))
+    let mut part = SinglePart::builder();
+    if !content_id.is_empty() {
+        part = part.header(ContentId::from(format!("<{content_id}>")));
+    }
+    is_identified.then(|| part.header(disposition).header(content_type).body(body))
 }
 
 fn content_type(media_type: &str) -> Result<ContentType, String> {

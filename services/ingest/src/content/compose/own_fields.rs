@@ -11,29 +11,42 @@ use lettre::message::header::{HeaderName, HeaderValue, Headers};
 use model::mailboxes;
 use url::Url;
 
+use super::addresses::{address_field, named};
 use super::encoded_words::decoded;
 use super::names::{phrase, unquoted};
-use super::{check_length, check_line};
+use super::{check_length, check_line, unfolded};
+use crate::content::options::is_option;
 use crate::content::raw::is_blank;
 use crate::refusal::violations::Violations;
 
-/// Fields that Postrider writes itself, or that recipients must not see. All `Content-*` fields are
-/// reserved too.
-const RESERVED: [&str; 14] = [
-    "from",
-    "to",
-    "cc",
-    "bcc",
-    "resent-bcc",
-    "reply-to",
-    "subject",
-    "date",
-    "sender",
-    "return-path",
-    "received",
-    "mime-version",
-    "message-id",
-    "dkim-signature",
+/// Fields that are refused, each with the reason and the remedy.
+const RESERVED: [(&[&str], &str); 5] = [
+    (
+        &["from", "to", "cc", "reply-to", "subject"],
+        "is written by Postrider; remove it (from, to, cc, reply_to and subject have fields of their own)",
+    ),
+    (
+        &[
+            "date",
+            "message-id",
+            "mime-version",
+            "content-type",
+            "content-transfer-encoding",
+        ],
+        "is written by Postrider; remove it, or send the message as raw",
+    ),
+    (
+        &["bcc", "resent-bcc"],
+        "would be shown to all recipients; give the addresses in bcc",
+    ),
+    (
+        &["return-path"],
+        "is written by the receiver; give the address in sender",
+    ),
+    (
+        &["content-length", "content-md5", "dkim-signature"],
+        "would not match the message that Postrider builds; remove it",
+    ),
 ];
 
 const NOT_ASCII: &str = "has a character outside ASCII, which this field does not allow; remove it, or write a name as an \
@@ -56,9 +69,12 @@ enum Syntax {
 
 /// Fields that may appear only once, with their syntax. Any other field is text, and may be
 /// repeated (RFC 5322 section 3.6).
-const KNOWN: [(&str, Syntax); 26] = [
+const KNOWN: [(&str, Syntax); 30] = [
     ("archived-at", Syntax::Links),
     ("auto-submitted", Syntax::Ascii),
+    ("content-disposition", Syntax::Ascii),
+    ("content-id", Syntax::Ascii),
+    ("content-language", Syntax::Ascii),
     ("disposition-notification-options", Syntax::Ascii),
     ("disposition-notification-to", Syntax::Addresses),
     ("errors-to", Syntax::Addresses),
@@ -81,15 +97,19 @@ const KNOWN: [(&str, Syntax); 26] = [
     ("references", Syntax::Ascii),
     ("reply-by", Syntax::Ascii),
     ("return-receipt-to", Syntax::Addresses),
+    ("sender", Syntax::Addresses),
     ("sensitivity", Syntax::Ascii),
     ("tls-required", Syntax::Ascii),
 ];
 
-/// Formats the fields in their order. Adds a violation for every invalid one.
+/// Formats the fields in their order, without the options. Adds a violation for every invalid one.
 pub(super) fn own_fields(fields: &[HeaderField], violations: &mut Violations) -> String {
     let mut written = String::new();
     let mut known = HashSet::new();
     for (index, HeaderField { name, value }) in fields.iter().enumerate() {
+        if is_option(name.as_bytes()) {
+            continue;
+        }
         let (name_at, value_at) = (
             format!("parts.headers[{index}].name"),
             format!("parts.headers[{index}].value"),
@@ -111,8 +131,13 @@ pub(super) fn own_fields(fields: &[HeaderField], violations: &mut Violations) ->
             violations.add(name_at, problem);
             continue;
         }
+        if name.eq_ignore_ascii_case("sender") {
+            written += &address_field("Sender", named(&value_at, value, violations).as_slice());
+            continue;
+        }
         let syntax = syntax.map_or(Syntax::Text, |(_, syntax)| *syntax);
-        if let Some(value) = violations.check(value_at.as_str(), in_ascii(value, syntax))
+        let value = in_ascii(value, syntax).map(|value| unfolded(&value));
+        if let Some(value) = violations.check(value_at.as_str(), value)
             && check_line(&value_at, &value, violations)
         {
             written += &text_field(header_name, value);
@@ -130,12 +155,10 @@ fn check_name(name: &str) -> Result<HeaderName, String> {
         );
     };
     let lower = name.to_ascii_lowercase();
-    if RESERVED.contains(&&*lower) || lower.starts_with("content-") {
-        return Err(format!(
-            "{name} is written by Postrider; remove it (from, to, cc, reply_to and subject have fields of their own)"
-        ));
+    match RESERVED.iter().find(|(names, _)| names.contains(&&*lower)) {
+        Some((_, problem)) => Err(format!("{name} {problem}")),
+        None => Ok(token),
     }
-    Ok(token)
 }
 
 /// A field of text, folded, and encoded where it is not ASCII.
@@ -156,7 +179,9 @@ fn in_ascii(value: &str, syntax: Syntax) -> Result<String, &'static str> {
         Syntax::Links => links(&plain),
         Syntax::NameAndId => name_and_id(value),
         Syntax::Addresses if is_named(value) => name_and_id(value),
-        Syntax::Addresses | Syntax::Ascii if plain.is_ascii() => Ok(plain.into_owned()),
+        // A long list of message ids needs spaces to be folded.
+        Syntax::Ascii if plain.is_ascii() => Ok(plain.replace("><", "> <")),
+        Syntax::Addresses if plain.is_ascii() => Ok(plain.into_owned()),
         // It has an encoded name.
         Syntax::Addresses | Syntax::Ascii if value.is_ascii() => Ok(value.to_owned()),
         Syntax::Addresses | Syntax::Ascii => Err(NOT_ASCII),
@@ -170,7 +195,7 @@ fn name_and_id(value: &str) -> Result<String, &'static str> {
         return Err(NOT_ASCII);
     }
     // The whole field is folded later.
-    let name = phrase(decoded(&unquoted(name)).trim()).replace("\r\n", "");
+    let name = phrase(&unfolded(&decoded(&unquoted(name)))).replace("\r\n", "");
     Ok(format!("{name} {id}").trim().to_owned())
 }
 
@@ -233,9 +258,11 @@ fn links(value: &str) -> Result<String, &'static str> {
         if link.is_empty() {
             continue;
         }
+        // A fold is no part of the link (RFC 2369 section 2).
+        let link = &link.lines().map(str::trim).collect::<String>();
         let url = Url::parse(link).map_err(|_| if link.is_ascii() { NONE } else { REMEDY })?;
         let encoded = match is_plain(link) {
-            true => link.to_owned(),
+            true => link.clone(),
             false => url.to_string(),
         };
         if !is_plain(&encoded) {

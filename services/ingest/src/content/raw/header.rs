@@ -37,15 +37,9 @@ pub(super) fn split(raw: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
     Ok((header, rest))
 }
 
-/// Repairs the header section of `raw`, for reading fields before the message is checked. A header
-/// section that is too large is left unchanged.
-pub(crate) fn with_repaired_header(mut raw: Vec<u8>) -> Vec<u8> {
-    if let Ok((mut header, body)) = split(&raw) {
-        let end = raw.len() - body.len();
-        header.extend_from_slice(b"\r\n");
-        raw.splice(..end, header);
-    }
-    raw
+/// The repaired header fields of `raw`, for reading them before the message is checked. `None` if they are too large.
+pub(crate) fn repaired_header(raw: &[u8]) -> Option<Vec<u8>> {
+    split(raw).ok().map(|(header, _)| header)
 }
 
 /// The line ending of the header section.

@@ -265,8 +265,8 @@ fn a_sloppy_header_section_is_repaired() {
 
 #[test]
 fn options_are_read_from_the_repaired_header_section() {
-    let repaired = with_repaired_header(b"A : 1\nB: 2\ntext\nC: 3\n".to_vec());
-    assert_eq!(repaired, b"A: 1\r\nB: 2\r\n\r\ntext\nC: 3\n");
+    let repaired = repaired_header(b"A : 1\nB: 2\ntext\nC: 3\n").unwrap();
+    assert_eq!(repaired, b"A: 1\r\nB: 2\r\n");
 }
 
 #[test]

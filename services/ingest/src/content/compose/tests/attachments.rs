@@ -116,3 +116,63 @@ fn an_invitation_is_both_a_calendar_part_and_an_attachment() {
     let made = composed(&parts).unwrap();
     assert_eq!(made.matches("text/calendar").count(), 1, "{made}");
 }
+
+/// A message with `html`, and a file for each content id and content.
+fn with_files(html: &str, files: &[(&str, &'static str)]) -> MessageParts {
+    let file = |(id, content): &(&str, &'static str)| Attachment {
+        filename: "a.png".into(),
+        content: (*content).into(),
+        content_id: (*id).into(),
+        ..Attachment::default()
+    };
+    MessageParts {
+        html: html.into(),
+        attachments: files.iter().map(file).collect(),
+        ..parts()
+    }
+}
+
+#[test]
+fn a_file_is_inline_only_if_the_html_shows_it() {
+    for (html, given, id, disposition) in [
+        ("<img src='cid:logo'>", "cid:logo", "logo", "inline"),
+        ("<img src=cid:logo>", "<logo>", "logo", "inline"),
+        ("<p style='background:url(cid:a)'>", "CID:a", "a", "inline"),
+        ("url(&quot;cid:a&quot;)", "a", "a", "inline"),
+        ("<img src=\"cid:a(1),b\">", "a(1),b", "a(1),b", "inline"),
+        ("<img src='cid:logo2'>", "logo", "logo", "attachment"),
+        ("", "invoice", "invoice", "attachment"),
+    ] {
+        let made = composed(&with_files(html, &[(given, "x")])).unwrap();
+        let expected = format!("Content-ID: <{id}>\r\nContent-Disposition: {disposition};");
+        assert!(made.contains(&expected), "{made}");
+        assert_eq!(made.contains("multipart/related"), disposition == "inline");
+    }
+}
+
+#[test]
+fn a_file_that_would_arrive_broken_gets_a_warning() {
+    let logo = "<img src=\"cid:logo\">";
+    for (html, files, expected) in [
+        (logo, &[("cid:logo", "x"), ("", "x"), ("", "x")][..], ""),
+        ("Placid: yes (cid:3)", &[], ""),
+        (logo, &[], "html: shows the image \"logo\""),
+        (logo, &[("Logo", "x")], "html: shows the image \"logo\""),
+        (
+            "",
+            &[("", "x"), ("", "")],
+            "attachments[1].content: is empty",
+        ),
+        ("", &[("", "JVBERi0xLjc=")], "attachments[0].content: seems"),
+        (
+            logo,
+            &[("logo", "x"); 2],
+            "attachments[1].content_id: is also",
+        ),
+    ] {
+        let parts = with_files(html, files);
+        let warnings = Shown::by(&parts).warnings(&parts.attachments).concat();
+        assert!(warnings.starts_with(expected), "{warnings}");
+        assert_eq!(warnings.is_empty(), expected.is_empty(), "{warnings}");
+    }
+}

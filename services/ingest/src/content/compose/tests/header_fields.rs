@@ -127,3 +127,62 @@ fn fields_that_must_be_ascii_are_refused() {
             && refused.contains("attachments[0].content_id")
     );
 }
+
+#[test]
+fn values_may_be_copied_from_received_mail() {
+    let ids = "<1@x.example> <2@x.example>";
+    for between in ["\t", "\r\n ", "\r\n\t", "\n ", ""] {
+        let value = format!(" <1@x.example>{between}<2@x.example>\r\n");
+        let made = composed(&with_fields(&[("References", &value)])).unwrap();
+        assert_eq!(fields(&made, "References"), [ids], "{value:?}");
+    }
+    let mut parts = with_fields(&[
+        ("X-Note", "a\r\n\tb"),
+        ("List-Help", "<https://a.example/x\r\n y>,\r\n <a:b>"),
+        ("List-Id", "Our\r\n news\r\n <news.example>"),
+    ]);
+    parts.subject = "Re: a long\r\n subject\twith a tab".into();
+    parts.to = vec!["Ann\r\n Lee\r\n\t<ann@x.example>".into()];
+    let made = composed(&parts).unwrap();
+    for (name, value) in [
+        ("X-Note", "a b"),
+        ("List-Help", "<https://a.example/xy>, <a:b>"),
+        ("List-Id", "\"Our news\" <news.example>"),
+        ("Subject", "Re: a long subject with a tab"),
+        ("To", "\"Ann Lee\" <ann@x.example>"),
+    ] {
+        assert_eq!(fields(&made, name), [value]);
+    }
+    for between in ["\r\nBcc: ", "\nBcc: ", "\r ", "\r\n\r\n "] {
+        let value = format!("<1@x.example>{between}<2@x.example>");
+        let refused = composed(&with_fields(&[("References", &value)])).unwrap_err();
+        assert!(refused.contains("contains a line break"), "{refused}");
+    }
+}
+
+#[test]
+fn only_fields_that_would_be_wrong_are_refused() {
+    for (name, value) in [
+        ("Content-Language", "de, en"),
+        ("Content-Description", "Your receipt"),
+        ("Content-Disposition", "inline"),
+        ("Content-Class", "urn:content-classes:message"),
+        ("Sender", "Desk <desk@shop.example>"),
+        ("Received", "by shop.example; 14 Nov 2023 22:13:20 +0000"),
+    ] {
+        let made = composed(&with_fields(&[(name, value)])).unwrap();
+        assert_eq!(fields(&made, name), [value]);
+    }
+    for (name, remedy) in [
+        ("Content-Type", "send the message as raw"),
+        ("content-transfer-encoding", "send the message as raw"),
+        ("Content-Length", "would not match"),
+        ("Bcc", "give the addresses in bcc"),
+        ("Sender", "headers[0].value"),
+    ] {
+        let refused = composed(&with_fields(&[(name, "x")])).unwrap_err();
+        assert!(refused.contains(remedy), "{refused}");
+    }
+    let made = composed(&with_fields(&[("x-postrider-tags", "a=1")])).unwrap();
+    assert!(!made.contains("postrider-tags"), "{made}");
+}

@@ -98,7 +98,7 @@ fn every_wrong_field_is_named_at_once() {
     parts.text.clear();
     parts.headers = vec![
         HeaderField {
-            name: "Received".into(),
+            name: "Return-Path".into(),
             value: "x".into(),
         },
         HeaderField {
