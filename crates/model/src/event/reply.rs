@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::{Address, without_addresses};
+
 /// The maximum characters kept of a reply's text.
 const TEXT_LIMIT: usize = 512;
 
@@ -62,6 +64,25 @@ impl Reply {
         &self.text
     }
 
+    /// The reply for a store that no erasure reaches: without any address, and without the local part of `recipient`,
+    /// which some servers quote alone.
+    #[must_use]
+    pub fn without_recipient(&self, recipient: &Address) -> Self {
+        let text = without_addresses(&self.text);
+        let local = recipient.local().trim_matches('"').to_ascii_lowercase();
+        let (mut kept, mut end) = (String::new(), 0);
+        for (start, _) in text.to_ascii_lowercase().match_indices(&local) {
+            let (before, after) = (&text[..start], &text[start + local.len()..]);
+            let is_in_word =
+                before.ends_with(char::is_alphanumeric) || after.starts_with(char::is_alphanumeric);
+            if !is_in_word && !local.is_empty() {
+                kept.extend([&text[end..start], "[address]"]);
+                end = start + local.len();
+            }
+        }
+        Self::new(self.code, self.enhanced, &(kept + &text[end..]))
+    }
+
     /// 2xx: the command was carried out.
     pub fn is_positive(&self) -> bool {
         self.code / 100 == 2
@@ -99,5 +120,12 @@ mod tests {
     #[test]
     fn a_long_reply_is_cut() {
         assert_eq!(Reply::new(250, None, &"x".repeat(5000)).text().len(), 512);
+    }
+
+    #[test]
+    fn a_local_part_is_an_address_too() {
+        let reply = Reply::new(450, None, "user Ann (bo@b.test) cannot get more");
+        let kept = reply.without_recipient(&"ann@a.test".parse().unwrap());
+        assert_eq!(kept.text(), "user [address] ([address]) cannot get more");
     }
 }

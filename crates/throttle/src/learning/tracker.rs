@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Class, Reply, Timestamp};
+use model::{Class, Reply, Timestamp, without_addresses};
 
 use super::state::{News, State};
 use super::{Seconds, seconds, timestamp};
@@ -155,7 +155,8 @@ impl Tracker {
     }
 
     pub(crate) fn record_reply(&mut self, reply: &Reply) {
-        self.news.reply = reply.to_string().chars().take(MAX_REPLY_CHARS).collect();
+        let text = without_addresses(&reply.to_string());
+        self.news.reply = text.chars().take(MAX_REPLY_CHARS).collect();
     }
 
     /// Takes the news and the rest of the allowance. `None` if the scope has no state and needs none: most paths

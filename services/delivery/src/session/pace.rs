@@ -29,6 +29,7 @@ pub(super) async fn record_outcome(
     let Some(began) = active.times.taken.filter(|_| slot.is_learning()) else {
         return false;
     };
+    let stored;
     let refusal = match outcome {
         Outcome::Refused(refusal) if refusal.by == Party::Us => return false,
         Outcome::Refused(_) if !speaks_for(&connection.hop.mx_host, &connection.hop.provider) => {
@@ -43,7 +44,8 @@ pub(super) async fn record_outcome(
             if limited.is_some() && read(&without(addresses, &refusal.reply)) != limited {
                 return false;
             }
-            limited.map(|limited| (limited, &refusal.reply))
+            stored = refusal.reply.without_recipient(&job.recipient);
+            limited.map(|limited| (limited, &stored))
         }
         Outcome::Delivered(_) => None,
     };

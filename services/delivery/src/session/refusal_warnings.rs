@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{BounceClass, Provider, Reply};
+use model::{BounceClass, Provider, Reply, without_addresses};
 use moka::sync::Cache;
 
 /// The time before the same warning is repeated.
@@ -28,6 +28,7 @@ impl RefusalWarnings {
         let key = (provider.clone(), class);
         if self.0.entry(key).or_insert(()).is_fresh() {
             let remedy = remedy(class, reply);
+            let reply = without_addresses(&reply.to_string());
             tracing::warn!(%provider, %reply, remedy, "mail waits: the server refuses this sender, not the recipient");
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::v1::Limit;
 use model::{
     BounceClass, Domain, Event, EventKind, Provider, Tenant, Timestamp, is_connect_timeout,
+    without_addresses,
 };
 use moka::sync::Cache;
 use parking_lot::Mutex;
@@ -68,7 +69,7 @@ pub(crate) struct Failure {
     pub(crate) at: Timestamp,
     /// The provider, if the attempt got as far as an exchanger.
     pub(crate) provider: Option<Provider>,
-    /// The reply, or what happened.
+    /// The reply, or what happened. It names no address, because every tenant with mail for the domain may see it.
     pub(crate) text: String,
     /// Whether no connection was made.
     pub(crate) is_unreachable: bool,
@@ -123,7 +124,8 @@ impl Traffic {
 
 impl Failure {
     fn of(event: &Event) -> Self {
-        let reply = event.reply.as_ref().map(ToString::to_string);
+        let reply = event.reply.as_ref();
+        let reply = reply.map(|reply| reply.without_recipient(&event.recipient).to_string());
         let is_unreachable = event.reply.is_none()
             && matches!(
                 event.bounce_class,
@@ -132,7 +134,7 @@ impl Failure {
         Self {
             at: event.occurred_at,
             provider: event.hop.as_ref().map(|hop| hop.provider.clone()),
-            text: reply.unwrap_or_else(|| event.detail.clone()),
+            text: reply.unwrap_or_else(|| without_addresses(&event.detail)),
             is_unreachable,
             silence: match event.bounce_class.filter(|_| is_unreachable) {
                 Some(class) if is_connect_timeout(class, &event.detail) => {

@@ -42,6 +42,7 @@ impl Outlet {
 
     /// Takes the source out of use until a test succeeds.
     pub(crate) fn fail(&self, fault: SourceFault, now: Timestamp) {
+        let fault = SourceFault(model::without_addresses(&fault.0));
         let mut outage = self.outage.lock();
         if outage.is_none() {
             tracing::warn!(source = %self.name(), problem = %fault, "source does not work, skipping it");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::v1::{BlocklistResult, BounceClass, Event, EventKind, ListingRefusals, ListingTenant};
 use futures_util::TryStreamExt as _;
-use model::Timestamp;
+use model::{Timestamp, without_addresses};
 use queue::{EventReader, QueueError, Since};
 use tokio::time::{Instant, timeout_at};
 
@@ -178,16 +178,4 @@ impl Tally {
             listing.counted_since = Some(api::timestamp_to_wire(since));
         }
     }
-}
-
-/// A refusal often quotes its recipient, who has no place in the results.
-fn without_addresses(text: &str) -> String {
-    let words = text.split(' ').map(|word| {
-        if word.contains('@') {
-            "[address]"
-        } else {
-            word
-        }
-    });
-    words.collect::<Vec<_>>().join(" ")
 }
