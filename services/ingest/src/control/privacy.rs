@@ -6,5 +6,5 @@ mod identity;
 mod receipt;
 
 pub(crate) use self::entries::AuditService;
-pub(crate) use self::erase::{ErasureService, follow_erasures};
+pub(crate) use self::erase::{ErasureService, SharedScans, follow_erasures};
 pub(crate) use self::identity::IdentityService;

@@ -16,7 +16,7 @@ use crate::access::memory::Memory;
 use crate::control::admin::Tenants;
 use crate::control::contents::ContentsService;
 use crate::control::log::LogService;
-use crate::control::privacy::{AuditService, ErasureService, IdentityService};
+use crate::control::privacy::{AuditService, ErasureService, IdentityService, SharedScans};
 use crate::control::suppressions::Writer;
 
 pub(super) fn services(
@@ -47,6 +47,7 @@ pub(super) fn services(
             suppressions: Arc::clone(suppressions),
             history: deps.history.clone(),
             search_turn: Mutex::default(),
+            scans: SharedScans::default(),
         }))
         .add_service(AuditServer::new(AuditService {
             log: deps.log.clone(),

@@ -6,6 +6,7 @@
 //! Invariant: the receipt says "gone" only for a store that has confirmed it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::v1::erasure_server;
@@ -46,6 +47,38 @@ pub(crate) struct ErasureService {
     pub(crate) history: History,
     /// Searches of Redis take turns, so that erasures cannot overload it.
     pub(crate) search_turn: Mutex<()>,
+    pub(crate) scans: SharedScans,
+}
+
+/// Lets one scan of the waiting mail serve all erasures since the last scan began.
+#[derive(Default)]
+pub(crate) struct SharedScans {
+    /// The number of erasures so far.
+    asked: AtomicU64,
+    /// The number of the last erasure that a complete scan has served. Locked during a scan.
+    served: Mutex<u64>,
+}
+
+impl SharedScans {
+    /// Numbers an erasure whose tombstones are stored.
+    fn ask(&self) -> u64 {
+        self.asked.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    /// Runs `scan`, unless one that began after the erasure `number` has been completed.
+    async fn serve<E>(
+        &self,
+        number: u64,
+        scan: impl Future<Output = Result<u64, E>>,
+    ) -> Result<(), E> {
+        let mut served = self.served.lock().await;
+        if *served < number {
+            let asked = self.asked.load(Ordering::SeqCst);
+            scan.await?;
+            *served = asked;
+        }
+        Ok(())
+    }
 }
 
 /// Loads the tombstones, and keeps them up to date. Also returns `history` without the timelines that they cover.
@@ -90,6 +123,7 @@ impl erasure_server::Erasure for ErasureService {
         let stored = try_join_all(erasures.iter().map(|one| self.erasures.add(one))).await;
         stored.map_err(|error| interrupted(&error))?;
         tokio::time::sleep(PROPAGATION_DELAY).await;
+        let number = self.scans.ask();
         try_join_all(
             keys.iter()
                 .map(|key| self.suppressions.unname(&tenant, *key)),
@@ -97,7 +131,7 @@ impl erasure_server::Erasure for ErasureService {
         .await?;
         let (log, jobs) = self.erase_from_log(&tenant, &erasures).await;
         let timelines = self.delete_timelines(&tenant, &jobs).await;
-        self.hasten_waiting_mail(&tenant).await?;
+        self.hasten_waiting_mail(number).await?;
 
         let kept = (self.erasures.retention(), self.history.retention());
         Ok(Response::new(ErasureReceipt {
@@ -167,17 +201,16 @@ impl ErasureService {
         }
     }
 
-    /// Makes deferred and scheduled jobs due, so that workers cancel them now.
-    async fn hasten_waiting_mail(&self, tenant: &Tenant) -> Result<(), Status> {
-        let is_erased = |job: &Bytes| {
-            api::decode_job(job.clone())
-                .is_ok_and(|job| job.tenant == *tenant && self.erasures.covers(&job))
+    /// Makes the deferred and scheduled jobs of all tombstones due, so that workers cancel them now.
+    async fn hasten_waiting_mail(&self, number: u64) -> Result<(), Status> {
+        let is_erased =
+            |job: &Bytes| api::decode_job(job.clone()).is_ok_and(|job| self.erasures.covers(&job));
+        let scan = async {
+            let now = self.tenants.clock.now();
+            self.publisher.hasten_selected(&is_erased, now).await
         };
-        let hastened = self
-            .publisher
-            .hasten_selected(&is_erased, self.tenants.clock.now())
-            .await;
-        hastened.map(drop).map_err(|error| interrupted(&error))
+        let served = self.scans.serve(number, scan).await;
+        served.map_err(|error| interrupted(&error))
     }
 }
 
@@ -203,4 +236,25 @@ fn interrupted(error: &dyn std::error::Error) -> Status {
     tracing::warn!(%error, "erasure carried out only in part");
     let problem = "the queue cannot be reached, and the erasure is not complete; repeat it";
     status(Code::Unavailable, "QUEUE_UNAVAILABLE", problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn erasures_during_a_scan_share_the_next_that_succeeds() {
+        let (scans, begun) = (SharedScans::default(), AtomicU64::new(0));
+        let scan = async || {
+            let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
+            tokio::task::yield_now().await;
+            if number == 2 { Err(()) } else { Ok(0) }
+        };
+        let erase = async |_| scans.serve(scans.ask(), scan()).await;
+        let results = join_all((0..20).map(erase)).await;
+        let failed = results.iter().filter(|result| result.is_err()).count();
+        assert_eq!((begun.into_inner(), failed), (3, 1));
+    }
 }
