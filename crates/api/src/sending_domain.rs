@@ -1,6 +1,9 @@
 //! Sending domains as the directory stores them.
 
-use model::{DkimAlgorithm, DkimKey, DomainState, KeyStage, ReturnPathLabel, SendingDomain};
+use model::{
+    DkimAlgorithm, DkimKey, DnsFault, DnsPart, DomainState, KeyStage, ReturnPathLabel,
+    SendingDomain,
+};
 use prost::Message as _;
 
 use crate::convert::{timestamp_from_wire, timestamp_to_wire};
@@ -22,7 +25,7 @@ pub fn encode_domain(domain: &SendingDomain) -> Vec<u8> {
         state: state_to_wire(domain.state).into(),
         since: Some(timestamp_to_wire(domain.since)),
         dkim_keys: domain.keys.iter().map(key_to_wire).collect(),
-        faults: domain.faults.clone(),
+        dns_faults: domain.faults.iter().map(fault_to_wire).collect(),
         return_path_label: domain.return_path_label.to_string(),
         key_is_published: Some(domain.key_is_published),
         return_path_is_published: Some(domain.return_path_is_published),
@@ -42,6 +45,7 @@ pub(crate) fn decode_domain(bytes: &[u8]) -> Result<SendingDomain, DecodeError> 
     DecodeError::check_version(wire.version, DOMAIN_VERSION)?;
     let time = |time: &Option<prost_types::Timestamp>| time.as_ref().and_then(timestamp_from_wire);
     let keys = wire.dkim_keys.into_iter().map(key_from_wire);
+    let faults = wire.dns_faults.into_iter().map(fault_from_wire);
     let state = state_from_wire(wire.state).ok_or(DecodeError::Field("state"))?;
     let label = match wire.return_path_label.as_str() {
         "" => Ok(ReturnPathLabel::default()),
@@ -56,7 +60,9 @@ pub(crate) fn decode_domain(bytes: &[u8]) -> Result<SendingDomain, DecodeError> 
         added_at: time(&wire.added_at).ok_or(DecodeError::Field("added_at"))?,
         state,
         since: time(&wire.since).ok_or(DecodeError::Field("since"))?,
-        faults: wire.faults,
+        faults: faults
+            .collect::<Option<_>>()
+            .ok_or(DecodeError::Field("dns_faults"))?,
         keys: keys
             .collect::<Option<_>>()
             .ok_or(DecodeError::Field("dkim_keys"))?,
@@ -83,11 +89,32 @@ pub fn encode_domain_event(domain: &SendingDomain) -> Option<Vec<u8>> {
         kind: kind.into(),
         occurred_at: Some(timestamp_to_wire(domain.since)),
         tenant: domain.tenant.to_string(),
-        detail: domain.faults.join("; "),
+        detail: domain.fault_texts().join("; "),
         domain: name.to_string(),
         ..v1::Event::default()
     };
     Some(event.encode_to_vec())
+}
+
+fn fault_to_wire(fault: &DnsFault) -> internal::DnsFault {
+    let part = match fault.part {
+        DnsPart::Dkim => internal::DnsPart::Dkim,
+        DnsPart::ReturnPath => internal::DnsPart::ReturnPath,
+        DnsPart::Dmarc => internal::DnsPart::Dmarc,
+    };
+    let (part, text) = (part.into(), fault.text.clone());
+    internal::DnsFault { part, text }
+}
+
+fn fault_from_wire(fault: internal::DnsFault) -> Option<DnsFault> {
+    let part = match fault.part() {
+        internal::DnsPart::Unspecified => return None,
+        internal::DnsPart::Dkim => DnsPart::Dkim,
+        internal::DnsPart::ReturnPath => DnsPart::ReturnPath,
+        internal::DnsPart::Dmarc => DnsPart::Dmarc,
+    };
+    let text = fault.text;
+    Some(DnsFault { part, text })
 }
 
 fn key_to_wire(key: &DkimKey) -> internal::DkimKeyRecord {
@@ -189,7 +216,10 @@ mod tests {
             added_at: Timestamp::UNIX_EPOCH,
             state: DomainState::Degraded,
             since: Timestamp::UNIX_EPOCH,
-            faults: vec!["a fault".into()],
+            faults: vec![DnsFault {
+                part: DnsPart::Dmarc,
+                text: "a fault".into(),
+            }],
             keys: vec![
                 key("a", DkimAlgorithm::Rsa, KeyStage::Retired),
                 key("b", DkimAlgorithm::Ed25519, KeyStage::Active),

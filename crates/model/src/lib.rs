@@ -36,7 +36,8 @@ pub use directory::pool::{
 };
 pub use directory::removal::Removal;
 pub use directory::sending_domain::{
-    DkimAlgorithm, DkimKey, DomainState, KeyStage, LabelError, ReturnPathLabel, SendingDomain,
+    DkimAlgorithm, DkimKey, DnsFault, DnsPart, DomainState, KeyStage, LabelError, ReturnPathLabel,
+    SendingDomain,
 };
 pub use directory::source::{
     Endpoint, EndpointError, Login, OUTAGE_PREFIX, RelayTls, SourceOutage, SourceRecord, Way,

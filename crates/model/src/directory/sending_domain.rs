@@ -22,8 +22,8 @@ pub struct SendingDomain {
     pub state: DomainState,
     /// Since when it is in this state.
     pub since: Timestamp,
-    /// The errors in its records at the last check, one sentence each.
-    pub faults: Vec<String>,
+    /// The errors in its records at the last check.
+    pub faults: Vec<DnsFault>,
     /// Its DKIM keys, the oldest first.
     pub keys: Vec<DkimKey>,
     /// The first label of its return path.
@@ -36,6 +36,26 @@ pub struct SendingDomain {
     pub tracking_label: Option<ReturnPathLabel>,
     /// Whether that host led to this installation at the last check.
     pub tracking_host_works: bool,
+}
+
+/// A DNS record of a sending domain that is missing or wrong.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsFault {
+    /// The part of the setup that needs the record.
+    pub part: DnsPart,
+    /// One sentence, for people.
+    pub text: String,
+}
+
+/// A part of a sending domain's setup in DNS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DnsPart {
+    /// Its public keys.
+    Dkim,
+    /// The MX and SPF records of its return path.
+    ReturnPath,
+    /// Its policy.
+    Dmarc,
 }
 
 /// The first label of a return path, unless the tenant chooses another.
@@ -79,6 +99,11 @@ impl SendingDomain {
     pub fn tracking_host(&self) -> Option<String> {
         let label = self.tracking_label.as_ref()?;
         Some(format!("{label}.{}", self.name))
+    }
+
+    /// The sentences of its [`faults`](Self::faults).
+    pub fn fault_texts(&self) -> Vec<String> {
+        self.faults.iter().map(|fault| fault.text.clone()).collect()
     }
 
     /// The keys at this stage.

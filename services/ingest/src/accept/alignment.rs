@@ -162,7 +162,7 @@ impl Alignment {
                 "the domain {author} is another tenant's now, because DNS no longer has your DKIM key; publish it again, and run: postrider domain verify {name}"
             ));
         }
-        let fault = match &domain.faults[..] {
+        let fault = match &domain.fault_texts()[..] {
             [] => "its DNS records have not been found yet".to_owned(),
             [fault] => fault.clone(),
             [fault, rest @ ..] => format!("{fault}, and {} more", rest.len()),

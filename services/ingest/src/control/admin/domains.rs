@@ -253,7 +253,7 @@ impl Domains {
             since: Some(api::timestamp_to_wire(domain.since)),
             added_at: Some(api::timestamp_to_wire(domain.added_at)),
             records,
-            faults: domain.faults.clone(),
+            faults: domain.fault_texts(),
             return_path_label: domain.return_path_label.to_string(),
             warnings: Vec::new(),
             tracking_label: domain

@@ -3,7 +3,7 @@
 //! Invariant: a check without evidence is unknown, and never passed.
 
 use api::v1::{CheckResult, ReputationCheck, SendingResults};
-use model::{DomainState, SendingDomain};
+use model::{DnsPart, DomainState, SendingDomain};
 use reputation::guard::{Counts, Share};
 use reputation::{Line, Standing};
 
@@ -112,9 +112,9 @@ pub(super) fn of_records(domain: &SendingDomain) -> [ReputationCheck; 3] {
     let name = &domain.name;
     let remedy = format!("See: postrider domain verify {name}");
     let is_checked = domain.state != DomainState::Pending || !domain.faults.is_empty();
-    let faults = |part: &str| {
-        let faults = domain.faults.iter().filter(|fault| fault.contains(part));
-        faults.map(String::as_str).collect::<Vec<_>>().join("; ")
+    let faults = |part| {
+        let faults = domain.faults.iter().filter(|fault| fault.part == part);
+        Vec::from_iter(faults.map(|fault| fault.text.as_str())).join("; ")
     };
     let check = |check, is_published: bool, faults: String, found: String| match faults.is_empty() {
         false => failed(check, faults, &remedy),
@@ -126,19 +126,19 @@ pub(super) fn of_records(domain: &SendingDomain) -> [ReputationCheck; 3] {
         check(
             "spf",
             domain.return_path_is_published,
-            faults(&format!(" {return_path} ")),
+            faults(DnsPart::ReturnPath),
             format!("{return_path} has its SPF record"),
         ),
         check(
             "dkim",
             domain.key_is_published,
-            faults(&format!("._domainkey.{name} ")),
+            faults(DnsPart::Dkim),
             "its key is published".to_owned(),
         ),
         check(
             "dmarc",
             is_checked,
-            faults(&format!(" _dmarc.{name} ")),
+            faults(DnsPart::Dmarc),
             "it has a policy".to_owned(),
         ),
     ]
@@ -206,5 +206,21 @@ mod tests {
             of_records(&domain).map(|check| check.result()),
             [Unknown; 3]
         );
+    }
+
+    #[test]
+    fn a_fault_fails_its_own_check_whatever_its_words() {
+        let (tenant, name) = ("acme".parse().unwrap(), "shop.example".parse().unwrap());
+        let mut domain = SendingDomain::new(tenant, name, Timestamp::UNIX_EPOCH);
+        (domain.key_is_published, domain.return_path_is_published) = (true, true);
+        for (part, expected) in [
+            (DnsPart::ReturnPath, [Failed, Passed, Passed]),
+            (DnsPart::Dkim, [Passed, Failed, Passed]),
+            (DnsPart::Dmarc, [Passed, Passed, Failed]),
+        ] {
+            let text = "it is gone".to_owned();
+            domain.faults = vec![model::DnsFault { part, text }];
+            assert_eq!(of_records(&domain).map(|check| check.result()), expected);
+        }
     }
 }

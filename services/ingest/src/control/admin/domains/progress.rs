@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::v1::{DnsRecord, RecordPurpose, RecordStatus};
 use bytes::Bytes;
-use model::{DkimKey, DomainState, KeyStage, SendingDomain, Timestamp};
+use model::{DkimKey, DnsFault, DnsPart, DomainState, KeyStage, SendingDomain, Timestamp};
 
 use super::records::key_name;
 
@@ -42,7 +42,7 @@ pub(crate) fn after_check(
         .filter(|record| !idle.contains(&record.name))
         .collect();
     note_published(&mut domain, &counted);
-    let faults: Vec<String> = counted.iter().filter_map(|record| fault(record)).collect();
+    let faults: Vec<DnsFault> = counted.iter().filter_map(|record| fault(record)).collect();
     let is_unknown = counted
         .iter()
         .any(|record| record.status() == RecordStatus::Unknown);
@@ -99,17 +99,21 @@ fn is_expired(key: &DkimKey, now: Timestamp) -> bool {
     key.stage == KeyStage::Retired && now.duration_since(key.since).unsigned_abs() > RETIRED_FOR
 }
 
-/// A short description of a missing or wrong record.
-fn fault(record: &DnsRecord) -> Option<String> {
+/// The fault of a missing or wrong record that the domain needs.
+fn fault(record: &DnsRecord) -> Option<DnsFault> {
+    let part = match record.purpose() {
+        RecordPurpose::Dkim => DnsPart::Dkim,
+        RecordPurpose::ReturnPathMx | RecordPurpose::ReturnPathSpf => DnsPart::ReturnPath,
+        RecordPurpose::Dmarc => DnsPart::Dmarc,
+        RecordPurpose::Spf | RecordPurpose::Tracking | RecordPurpose::Unspecified => return None,
+    };
     let problem = match record.status() {
         RecordStatus::Missing => "is missing",
         RecordStatus::Wrong => "is wrong",
         RecordStatus::Ok | RecordStatus::Unknown | RecordStatus::Unspecified => return None,
     };
-    Some(format!(
-        "the {} record of {} {problem}",
-        record.r#type, record.name
-    ))
+    let text = format!("the {} record of {} {problem}", record.r#type, record.name);
+    Some(DnsFault { part, text })
 }
 
 #[cfg(test)]
@@ -252,5 +256,15 @@ mod tests {
         let week_later = later() + RETIRED_FOR + Duration::from_secs(1);
         let forgotten = after_check(&changed, &[], week_later);
         assert_eq!(stage(&forgotten), [Active, Active]);
+    }
+
+    #[test]
+    fn a_fault_knows_its_part() {
+        let missing =
+            ["s0._domainkey", "bounces", "_dmarc"].map(|name| (name, RecordStatus::Missing));
+        let domain = domain(DomainState::Verified, &[KeyStage::Active]);
+        let faults = after_check(&domain, &records(&missing), later()).faults;
+        let parts: Vec<_> = faults.iter().map(|fault| fault.part).collect();
+        assert_eq!(parts, [DnsPart::Dkim, DnsPart::ReturnPath, DnsPart::Dmarc]);
     }
 }

@@ -146,7 +146,7 @@ impl Domains {
             DomainState::Pending => {}
             DomainState::Verified => tracing::info!(%tenant, %domain, "sending domain verified"),
             DomainState::Degraded => {
-                let faults = now.faults.join("; ");
+                let faults = now.fault_texts().join("; ");
                 tracing::warn!(%tenant, %domain, faults, "sending domain degraded, its DNS records need attention");
             }
         }
