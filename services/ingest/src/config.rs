@@ -34,7 +34,8 @@ pub struct RawConfig {
     pub admin_keys: Vec<RawAdminKey>,
     /// What to do with mail if its From domain is not a verified sending domain of the tenant. "by-tenant": accept it
     /// with a warning if the tenant has no sending domain, and refuse it if the tenant has one. "allow" or "refuse":
-    /// do the same for all tenants. Mail from a domain that another tenant has verified is always refused.
+    /// do the same for all tenants. Mail from a domain that another tenant has verified is always refused. Mail from
+    /// unverified domains is tracked only with "allow".
     pub unverified_domains: UnverifiedDomains,
     /// The largest message that is accepted, including encoded attachments.
     pub max_message_size: String,

@@ -55,7 +55,7 @@ pub const TRACKED_MESSAGES: Metric = Metric {
     kind: Kind::Counter,
     unit: Unit::Things("message"),
     labels: &["outcome"],
-    about: "Messages for which open or click tracking was on: rewritten, or unchanged (no HTML, no link, signed, or not safe to rewrite).",
+    about: "Messages for which open or click tracking was on: rewritten, or unchanged (no HTML, no link, signed, not safe to rewrite, or from an unverified domain).",
     question: "How much mail is tracked?",
 };
 /// The daily caps of warm-ups.

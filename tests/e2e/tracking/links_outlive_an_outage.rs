@@ -3,6 +3,7 @@
 
 use anyhow::Context as _;
 use api::v1::{CreateKeyRequest, Scope, SubmitRequest};
+use ingest::config::UnverifiedDomains;
 use postrider::local::Service;
 use rustix::process::Signal;
 
@@ -16,6 +17,7 @@ async fn links_outlive_an_outage() -> anyhow::Result<()> {
     let mut cluster = reader
         .setup()
         .tenant("globex")
+        .configured(|config| config.ingest.unverified_domains = UnverifiedDomains::Allow)
         .saying_anything()
         .start_with(1)
         .await?;

@@ -37,6 +37,7 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
         .configured(|config| config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()]);
     let mut cluster = setup.start_with(1).await?;
     cluster.start_service(&Service::new("events", "events-service"))?;
+    a_tenant_without_a_domain_gets_no_redirect(&cluster, &reader).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let (api, http) = (
         cluster.api(0)?,
@@ -300,7 +301,7 @@ async fn other_protocols(cluster: &Cluster, reader: &Reader, http: &Http) -> any
     Ok(opens)
 }
 
-/// Checks the signatures of all six messages, and waits until a click on one is no longer too soon.
+/// Checks the signatures of the six messages from the verified domain, and waits until a click on one is no longer too soon.
 async fn a_person_could_click(cluster: &Cluster) -> anyhow::Result<()> {
     let ledger = eventually(
         "the last message is five seconds old",
@@ -310,11 +311,11 @@ async fn a_person_could_click(cluster: &Cluster) -> anyhow::Result<()> {
             let is_old = ledger
                 .iter()
                 .all(|entry| now.duration_since(entry.time).as_secs() > 5);
-            Ok((ledger.len() == 6 && is_old).then_some(ledger))
+            Ok((ledger.len() == 7 && is_old).then_some(ledger))
         },
     )
     .await?;
-    for entry in ledger {
+    for entry in &ledger[1..] {
         let dkim = &entry
             .authentication
             .as_ref()
@@ -395,4 +396,22 @@ fn shown(event: &Event) -> String {
     ];
     words.retain(|word| !word.is_empty());
     words.join(" ")
+}
+
+async fn a_tenant_without_a_domain_gets_no_redirect(
+    cluster: &Cluster,
+    reader: &Reader,
+) -> anyhow::Result<()> {
+    let request = SubmitRequest {
+        tracking: "opens, clicks".parse().ok(),
+        ..newsletter("stranger", &[ANN])
+    };
+    let warnings = cluster.api(1)?.submit(request).await?.warnings;
+    assert!(warnings.concat().contains("not tracked"), "{warnings:?}");
+    let urls = reader.open("stranger", ANN).await?;
+    assert!(
+        urls.pixels.is_empty() && urls.links[1] == "https://shop.example/b",
+        "{urls:?}"
+    );
+    Ok(())
 }

@@ -115,6 +115,13 @@ impl Alignment {
         }
     }
 
+    /// Whether mail from `author` may get tracked links, which redirect from the installation's host for ever. They need a
+    /// verified domain, unless the operator allows unverified ones, or this is the trial.
+    pub(crate) fn may_track(&self, tenant: &Tenant, author: &Domain) -> bool {
+        let is_allowed = self.unverified == UnverifiedDomains::Allow || self.sample.is_some();
+        is_allowed || self.problem(tenant, author).is_none()
+    }
+
     /// Refuses an envelope sender in another tenant's domain.
     pub(crate) fn check_sender(&self, tenant: &Tenant, sender: &Domain) -> Result<(), Refusal> {
         if !self.is_another_tenants(tenant, sender) {

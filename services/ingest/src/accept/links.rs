@@ -36,7 +36,7 @@ impl Links {
 
 impl Acceptor {
     /// Adds the pixel and tracked links to `draft`, if the message or its tenant asks for them. Returns a warning if the
-    /// installation cannot track.
+    /// installation cannot track, or the sender may not.
     pub(super) async fn track(&self, draft: &mut Draft, origin: &Origin) -> Option<String> {
         let settings = self.tracking_settings(draft);
         if !settings.opens && !settings.clicks || matches!(origin, Origin::BounceMail) {
@@ -48,6 +48,13 @@ impl Acceptor {
                     .to_owned(),
             );
         };
+        if !self.alignment.may_track(&draft.tenant, &draft.author) {
+            links.messages.add(1, &["unchanged"]);
+            let author = &draft.author;
+            return Some(format!(
+                "opens and clicks are not tracked: {author} is not a verified sending domain; add and verify it"
+            ));
+        }
         let (mut rewriter, content) =
             (self.rewriter(links, draft, settings), draft.content.clone());
         let mut rewrite = move || {
