@@ -18,7 +18,7 @@ use crate::stores::dmarc::DmarcStore;
 use crate::stores::erasures::Erasures;
 use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{
-    BLOCKLISTS, DIRECTORY, ENDPOINTS, EVENTS, GUARD, ORDERS, PATHS, TLS_POLICIES, WARM_UPS,
+    BLOCKLISTS, DIRECTORY, ENDPOINTS, EVENTS, GUARD, LOGOUTS, ORDERS, PATHS, TLS_POLICIES, WARM_UPS,
 };
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
@@ -304,6 +304,11 @@ impl Queue {
     /// The tombstones of erased recipients, and the task that keeps them up to date.
     pub fn erasures(&self) -> (Erasures, impl Future<Output = ()> + Send + use<>) {
         Erasures::follow(self.jetstream.clone(), &self.settings)
+    }
+
+    /// The sessions that people have ended, and the task that keeps them up to date. Only the keys matter.
+    pub fn logouts(&self) -> (Directory<()>, impl Future<Output = ()> + Send + use<>) {
+        Directory::follow(self.jetstream.clone(), LOGOUTS, |_, _| Ok(()))
     }
 
     /// The guard's policies and counts, and the task that keeps them up to date.

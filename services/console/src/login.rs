@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::v1::LogInRequest;
+use api::v1::{LogInRequest, LogOutRequest};
 use askama::Template;
 use axum::extract::{Extension, Form, Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -66,11 +66,23 @@ pub(crate) async fn with_link(
     }
 }
 
-pub(crate) async fn log_out() -> Response {
-    ask_for_key("")
+pub(crate) async fn log_out(
+    State(app): State<Arc<App>>,
+    Extension(peer): Extension<SocketAddr>,
+    headers: HeaderMap,
+) -> Response {
+    match end_session(&app, peer, &headers).await {
+        Err(status) if status.code() != Code::Unauthenticated => {
+            tracing::debug!(%status, "session not ended");
+            let problem = "This browser is logged out, but the API has not ended the session. If its cookie may have been copied, revoke the key.";
+            let cookie = [(header::SET_COOKIE, Cookie::Session.removal())];
+            (cookie, show(StatusCode::SERVICE_UNAVAILABLE, "", problem)).into_response()
+        }
+        Ok(()) | Err(_) => ask_for_key(""),
+    }
 }
 
-/// Ends the session, and leads to the login page. After the login, the browser goes on to `next`.
+/// Removes the cookie, and leads to the login page. After the login, the browser goes on to `next`.
 pub(crate) fn ask_for_key(next: &str) -> Response {
     let login = Url::new("/login").with_some("next", next);
     let cookie = [(header::SET_COOKIE, Cookie::Session.removal())];
@@ -108,8 +120,18 @@ async fn begin_session(
     let browser = browser(peer, headers, &app.trusted_proxies);
     let _permit = app.logins.admit(model::client_network(browser))?;
     let client = Client::new(&app.login_channel, key, browser)?;
-    client.identity().log_in(LogInRequest {}).await?;
-    app.sessions.write(Cookie::Session, key, headers)
+    let caller = client.identity().log_in(LogInRequest {}).await?;
+    let text = format!("{} {key}", caller.get_ref().session);
+    app.sessions.write(Cookie::Session, &text, headers)
+}
+
+async fn end_session(app: &App, peer: SocketAddr, headers: &HeaderMap) -> Result<(), Status> {
+    let Some((session, key)) = app.sessions.current(headers) else {
+        return Ok(());
+    };
+    let browser = browser(peer, headers, &app.trusted_proxies);
+    let mut identity = Client::new(&app.channel, &key, browser)?.identity();
+    identity.log_out(LogOutRequest { session }).await.map(drop)
 }
 
 fn show(status: StatusCode, next: &str, problem: &str) -> Response {

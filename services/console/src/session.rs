@@ -1,6 +1,6 @@
-//! The cookies of the console: the session, which is an encrypted API key, and the notice about the last change.
+//! The cookies of the console: the session, which is its id and an API key, encrypted, and the notice about the last change.
 //!
-//! Keeps no list of sessions. A session ends with its lifetime, or when the API refuses its key.
+//! Keeps no list of sessions. A session ends with its lifetime, or when the API refuses its id or its key (ADR 70).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,6 +108,13 @@ impl Sessions {
             let (end, text) = plain.split_once(' ')?;
             (self.clock.now().as_second() < end.parse().ok()?).then(|| text.to_owned())
         })
+    }
+
+    /// The id and the key in the session's cookie.
+    pub(crate) fn current(&self, request: &HeaderMap) -> Option<(String, String)> {
+        let text = self.read(Cookie::Session, request)?;
+        let (id, key) = text.split_once(' ')?;
+        Some((id.to_owned(), key.to_owned()))
     }
 
     /// Returns a token that can be exchanged for `key` once.

@@ -1,6 +1,6 @@
 //! One request of a person who has logged in: who it is, what was sent, and the API with that person's key.
 //!
-//! Invariant: the API has accepted the key during this request. What [`Visit::may`] says only hides buttons: the API
+//! Invariant: the API has accepted the key and the session during this request. What [`Visit::may`] says only hides buttons: the API
 //! decides about every call.
 
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::client::Client;
 use crate::in_progress::InProgress;
 use crate::protection::browser;
-use crate::session::{Cookie, Sessions};
+use crate::session::Sessions;
 use crate::view::Url;
 
 /// The number of tenants in the menu. The page of tenants has all.
@@ -50,6 +50,8 @@ pub(crate) struct Visit {
     pub(crate) app: Arc<App>,
     pub(crate) api: Client,
     pub(crate) caller: Caller,
+    /// Asks the API whether the session still lasts.
+    pub(crate) session: WhoAmIRequest,
     pub(crate) browser: IpAddr,
     /// The tenant that the URL names, or else that of the key. An admin key gets the first tenant, if there is one.
     pub(crate) tenant: String,
@@ -66,19 +68,17 @@ pub(crate) struct Visit {
 }
 
 impl Visit {
-    /// Fails with UNAUTHENTICATED without a session, or if the API refuses its key.
+    /// Fails with UNAUTHENTICATED without a session, or if the API refuses it or its key.
     pub(crate) async fn begin(app: Arc<App>, mut request: Request) -> Result<Self, Status> {
-        let key = app.sessions.read(Cookie::Session, request.headers());
-        let key = key.ok_or_else(|| Status::unauthenticated("there is no session"))?;
+        let session = app.sessions.current(request.headers());
+        let (session, key) =
+            session.ok_or_else(|| Status::unauthenticated("there is no session"))?;
         let peer = request.extensions().get::<SocketAddr>().copied();
         let peer = peer.ok_or_else(|| Status::internal("the request has no connection"))?;
         let browser = browser(peer, request.headers(), &app.trusted_proxies);
         let api = Client::new(&app.channel, &key, browser)?;
-        let caller = api
-            .identity()
-            .who_am_i(WhoAmIRequest {})
-            .await?
-            .into_inner();
+        let session = WhoAmIRequest { session };
+        let caller = api.identity().who_am_i(session.clone()).await?.into_inner();
         let tenants = match caller.is_admin {
             true => first_tenants(&api).await?,
             false => Vec::new(),
@@ -109,6 +109,7 @@ impl Visit {
             app,
             api,
             caller,
+            session,
             browser,
             tenants,
             fills_window,

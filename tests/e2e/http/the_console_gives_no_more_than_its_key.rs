@@ -215,6 +215,28 @@ async fn a_session_has_the_scopes_and_the_end_of_its_key(
     Ok(())
 }
 
+/// `Browser` keeps its cookie, as a thief would. Other sessions of the same key go on.
+async fn logging_out_ends_the_session(cluster: &mut Cluster, url: &str) -> anyhow::Result<()> {
+    let mut browsers = Vec::new();
+    for key in [ADMIN_KEY, cluster.key(0)?] {
+        let (ended, other) = (
+            Browser::log_in(url, key).await?,
+            Browser::log_in(url, key).await?,
+        );
+        ensure!(ended.post("/logout", "").await? == 303);
+        ensure!(ended.get("/live").await?.0 == 303);
+        browsers.push((ended, other));
+    }
+    cluster.kill("ingest").await?;
+    cluster.start_service(&Service::new("ingest-2", "ingest"))?;
+    for (ended, other) in browsers {
+        let answers = async || Ok((other.get("/live").await?.0 == 200).then_some(()));
+        eventually("the other session goes on", PATIENCE, answers).await?;
+        ensure!(ended.get("/live").await?.0 == 303);
+    }
+    Ok(())
+}
+
 /// Logins that wait for the API must not take all connections of the console.
 async fn one_address_has_few_logins_in_progress(cluster: &mut Cluster) -> anyhow::Result<()> {
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
@@ -240,6 +262,7 @@ async fn strangers_forged_forms_and_revoked_keys_get_nothing() -> anyhow::Result
     mail_is_shown_only_to_its_tenant(&cluster, &url).await?;
     a_forged_form_changes_nothing(&cluster, &url).await?;
     a_session_has_the_scopes_and_the_end_of_its_key(&cluster, &url).await?;
+    logging_out_ends_the_session(&mut cluster, &url).await?;
     one_address_has_few_logins_in_progress(&mut cluster).await?;
     cluster.finish().await
 }

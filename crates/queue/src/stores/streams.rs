@@ -30,6 +30,10 @@ pub(crate) const BLOCKLISTS: &str = "blocklists";
 pub(crate) const DIRECTORY: &str = "directory";
 /// The bucket with the tombstones of erased recipients.
 pub(crate) const ERASURES: &str = "erasures";
+/// The bucket of the sessions that people have ended.
+pub(crate) const LOGOUTS: &str = "logouts";
+/// The longest lifetime of a session.
+const LOGOUTS_AGE: Duration = Duration::from_secs(30 * 86_400);
 /// The stream of the suppression list.
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
 /// The bucket with the warm-up of each source.
@@ -103,6 +107,7 @@ pub(crate) async fn set_up(
     for bucket in [DIRECTORY, GUARD, ORDERS, ENDPOINTS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
+    ensure_bucket(jetstream, LOGOUTS, LOGOUTS_AGE, settings).await?;
     ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
     ensure_bucket(jetstream, TLS_POLICIES, TLS_POLICIES_AGE, settings).await?;
     ensure_object_store(jetstream, settings).await
@@ -312,6 +317,7 @@ pub(crate) async fn missing(
         format!("KV_{ERASURES}"),
         format!("KV_{DIRECTORY}"),
         format!("KV_{GUARD}"),
+        format!("KV_{LOGOUTS}"),
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),
         opt_outs::OPT_OUTS.to_owned(),

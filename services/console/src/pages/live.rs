@@ -38,7 +38,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     Ok(page.into())
 }
 
-/// The API ends the stream when the key is revoked. Each batch has the URL at which the script continues.
+/// The stream ends with the session, or when the key is revoked. Each batch has the URL at which the script continues.
 pub(crate) async fn events(visit: Visit) -> Outcome {
     let start = match visit.parse("since", "a number of seconds")? {
         Some(since) => Start::Since(at(since)),
@@ -52,9 +52,16 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
     // A connection has a limited number of calls, and those of the shared one are for pages.
     let api = visit.api.on(visit.app.endpoint.connect_lazy());
     let answers = api.messages().watch(request).await?.into_inner();
+    let session = visit.session.clone();
+    let check_session = move |batch| {
+        let (mut identity, session) = (api.identity(), session.clone());
+        async move { identity.who_am_i(session).await.map(|_| batch) }
+    };
     let batches = answers
         .map_while(Result::ok)
-        .chunks_timeout(BATCH_SIZE, BATCH_TIME);
+        .chunks_timeout(BATCH_SIZE, BATCH_TIME)
+        .then(check_session)
+        .map_while(Result::ok);
     let parts = batches.map(move |batch: Vec<WatchResponse>| {
         let cursor = batch.last().map_or("", |answer| &answer.cursor);
         let next = visit.url("/live/events").with("cursor", cursor);

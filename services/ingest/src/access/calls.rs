@@ -69,7 +69,7 @@ pub(crate) fn rules(path: &str) -> Option<&'static (Who, Recording)> {
         ("DmarcReports", "GetDmarcSummary")                                       => &(Either(Read), Never),
         ("Erasure", "Erase")                                                      => &(Either(Erase), Always),
         ("Identity", "WhoAmI")                                                    => &(Anyone, Never),
-        ("Identity", "LogIn")                                                     => &(Anyone, Always),
+        ("Identity", "LogIn" | "LogOut")                                          => &(Anyone, Always),
         ("Limits", "ListLimits")                                                  => &(Admin, Never),
         ("Limits", "SetLimits" | "RemoveLimits")                                  => &(Admin, Always),
         ("Log", "Search")                                                         => &(Either(Read), Frequent),

@@ -107,6 +107,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("DELETE /v1/keys/{name}",               "Admin/RevokeKey",            "revoke_key"),
     ("GET /v1/identity",                     "Identity/WhoAmI",            "get_identity"),
     ("POST /v1/identity/log-in",             "Identity/LogIn",             "log_in"),
+    ("POST /v1/identity/log-out",            "Identity/LogOut",            "log_out"),
     ("GET /v1/audit",                        "Audit/ListEntries",          "list_audit_entries"),
     ("POST /v1/erasures",                    "Erasure/Erase",              "erase"),
 ];

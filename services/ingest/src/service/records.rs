@@ -8,6 +8,7 @@ use api::v1::erasure_server::ErasureServer;
 use api::v1::identity_server::IdentityServer;
 use api::v1::log_server::LogServer;
 use queue::Erasures;
+use runtime::Tasks;
 use tokio::sync::Mutex;
 use tonic::service::Routes;
 
@@ -16,17 +17,24 @@ use crate::access::memory::Memory;
 use crate::control::admin::Tenants;
 use crate::control::contents::ContentsService;
 use crate::control::log::LogService;
-use crate::control::privacy::{AuditService, ErasureService, IdentityService, SharedScans};
+use crate::control::privacy::{
+    AuditService, ErasureService, IdentityService, Logouts, SharedScans,
+};
 use crate::control::suppressions::Writer;
 
-pub(super) fn services(
+pub(super) async fn services(
     deps: &Deps,
     tenants: &Tenants,
     erasures: &Erasures,
     suppressions: &Arc<Writer>,
     memory: &Arc<Memory>,
+    tasks: &Tasks,
 ) -> Routes {
-    Routes::new(IdentityServer::new(IdentityService))
+    let identity = IdentityService {
+        tenants: tenants.clone(),
+        logouts: Logouts::follow(&deps.queue, tasks).await,
+    };
+    Routes::new(IdentityServer::new(identity))
         .add_service(LogServer::new(LogService {
             log: deps.log.clone(),
             history: deps.history.clone(),

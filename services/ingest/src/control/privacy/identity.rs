@@ -1,29 +1,60 @@
-//! Describes the key of a call.
+//! Describes the key of a call, and begins and ends sessions.
 
 use api::v1::identity_server::Identity;
-use api::v1::{Caller, LogInRequest, WhoAmIRequest};
-use tonic::{Request, Response, Status};
+use api::v1::{Caller, LogInRequest, LogOutRequest, LogOutResponse, WhoAmIRequest};
+use tonic::{Code, Request, Response, Status};
 
+use super::sessions::{Logouts, Session};
 use crate::access::keys::KnownKey;
+use crate::control::admin::Tenants;
+use crate::control::admin::change::not_changed;
+use crate::refusal::violations::status;
 
 /// The service `postrider.v1.Identity`. Admission has checked the key already.
-pub(crate) struct IdentityService;
+pub(crate) struct IdentityService {
+    pub(crate) tenants: Tenants,
+    pub(crate) logouts: Logouts,
+}
 
 #[tonic::async_trait]
 impl Identity for IdentityService {
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<Caller>, Status> {
-        describe(&request)
+        let (key, session) = (key_of(&request)?, &request.get_ref().session);
+        let now = self.tenants.clock.now();
+        if !session.is_empty() && self.logouts.has_ended(key, &Session::parse(session, now)?) {
+            let problem = "session: it has ended; log in again";
+            return Err(status(Code::Unauthenticated, "SESSION_ENDED", problem));
+        }
+        Ok(Response::new(describe(key)))
     }
 
     async fn log_in(&self, request: Request<LogInRequest>) -> Result<Response<Caller>, Status> {
-        describe(&request)
+        Ok(Response::new(Caller {
+            session: Session::begin(self.tenants.clock.now()).into_id(),
+            ..describe(key_of(&request)?)
+        }))
+    }
+
+    async fn log_out(
+        &self,
+        request: Request<LogOutRequest>,
+    ) -> Result<Response<LogOutResponse>, Status> {
+        let session = Session::parse(&request.get_ref().session, self.tenants.clock.now())?;
+        let ended = self.logouts.end(key_of(&request)?, &session, &self.tenants);
+        ended
+            .await
+            .map_err(|error| not_changed("the session", &error))?;
+        Ok(Response::new(LogOutResponse {}))
     }
 }
 
-fn describe<T>(request: &Request<T>) -> Result<Response<Caller>, Status> {
-    let key = request.extensions().get::<KnownKey>();
-    let key = key.ok_or_else(|| Status::unavailable("the API key is too new; try again"))?;
-    Ok(Response::new(match key {
+fn key_of<T>(request: &Request<T>) -> Result<&KnownKey, Status> {
+    let key = request.extensions().get();
+    key.ok_or_else(|| Status::unavailable("the API key is too new; try again"))
+}
+
+fn describe(key: &KnownKey) -> Caller {
+    match key {
         KnownKey::Admin(name) => Caller {
             is_admin: true,
             key_name: name.to_string(),
@@ -39,6 +70,7 @@ fn describe<T>(request: &Request<T>) -> Result<Response<Caller>, Status> {
                 .map(|scope| api::key_scope_to_wire(*scope).into())
                 .collect(),
             expires_at: key.expires_at.map(api::timestamp_to_wire),
+            session: String::new(),
         },
-    }))
+    }
 }

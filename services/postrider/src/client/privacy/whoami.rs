@@ -23,7 +23,7 @@ pub struct WhoamiArgs {
 /// Exit codes: 0 the key is valid, 2 it is not, 75 try again later.
 pub async fn run(args: &WhoamiArgs) -> anyhow::Result<ExitCode> {
     let client = ApiClient::new(&args.server)?;
-    let caller = match client.identity().who_am_i(WhoAmIRequest {}).await {
+    let caller = match client.identity().who_am_i(WhoAmIRequest::default()).await {
         Ok(caller) => caller.into_inner(),
         Err(status) => return Ok(report(&args.server.server, &status)),
     };
