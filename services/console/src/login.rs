@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::v1::{LogInRequest, LogOutRequest};
+use api::v1::{LogInRequest, LogOutRequest, WhoAmIRequest};
 use askama::Template;
 use axum::extract::{Extension, Form, Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -131,6 +131,11 @@ async fn end_session(app: &App, peer: SocketAddr, headers: &HeaderMap) -> Result
     };
     let browser = browser(peer, headers, &app.trusted_proxies);
     let mut identity = Client::new(&app.channel, &key, browser)?.identity();
+    // Otherwise a copy of an ended session could use up the tenant's budget of audited calls.
+    let asked = WhoAmIRequest {
+        session: session.clone(),
+    };
+    identity.who_am_i(asked).await?;
     identity.log_out(LogOutRequest { session }).await.map(drop)
 }
 
