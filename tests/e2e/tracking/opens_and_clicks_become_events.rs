@@ -83,6 +83,7 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
     );
     a_job_has_few_events(&cluster, &reader, &ann, &sent.recipients[0].job_id).await?;
     the_mode_covers_sent_mail(&cluster, &reader, &mut events, &bob).await?;
+    cluster.stack()?.add_domain(1, "globex.example").await?;
     a_host_serves_only_its_tenant(&cluster, &reader).await?;
     cluster.finish().await
 }
