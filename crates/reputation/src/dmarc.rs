@@ -2,7 +2,8 @@
 //! [`History`] sums them up for one domain, and its [`Summary`] says whether `p=reject` is safe yet.
 //!
 //! Invariants: anybody can write a report, so any input takes bounded memory and a history has a bounded size. A
-//! report whose figures are in doubt is refused as a whole.
+//! report whose figures are in doubt is refused as a whole. Reports that are not authenticated have sums and room of
+//! their own, and never change the verdict.
 
 mod history;
 mod origin;
@@ -19,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 pub use self::history::{Added, History, KEPT_DAYS, Unread};
 pub use self::origin::{Origin, Own};
 pub use self::summary::{Readiness, Reporter, Sender, Summary};
-pub use self::unpack::read;
+pub use self::unpack::{read, read_signed};
 
 /// The beginning of every [`mailbox`].
 pub const MAILBOX_PREFIX: &str = "dmarc-";
@@ -39,6 +40,8 @@ pub struct Report {
     pub policy: String,
     /// One for each `record`.
     pub rows: Vec<Row>,
+    /// Whether it was in the signed body of a trusted reporter's mail.
+    pub is_authenticated: bool,
 }
 
 /// Messages from one address that had the same results.

@@ -51,6 +51,7 @@ fn report(number: i64, rows: Vec<Row>) -> Report {
         domain: "news.shop.example".into(),
         policy: "none".into(),
         rows,
+        is_authenticated: true,
     }
 }
 
@@ -263,6 +264,74 @@ fn a_forged_report_erases_no_failure() {
     }
     let summary = History::decode(&stored, &domain()).summary(30, day(1));
     assert_eq!(summary.others.failed(), 7);
+}
+
+#[test]
+fn reports_of_a_week_that_arrive_at_once_are_one_day() {
+    let mut stored = Vec::new();
+    for number in 1..=7 {
+        let report = report(number, vec![row(OUR_ADDRESS, 1000, true)]);
+        add(&mut stored, &report, 7, 64 << 10).unwrap();
+    }
+    let summary = History::decode(&stored, &domain()).summary(30, day(7));
+    assert_eq!((summary.reports, summary.days_with_reports), (7, 1));
+    assert_eq!(summary.readiness(&domain().name).0, Readiness::TooEarly);
+}
+
+#[test]
+fn unauthenticated_reports_change_and_displace_nothing() {
+    let real = [row(OUR_ADDRESS, 1000, true), row("198.51.100.1", 1, true)];
+    let (mut stored, mut only_forged, room) = (Vec::new(), Vec::new(), 1 << 10);
+    for number in 1..=7 {
+        let forged = |rows| Report {
+            is_authenticated: false,
+            policy: "reject".into(),
+            ..report(number, rows)
+        };
+        // The forger knows the real report, and is first.
+        for stored in [&mut stored, &mut only_forged] {
+            add(stored, &forged(real.to_vec()), number, room).unwrap();
+        }
+        add(&mut stored, &report(number, real.to_vec()), number, room).unwrap();
+        for name in 0..25 {
+            let address = format!("203.0.{name}.{number}");
+            let mut flood = forged(vec![
+                row(OUR_ADDRESS, 9000, false),
+                row(&address, 9000, false),
+            ]);
+            flood.reporter = address;
+            add(&mut stored, &flood, number, room).unwrap();
+        }
+    }
+    let summary = |stored: &[u8]| History::decode(stored, &domain()).summary(30, day(7));
+    let verdict = |stored| summary(stored).readiness(&domain().name).0;
+    assert_eq!(
+        [&only_forged[..], &stored[..]].map(verdict),
+        [Readiness::TooEarly, Readiness::Safe]
+    );
+    let (mut mixed, control) = (summary(&stored), after(7, &real));
+    assert_eq!(
+        (mixed.reports, mixed.unauthenticated_reports),
+        (7 * 27, 7 * 26)
+    );
+    mixed
+        .senders
+        .retain(|sender| sender.origin != Origin::Unauthenticated);
+    mixed.reporters.retain(|reporter| reporter.is_authenticated);
+    (
+        mixed.reports,
+        mixed.unauthenticated_reports,
+        mixed.unauthenticated,
+    ) = (7, 0, Counts::default());
+    assert_eq!(mixed, control);
+}
+
+#[test]
+fn a_report_in_front_of_a_signed_mail_is_not_read() {
+    let header = b"<feedback><record><row><count>9</count></row></record></feedback>: x\r\n\r\n";
+    assert!(reputation::dmarc::read(header).is_ok());
+    let read = reputation::dmarc::read_signed(header, b"Hello\r\n");
+    assert_eq!(read, Err(ReportError::NoReport));
 }
 
 #[test]

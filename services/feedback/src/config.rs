@@ -18,6 +18,15 @@ use crate::blocklists::config::{blocklists, worker_sources};
 /// The default address.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:2526";
 
+/// The addresses from which Google, Microsoft, Yahoo, Amazon and Mail.ru send DMARC reports.
+const DMARC_REPORTERS: [&str; 5] = [
+    "noreply-dmarc-support@google.com",
+    "dmarcreport@microsoft.com",
+    "noreply@dmarc.yahoo.com",
+    "postmaster@amazonses.com",
+    "dmarc_support@corp.mail.ru",
+];
+
 /// The section `[feedback]` as it is written.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -27,6 +36,9 @@ pub struct RawConfig {
     pub listen: String,
     /// Addresses that you registered for the feedback loops of mailbox providers: "fbl@bounces.mail.example.com".
     pub feedback_loops: Vec<String>,
+    /// The From addresses whose DMARC reports are trusted, if their domain has signed the mail. Other reports are marked, and
+    /// do not decide whether `p=reject` is safe.
+    pub dmarc_reporters: Vec<String>,
     /// Whether this process runs the guard, which pauses mail with too many dead addresses or complaints. Without it,
     /// `postrider reputation` has no figures. To keep them, use `postrider guard set --action off` instead.
     pub guard: bool,
@@ -63,6 +75,7 @@ impl Default for RawConfig {
         Self {
             listen: DEFAULT_LISTEN.into(),
             feedback_loops: Vec::new(),
+            dmarc_reporters: DMARC_REPORTERS.map(String::from).into(),
             guard: true,
             max_age: "60d".into(),
             former_secret_files: Vec::new(),
@@ -85,6 +98,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The addresses of feedback loops.
     pub feedback_loops: Vec<Address>,
+    /// The trusted authors of DMARC reports.
+    pub dmarc_reporters: Vec<Address>,
     /// Whether this process runs the guard.
     pub guard: bool,
     /// The maximum age of a message whose reports still count.
@@ -124,6 +139,7 @@ impl TryFrom<RawConfig> for Config {
             );
         }
         let feedback_loops = faults.parse_all("feedback_loops", &raw.feedback_loops);
+        let dmarc_reporters = faults.parse_all("dmarc_reporters", &raw.dmarc_reporters);
         let blocklists = blocklists(&mut faults, raw.blocklists);
         let worker_sources = worker_sources(&mut faults, &raw.worker_sources);
         let day = Duration::from_secs(86_400);
@@ -158,6 +174,7 @@ impl TryFrom<RawConfig> for Config {
             Some(Self {
                 listen: listen?,
                 feedback_loops,
+                dmarc_reporters,
                 guard: raw.guard,
                 max_age: max_age?,
                 former_secret_files: raw.former_secret_files,

@@ -2,6 +2,9 @@
 //!
 //! Their addresses are published in DNS, so anybody can send to them. They therefore share neither the stream nor the
 //! readers of bounces: one mail is parsed at a time, each client has a rate, and each domain a bounded record.
+//!
+//! A report is authenticated if a trusted reporter has signed its mail. A signature alone is not enough, because a
+//! stranger can sign for a domain of his own.
 
 mod limits;
 mod transaction;
@@ -12,16 +15,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use model::{Address, Clock, DirectoryRecord, SendingDomain, domain_key, domain_prefix};
+use bytes::Bytes;
+use model::{
+    Address, Clock, DirectoryRecord, RecipientKey, SendingDomain, domain_key, domain_prefix,
+};
 use queue::{ChangeError, Derived, Directory, DmarcStore};
 use reputation::dmarc::{self, Added, History, MAILBOX_PREFIX, Own, Report, ReportError};
+use routing::Answer;
 use runtime::Tasks;
+use signing::Claim;
 use telemetry::{Counter, Metrics};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use self::limits::Limits;
 pub(crate) use self::transaction::{Transaction, Verdict};
+use crate::config::Config;
 use crate::metrics::DMARC_REPORTS;
 use crate::service::Deps;
 use crate::sources::Sources;
@@ -47,6 +56,8 @@ pub(crate) struct Collector {
     sources: Arc<Sources>,
     /// With the time of their lookup, and the revision of the sources.
     addresses: Mutex<Option<(Instant, u64, Addresses)>>,
+    /// The addresses in `feedback.dmarc_reporters`.
+    reporters: Vec<RecipientKey>,
     store: DmarcStore,
     limits: Limits,
     /// Has one permit, which a mail holds while it is unpacked in memory.
@@ -68,13 +79,18 @@ type Outcomes = Vec<Result<Added, ReportError>>;
 
 impl Collector {
     /// `directory` must be loaded.
-    pub(crate) fn new(deps: &Deps, sources: Arc<Sources>, tasks: Tasks) -> Self {
+    pub(crate) fn new(config: &Config, deps: &Deps, sources: Arc<Sources>, tasks: Tasks) -> Self {
         let directory = sources.directory.clone();
         Self {
             mailboxes: Derived::new(directory.clone(), mailboxes),
             directory,
             sources,
             addresses: Mutex::default(),
+            reporters: config
+                .dmarc_reporters
+                .iter()
+                .map(RecipientKey::of)
+                .collect(),
             store: deps.queue.dmarc(),
             limits: Limits::new(),
             turn: Arc::new(Semaphore::new(1)),
@@ -100,11 +116,14 @@ impl Collector {
         client: IpAddr,
         domains: &[SendingDomain],
     ) -> anyhow::Result<Outcomes> {
+        let mail = Bytes::from(mail);
+        let signed_body = self.authenticate(&mail).await?;
         let addresses = self.addresses().await;
         let turn = Arc::clone(&self.turn).acquire_owned().await?;
         let parsing = self.tasks.compute("parse a DMARC report", move || Parsed {
-            reports: match mail.len() {
-                0..=MAX_MAIL => dmarc::read(&mail),
+            reports: match (mail.len(), signed_body) {
+                (0..=MAX_MAIL, Some(at)) => dmarc::read_signed(&mail[..at], &mail[at..]),
+                (0..=MAX_MAIL, None) => dmarc::read(&mail),
                 _ => Err(ReportError::TooLarge("the mail has more than 10 MiB")),
             },
             client,
@@ -124,6 +143,35 @@ impl Collector {
             self.counted.add(1, &[label]);
         }
         Ok(outcomes)
+    }
+
+    /// Returns where the body of `mail` begins, if a trusted reporter has signed it. Fails if DNS does not answer, so that
+    /// the reporter tries again.
+    async fn authenticate(&self, mail: &Bytes) -> anyhow::Result<Option<usize>> {
+        let (mail, turn) = (mail.clone(), self.turn.acquire().await?);
+        let hashing = self
+            .tasks
+            .compute("hash a DMARC report", move || Claim::of(&mail));
+        let claim = hashing.await?.context("hash the report")?;
+        drop(turn);
+        let is_trusted = |claim: &Claim| self.reporters.contains(&RecipientKey::of(&claim.author));
+        let Some(claim) = claim.filter(is_trusted) else {
+            return Ok(None);
+        };
+        let mut unanswered = None;
+        for signature in &claim.signatures {
+            match self.sources.dns.txt(&signature.key_name).await {
+                Answer::Found(keys) if keys.iter().any(|key| signature.is_by(key)) => {
+                    return Ok(Some(claim.body_offset));
+                }
+                Answer::Found(_) | Answer::Missing => {}
+                Answer::Silence => unanswered = Some(&signature.key_name),
+            }
+        }
+        match unanswered {
+            Some(name) => bail!("DNS does not answer for the DKIM key {name}"),
+            None => Ok(None),
+        }
     }
 
     /// Replaces the history of `domain` with one that has the mail.

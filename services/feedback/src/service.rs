@@ -142,7 +142,7 @@ impl Feedback {
         let smtp = Listener {
             settings: settings(&deps.host)?,
             inbox: Arc::clone(&inbox),
-            dmarc: Arc::new(Collector::new(&deps, sources, tasks.clone())),
+            dmarc: Arc::new(Collector::new(&config, &deps, sources, tasks.clone())),
             connections: Connections::new(config.max_connections),
             dropped: dropped_connections(&deps.metrics),
         };

@@ -1,5 +1,5 @@
 //! Reports to the address that `domain add` prints are counted once, sorted, and judged. A stranger who has read the
-//! address in DNS takes bounded room, and keeps neither bounces nor other reporters out.
+//! address in DNS changes no figure, takes bounded room, and keeps neither bounces nor other reporters out.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -9,7 +9,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use model::{DkimAlgorithm, KeyStage, SendingDomain, Timestamp};
 use serde_json::Value;
+use signing::{NewKey, Plan, Sealer, Signer};
 use tests::{Cluster, Dialogue, Http, Setup};
 
 use super::a_flood_keeps_no_report_out::{begin, connect};
@@ -29,6 +31,8 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
         .verbs_of(1)?
         .run(&["domain", "add", "acme.example"])
         .await?;
+    let google = signer(&mut cluster, "google.com")?;
+    let evil = signer(&mut cluster, "evil.example")?;
     cluster.stack()?.start_feedback().await?;
     let port = cluster.stack()?.feedback_address()?;
     let shown = cluster
@@ -64,19 +68,26 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
         let answer = send(
             &mut reporter,
             address,
-            &mail(&report("acme.example", day, &rows))?,
+            &signed(&google, &mail(&report("acme.example", day, &rows))?)?,
         )
         .await?;
         assert!(answer.contains("stored"), "{answer}");
     }
-    assert!(
-        cluster
-            .verbs()?
-            .run(&REPORTS)
-            .await?
-            .out
-            .contains("Is p=reject safe? Yes.")
-    );
+    let forged = |day| {
+        mail(&report(
+            "acme.example",
+            day,
+            &record("192.0.2.1", 500, "fail", ""),
+        ))
+    };
+    let own_name = forged(3)?.replace("@google.com", "@evil.example");
+    for forged in [
+        forged(1)?,
+        signed(&evil, &forged(2)?)?,
+        signed(&evil, &own_name)?,
+    ] {
+        send(&mut reporter, address, &forged).await?;
+    }
 
     // This mail is larger than what is kept of a bounce.
     let filler = format!("{}\r\n", "x".repeat(78)).repeat(4000);
@@ -87,7 +98,12 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
         "<spf><domain>crm.example</domain><result>pass</result></spf>",
     );
     let large = mail(&report("acme.example", 8, &crm))?.replace("A report.\r\n", &filler);
-    send(&mut reporter, &address.to_uppercase(), &large).await?;
+    send(
+        &mut reporter,
+        &address.to_uppercase(),
+        &signed(&google, &large)?,
+    )
+    .await?;
     for (xml, reason) in [
         (report("bank.example", 9, &rows), "another domain"),
         ("<feedback>".to_owned(), "damaged"),
@@ -110,21 +126,22 @@ async fn the_figures_are_those_that_were_sent(cluster: &Cluster) -> anyhow::Resu
     println!("{printed}");
     let words = printed.split_whitespace().collect::<Vec<_>>().join(" ");
     for expected in [
-        "8 reports in 30 days",
-        "ours 7000 7000 0 forwarded 140 140 0 other 3 0 3",
+        "11 reports in 30 days",
+        "Reporters: gmail.example (8) Not authenticated: gmail.example (3)",
+        "ours 7000 7000 0 forwarded 140 140 0 other 3 0 3 unauthenticated 1500 0 1500",
         "192.0.2.1 ours 7000 0 default",
         "203.0.113.5 other 3 3 crm.example",
         "127.0.0.1 it is about another domain: \"bank.example\"",
-        "Only if the mail that fails is not yours.",
+        "It is too early to say.",
     ] {
         assert!(words.contains(expected), "{expected}: {printed}");
     }
-    for (tenant, readiness) in [(0, "check_others"), (1, "too_early")] {
+    for (tenant, reports) in [(0, 3), (1, 0)] {
         let http = Http::new(&cluster.url()?, cluster.key(tenant)?)?;
         let summary = http
             .call("GET /v1/domains/acme.example/reports?days=7", &Value::Null)
             .await?;
-        assert_eq!(summary["readiness"], readiness, "{summary}");
+        assert_eq!(summary["unauthenticated_reports"], reports, "{summary}");
     }
     let of_another = cluster
         .verbs_of(1)?
@@ -236,6 +253,29 @@ async fn an_existing_policy_is_kept(cluster: &mut Cluster, address: &str) -> any
     Ok(())
 }
 
+/// Publishes a DKIM key of `name`.
+fn signer(cluster: &mut Cluster, name: &str) -> anyhow::Result<Signer> {
+    let (sealer, now) = (
+        Sealer::new(&STANDARD.encode([7; 32]))?,
+        Timestamp::UNIX_EPOCH,
+    );
+    let key = NewKey::generate(DkimAlgorithm::Ed25519).context("no key")?;
+    let mut domain = SendingDomain::new("reporter".parse()?, name.parse()?, now);
+    domain.keys = vec![key.seal(&domain, &sealer, KeyStage::Active, now)?];
+    let zone = std::fs::File::options()
+        .append(true)
+        .open(cluster.stack()?.zone_file());
+    let (selector, record) = (key.selector(), key.record());
+    zone?
+        .write_all(format!("{selector}._domainkey.{name}. 300 IN TXT \"{record}\"\n").as_bytes())?;
+    Ok(Signer::open(&domain, Some(&sealer))?)
+}
+
+fn signed(signer: &Signer, mail: &str) -> anyhow::Result<String> {
+    let field = signer.sign(&Plan::of(b"", mail.as_bytes()), b"", mail.as_bytes())?;
+    Ok(String::from_utf8(field)? + mail)
+}
+
 /// The first word of `text` with this prefix and suffix, without them.
 fn word<'a>(text: &'a str, prefix: &str, suffix: &str) -> anyhow::Result<&'a str> {
     let found = text
@@ -276,7 +316,7 @@ fn mail_of(attachment: &[u8]) -> String {
         .map(|line| STANDARD.encode(line) + "\r\n")
         .collect();
     format!(
-        "From: dmarc@gmail.example\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nA report.\r\n--b\r\n\
+        "From: noreply-dmarc-support@google.com\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nA report.\r\n--b\r\n\
          Content-Type: application/gzip\r\nContent-Transfer-Encoding: base64\r\n\r\n{lines}--b--\r\n"
     )
 }

@@ -1,6 +1,7 @@
 //! What the reports about one domain have said, summed up for each day on which they arrived.
 //!
-//! The totals are exact. Senders, reporters and the ids of past reports give way when room is short.
+//! The totals are exact. Senders, reporters and the ids of past reports give way when room is short, those of
+//! unauthenticated reports first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write as _;
@@ -12,13 +13,16 @@ use flate2::write::DeflateEncoder;
 use model::{Domain, SendingDomain, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::summary::{Reporter, Sender, Summary, Tally};
-use super::{Counts, Own, Report, ReportError, Row, digest, is_within};
+use super::summary::{Names, Reporter, Sender, Summary, Tally};
+use super::{Counts, Origin, Own, Report, ReportError, Row, digest, is_within};
 
 /// The days that a history holds, with today.
 pub const KEPT_DAYS: u32 = 30;
 /// For each day: the senders of each origin, and the reporters.
-const MAX_NAMES: usize = 20;
+const MAX_NAMES: Names = Names {
+    authenticated: 20,
+    unauthenticated: 20,
+};
 /// The ids of past reports, for each of [`MAX_NAMES`].
 const IDS_PER_NAME: usize = 100;
 const MAX_UNREAD: usize = 5;
@@ -35,9 +39,11 @@ pub struct History {
     added_at: Timestamp,
     /// By days since 1970.
     days: BTreeMap<i64, Tally>,
-    /// Digests of the latest reports, the newest first.
+    /// Digests of the latest authenticated reports, the newest first.
     seen: VecDeque<u64>,
-    /// The policy in the report with the latest period, and the day of that period.
+    /// The same of the other reports.
+    seen_unauthenticated: VecDeque<u64>,
+    /// The policy in the authenticated report with the latest period, and the day of that period.
     policy: (String, i64),
     last_report_at: Option<Timestamp>,
     /// The newest first.
@@ -82,15 +88,21 @@ impl History {
         let mut names = MAX_NAMES;
         loop {
             self.days.values_mut().for_each(|day| day.trim(names));
-            self.seen.truncate(IDS_PER_NAME * names.max(1));
+            self.seen
+                .truncate(IDS_PER_NAME * names.authenticated.max(1));
+            self.seen_unauthenticated
+                .truncate(IDS_PER_NAME * names.unauthenticated);
             // Plain data can always be written to memory.
             let mut packer = DeflateEncoder::new(Vec::new(), Compression::default());
             let _ = packer.write_all(&serde_json::to_vec(&self).unwrap_or_default());
             let bytes = packer.finish().unwrap_or_default();
-            if bytes.len() <= room || names == 0 {
+            if bytes.len() <= room || names.authenticated == 0 {
                 return bytes;
             }
-            names /= 2;
+            match names.unauthenticated {
+                0 => names.authenticated /= 2,
+                _ => names.unauthenticated /= 2,
+            }
         }
     }
 
@@ -111,25 +123,19 @@ impl History {
         let about = about.ok_or_else(|| ReportError::OtherDomain(report.domain.clone()))?;
         let today = day_of(now);
         let period = report.begin.map_or(today, |begin| begin.div_euclid(86_400));
-        // Some reporters use one id for every day.
-        let begin = report.begin.map(|_| period.to_string()).unwrap_or_default();
-        // Others send several reports under one id. And a forger can guess an id before the real report comes.
-        let Counts { messages, passed } = report.counts();
-        let figures = format!("{} {messages} {passed}", report.rows.len());
-        let id = digest(&[
-            &report.reporter,
-            &report.id,
-            &report.domain,
-            &begin,
-            &figures,
-        ]) as u64;
-        if self.seen.contains(&id) {
+        let id = identify(report, period);
+        let seen = match report.is_authenticated {
+            true => &mut self.seen,
+            false => &mut self.seen_unauthenticated,
+        };
+        if seen.contains(&id) {
             return Ok(Added::Repeated);
         }
-        self.seen.push_front(id);
+        seen.push_front(id);
         self.last_report_at = Some(now);
         let period = period.min(today);
-        if is_within(ours, &about)
+        if report.is_authenticated
+            && is_within(ours, &about)
             && POLICIES.contains(&report.policy.as_str())
             && period >= self.policy.1
         {
@@ -152,13 +158,18 @@ impl History {
             let (origin, name) = own.sort(row);
             Sender {
                 address: row.address,
-                origin,
+                origin: if report.is_authenticated {
+                    origin
+                } else {
+                    Origin::Unauthenticated
+                },
                 name: cut(&name, MAX_NAME),
                 counts: row.counts(),
             }
         });
         let reporter = Reporter {
             name: cut(&report.reporter, MAX_NAME),
+            is_authenticated: report.is_authenticated,
             reports: 1,
             messages: 0,
         };
@@ -167,7 +178,7 @@ impl History {
         self.days
             .entry(today)
             .or_default()
-            .add(&Tally::of(reporter, period, senders.collect()));
+            .add(&Tally::of(reporter, senders.collect()));
         Ok(Added::Counted)
     }
 
@@ -181,9 +192,10 @@ impl History {
     /// The sums of the reports that have arrived in the last `days` days, with today.
     pub fn summary(&self, days: u32, now: Timestamp) -> Summary {
         let first = day_of(now) - i64::from(days) + 1;
-        let mut tally = Tally::default();
+        let (mut tally, mut days_with_reports) = (Tally::default(), 0);
         for (_, day) in self.days.range(first..) {
             tally.add(day);
+            days_with_reports += usize::from(day.has_authenticated_reports());
         }
         tally.trim(MAX_NAMES);
         let unread = self
@@ -191,11 +203,28 @@ impl History {
             .iter()
             .filter(|unread| day_of(unread.at) >= first);
         tally.into_summary(
+            days_with_reports,
             self.policy.0.clone(),
             self.last_report_at,
             unread.cloned().collect(),
         )
     }
+}
+
+/// The digest that repeats of `report` share. `period` is the day on which its period begins.
+fn identify(report: &Report, period: i64) -> u64 {
+    // Some reporters use one id for every day.
+    let begin = report.begin.map(|_| period.to_string()).unwrap_or_default();
+    // Others send several reports under one id.
+    let Counts { messages, passed } = report.counts();
+    let figures = format!("{} {messages} {passed}", report.rows.len());
+    digest(&[
+        &report.reporter,
+        &report.id,
+        &report.domain,
+        &begin,
+        &figures,
+    ]) as u64
 }
 
 fn day_of(time: Timestamp) -> i64 {

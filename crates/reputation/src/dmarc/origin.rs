@@ -17,6 +17,8 @@ pub enum Origin {
     Forwarded,
     /// From another service of the domain's owner, or from a forger.
     Other,
+    /// Unknown, because its report is not authenticated.
+    Unauthenticated,
 }
 
 /// What this installation's mail from one domain looks like.

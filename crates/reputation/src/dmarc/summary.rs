@@ -1,13 +1,12 @@
 //! Sums of reports, and what they say about `p=reject`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::{Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{Counts, KEPT_DAYS, Origin, Unread};
+use super::{Counts, Origin, Unread};
 
 /// A week of reports shows the senders that run on only one day of it.
 const MIN_DAYS: usize = 7;
@@ -21,11 +20,13 @@ const TOLERANCE: u64 = 100;
 pub struct Summary {
     /// The number of reports.
     pub reports: u64,
-    /// On how many different days their periods begin, at most 30.
+    /// How many of them are not authenticated.
+    pub unauthenticated_reports: u64,
+    /// On how many different days authenticated reports have arrived.
     pub days_with_reports: usize,
     /// When the last report arrived.
     pub last_report_at: Option<Timestamp>,
-    /// The `p=` that the newest report saw. Can be empty.
+    /// The `p=` that the newest authenticated report saw. Can be empty.
     pub policy: String,
     /// The mail of [`Origin::Ours`].
     pub ours: Counts,
@@ -33,9 +34,11 @@ pub struct Summary {
     pub forwarded: Counts,
     /// The mail of [`Origin::Other`].
     pub others: Counts,
+    /// The mail of [`Origin::Unauthenticated`].
+    pub unauthenticated: Counts,
     /// By origin, then those with the most failures, then those with the most messages. Small ones can be missing.
     pub senders: Vec<Sender>,
-    /// Those with the most messages first.
+    /// The authenticated ones first, then those with the most messages.
     pub reporters: Vec<Reporter>,
     /// The latest mails that were not counted.
     pub unread: Vec<Unread>,
@@ -59,6 +62,8 @@ pub struct Sender {
 pub struct Reporter {
     /// The name that it gives itself.
     pub name: String,
+    /// Whether its reports are authenticated. Otherwise anybody may have used the name.
+    pub is_authenticated: bool,
     /// The number of its reports.
     pub reports: u64,
     /// The messages in them.
@@ -68,7 +73,7 @@ pub struct Reporter {
 /// Whether `p=reject` would lose wanted mail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Readiness {
-    /// The reports cover too few days or messages.
+    /// Authenticated reports have arrived on too few days, or cover too few messages.
     TooEarly,
     /// Our own mail fails.
     NotSafe,
@@ -81,6 +86,19 @@ pub enum Readiness {
 impl Summary {
     /// Whether `p=reject` is safe for `domain`, and sentences with the reasons and the next step.
     pub fn readiness(&self, domain: &Domain) -> (Readiness, Vec<String>) {
+        let (readiness, mut advice) = self.judge(domain);
+        if self.unauthenticated_reports > 0 {
+            let (reports, failed) = (self.unauthenticated_reports, self.unauthenticated.failed());
+            advice.push(format!(
+                "Reports that no trusted reporter has signed do not count, because anybody could have written them. \
+                 There are {reports}, and {failed} messages failed in them."
+            ));
+        }
+        (readiness, advice)
+    }
+
+    /// The verdict of the authenticated reports.
+    fn judge(&self, domain: &Domain) -> (Readiness, Vec<String>) {
         let (ours, forwarded, others) = (self.ours, self.forwarded.failed(), self.others.failed());
         if ours.failed() > ours.messages / TOLERANCE {
             let (failed, all) = (ours.failed(), ours.messages);
@@ -98,8 +116,8 @@ impl Summary {
         if self.days_with_reports < MIN_DAYS || ours.messages < MIN_MESSAGES {
             let (days, all) = (self.days_with_reports, ours.messages);
             let fact = format!(
-                "Wait for more reports. They cover {days} of the {MIN_DAYS} days needed, and {all} messages from this \
-                 installation, where {MIN_MESSAGES} are needed."
+                "Wait for more reports. Authenticated ones have arrived on {days} of the {MIN_DAYS} days needed, and cover \
+                 {all} messages from this installation, where {MIN_MESSAGES} are needed."
             );
             return (Readiness::TooEarly, vec![fact]);
         }
@@ -135,23 +153,35 @@ impl Summary {
     }
 }
 
+impl Reporter {
+    fn identity(&self) -> (bool, &str) {
+        (self.is_authenticated, &self.name)
+    }
+}
+
+/// How many reporters are kept, and how many senders of each origin.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Names {
+    pub(super) authenticated: usize,
+    pub(super) unauthenticated: usize,
+}
+
 /// The sums of any number of reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Tally {
     reports: u64,
-    /// The latest days on which their periods begin.
-    periods: BTreeSet<i64>,
+    authenticated_reports: u64,
     /// By [`Origin`].
-    counts: [Counts; 3],
+    counts: [Counts; 4],
     senders: Vec<Sender>,
     reporters: Vec<Reporter>,
 }
 
 impl Tally {
     /// The sums of one report. `senders` may repeat an address.
-    pub(super) fn of(mut reporter: Reporter, period: i64, senders: Vec<Sender>) -> Self {
-        let mut counts = [Counts::default(); 3];
+    pub(super) fn of(mut reporter: Reporter, senders: Vec<Sender>) -> Self {
+        let mut counts = [Counts::default(); 4];
         for sender in &senders {
             let sum = &mut counts[sender.origin as usize];
             *sum = sum.plus(sender.counts);
@@ -159,7 +189,7 @@ impl Tally {
         }
         Self {
             reports: 1,
-            periods: [period].into(),
+            authenticated_reports: reporter.is_authenticated.into(),
             counts,
             senders,
             reporters: vec![reporter],
@@ -168,7 +198,7 @@ impl Tally {
 
     pub(super) fn add(&mut self, other: &Self) {
         self.reports += other.reports;
-        self.periods.extend(&other.periods);
+        self.authenticated_reports += other.authenticated_reports;
         for (sum, more) in self.counts.iter_mut().zip(other.counts) {
             *sum = sum.plus(more);
         }
@@ -176,11 +206,8 @@ impl Tally {
         self.reporters.extend_from_slice(&other.reporters);
     }
 
-    /// Joins equal senders and reporters, sorts them, and keeps `names` reporters and as many senders of each origin.
-    pub(super) fn trim(&mut self, names: usize) {
-        while self.periods.len() > KEPT_DAYS as usize {
-            self.periods.pop_first();
-        }
+    /// Joins equal senders and reporters, sorts them, and keeps the first of each kind.
+    pub(super) fn trim(&mut self, names: Names) {
         let senders = &mut self.senders;
         senders.sort_by_key(|sender| (sender.origin, sender.address, sender.name.is_empty()));
         senders.dedup_by(|next, kept| {
@@ -196,39 +223,53 @@ impl Tally {
                 Reverse((sender.counts.failed(), sender.counts.messages)),
             )
         });
-        let mut ranks = [0; 3];
+        let mut ranks = [0; 4];
         senders.retain(|sender| {
             ranks[sender.origin as usize] += 1;
-            ranks[sender.origin as usize] <= names
+            let room = match sender.origin {
+                Origin::Ours | Origin::Forwarded | Origin::Other => names.authenticated,
+                Origin::Unauthenticated => names.unauthenticated,
+            };
+            ranks[sender.origin as usize] <= room
         });
         let reporters = &mut self.reporters;
-        reporters.sort_by(|one, other| one.name.cmp(&other.name));
+        reporters.sort_by(|one, other| one.identity().cmp(&other.identity()));
         reporters.dedup_by(|next, kept| {
-            if next.name == kept.name {
+            let is_same = next.identity() == kept.identity();
+            if is_same {
                 kept.reports += next.reports;
                 kept.messages = kept.messages.saturating_add(next.messages);
             }
-            next.name == kept.name
+            is_same
         });
-        reporters.sort_by_key(|reporter| Reverse(reporter.messages));
-        reporters.truncate(names);
+        reporters.sort_by_key(|reporter| Reverse((reporter.is_authenticated, reporter.messages)));
+        let authenticated = reporters.partition_point(|reporter| reporter.is_authenticated);
+        reporters.truncate(authenticated + names.unauthenticated);
+        reporters.drain(authenticated.min(names.authenticated)..authenticated);
+    }
+
+    pub(super) fn has_authenticated_reports(&self) -> bool {
+        self.authenticated_reports > 0
     }
 
     pub(super) fn into_summary(
         self,
+        days_with_reports: usize,
         policy: String,
         last_report_at: Option<Timestamp>,
         unread: Vec<Unread>,
     ) -> Summary {
-        let [ours, forwarded, others] = self.counts;
+        let [ours, forwarded, others, unauthenticated] = self.counts;
         Summary {
             reports: self.reports,
-            days_with_reports: self.periods.len(),
+            unauthenticated_reports: self.reports - self.authenticated_reports,
+            days_with_reports,
             last_report_at,
             policy,
             ours,
             forwarded,
             others,
+            unauthenticated,
             senders: self.senders,
             reporters: self.reporters,
             unread,

@@ -35,10 +35,17 @@ const IN_BASE64: [&[u8]; 2] = [b"H4sI", b"UEsDB"];
 pub fn read(input: &[u8]) -> Result<Vec<Report>, ReportError> {
     let mut search = Search::default();
     search.content(input, 0)?;
-    match search.reports.is_empty() {
-        true => Err(NoReport),
-        false => Ok(search.reports),
+    search.finish()
+}
+
+/// As [`read`], for a mail that a trusted reporter has signed. Reads no report from `header`, to which anybody can add.
+pub fn read_signed(header: &[u8], body: &[u8]) -> Result<Vec<Report>, ReportError> {
+    let mut search = Search::default();
+    search.body(header, body, 0)?;
+    for report in &mut search.reports {
+        report.is_authenticated = true;
     }
+    search.finish()
 }
 
 #[derive(Default)]
@@ -49,6 +56,13 @@ struct Search {
 }
 
 impl Search {
+    fn finish(self) -> Result<Vec<Report>, ReportError> {
+        match self.reports.is_empty() {
+            true => Err(NoReport),
+            false => Ok(self.reports),
+        }
+    }
+
     fn content(&mut self, bytes: &[u8], depth: usize) -> Result<(), ReportError> {
         self.count_piece()?;
         let start = bytes.trim_ascii_start();
@@ -71,6 +85,11 @@ impl Search {
     /// Searches a mail, or one of its parts.
     fn entity(&mut self, bytes: &[u8], depth: usize) -> Result<(), ReportError> {
         let (header, body) = split_header(bytes);
+        self.body(header, body, depth)
+    }
+
+    /// Searches `body`, in the format that `header` names.
+    fn body(&mut self, header: &[u8], body: &[u8], depth: usize) -> Result<(), ReportError> {
         let parser = MessageParser::new()
             .with_mime_headers()
             .default_header_ignore();

@@ -188,6 +188,7 @@ async fn reports(visit: &Visit, domain: &SendingDomain) -> Card {
         ("Our mail", summary.ours),
         ("Forwarded mail", summary.forwarded),
         ("Other senders", summary.others),
+        ("In unauthenticated reports", summary.unauthenticated),
     ];
     let senders = summary.senders.iter().map(|sender| {
         let origin = words(sender.origin().as_str_name(), "DMARC_ORIGIN_");
@@ -199,9 +200,10 @@ async fn reports(visit: &Visit, domain: &SendingDomain) -> Card {
     let columns = |name| [Main(name), Number("Messages"), Number("Passed")];
     let readiness = words(summary.readiness().as_str_name(), "REJECT_READINESS_");
     card.note(format!(
-        "{} in {} days.",
+        "{} in {} days, {} of them not authenticated.",
         count(summary.reports, "report"),
-        summary.days
+        summary.days,
+        summary.unauthenticated_reports
     ))
     .actions([badge(
         Tone::of(&readiness),

@@ -77,14 +77,11 @@ fn show(domain: &SendingDomain, days: u32, summary: Summary) -> DmarcSummary {
         Readiness::CheckOthers => RejectReadiness::CheckOthers,
         Readiness::Safe => RejectReadiness::Safe,
     };
-    let reporter = |Reporter {
-                        name,
-                        reports,
-                        messages,
-                    }| v1::DmarcReporter {
-        name,
-        reports,
-        messages,
+    let reporter = |reporter: Reporter| v1::DmarcReporter {
+        name: reporter.name,
+        reports: reporter.reports,
+        messages: reporter.messages,
+        is_authenticated: reporter.is_authenticated,
     };
     let unread = |Unread { at, client, reason }| v1::UnreadDmarcReport {
         received_at: Some(api::timestamp_to_wire(at)),
@@ -103,6 +100,8 @@ fn show(domain: &SendingDomain, days: u32, summary: Summary) -> DmarcSummary {
         ours: Some(counts(summary.ours)),
         forwarded: Some(counts(summary.forwarded)),
         others: Some(counts(summary.others)),
+        unauthenticated_reports: summary.unauthenticated_reports,
+        unauthenticated: Some(counts(summary.unauthenticated)),
         senders: summary.senders.into_iter().map(sender).collect(),
         reporters: summary.reporters.into_iter().map(reporter).collect(),
         readiness: readiness.into(),
@@ -116,6 +115,7 @@ fn sender(sender: Sender) -> v1::DmarcSender {
         Origin::Ours => DmarcOrigin::Ours,
         Origin::Forwarded => DmarcOrigin::Forwarded,
         Origin::Other => DmarcOrigin::Other,
+        Origin::Unauthenticated => DmarcOrigin::Unauthenticated,
     };
     v1::DmarcSender {
         address: sender

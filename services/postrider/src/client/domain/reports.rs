@@ -65,16 +65,17 @@ fn page(summary: &DmarcSummary) -> Page {
     ));
     page.text(&format!("Report address: {}", summary.report_address));
     if summary.reports > 0 {
-        let reporters = summary
-            .reporters
-            .iter()
-            .map(|found| format!("{} ({})", or_dash(&found.name), found.reports));
+        // A line of their own, because a forged name could imitate any mark beside it.
+        for (title, is_authenticated) in [("Reporters", true), ("Not authenticated", false)] {
+            let reporters = summary.reporters.iter();
+            let reporters = reporters.filter(|found| found.is_authenticated == is_authenticated);
+            let names =
+                reporters.map(|found| format!("{} ({})", or_dash(&found.name), found.reports));
+            let names = names.collect::<Vec<_>>().join(", ");
+            page.text(&format!("{title}: {}", or_dash(&names)));
+        }
         page.text(&format!(
-            "Reporters: {}",
-            reporters.collect::<Vec<_>>().join(", ")
-        ));
-        page.text(&format!(
-            "Policy in the newest report: {}",
+            "Policy in the newest authenticated report: {}",
             or_dash(&summary.policy)
         ));
         page.text("").table(&totals(summary));
@@ -125,6 +126,7 @@ fn totals(summary: &DmarcSummary) -> Table {
         ("ours", summary.ours),
         ("forwarded", summary.forwarded),
         ("other", summary.others),
+        ("unauthenticated", summary.unauthenticated),
     ] {
         let [messages, passed, failed] = cells(counts);
         table.row([Cell::new(origin), messages, passed, failed]);
