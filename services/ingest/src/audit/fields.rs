@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Address, RecipientKey, Tenant};
+use model::{Address, Endpoint, RecipientKey, Tenant};
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, MessageDescriptor, ReflectMessage as _, Value,
 };
@@ -103,6 +103,10 @@ fn string(name: &str, text: &str) -> Option<String> {
             _ => format!("key:{}", RecipientKey::of(&address)),
         });
     }
+    if matches!(name, "relay" | "proxy") {
+        // A refused request may have a URL with a password here.
+        return Some(text.parse::<Endpoint>().ok()?.to_string());
+    }
     if name == "url" {
         // The path and the query of a webhook often contain a secret.
         let origin = url::Url::parse(text).ok()?.origin().ascii_serialization();
@@ -116,9 +120,12 @@ fn string(name: &str, text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use prost_reflect::Kind;
 
     use super::*;
+    use crate::access::calls::{Recording, rules};
 
     /// A message with `text` in every string, at every depth.
     fn filled(descriptor: &MessageDescriptor, text: &str) -> DynamicMessage {
@@ -162,6 +169,61 @@ mod tests {
             "url",
         ] {
             assert!(!shown.contains(hidden), "{hidden}");
+        }
+    }
+
+    /// Adds a line for each text field of `message`, and of the messages in it.
+    fn list_text_fields(message: &MessageDescriptor, lines: &mut BTreeSet<String>) {
+        let mut verdicts = BTreeMap::<_, Vec<_>>::new();
+        for field in message.fields() {
+            let is_shown = |text| string(field.name(), text).is_some();
+            let verdict = match field.kind() {
+                Kind::Message(inner) if api::json::is_plain(&inner) && !field.is_map() => {
+                    list_text_fields(&inner, lines);
+                    continue;
+                }
+                Kind::String if RECIPIENTS.contains(&field.name()) => "as a key",
+                Kind::String if ["a.test:25", "https://a.test"].into_iter().any(is_shown) => {
+                    "shown"
+                }
+                Kind::String | Kind::Bytes => "hidden",
+                _ if field.is_map() => "hidden",
+                _ => continue,
+            };
+            verdicts
+                .entry(verdict)
+                .or_default()
+                .push(field.name().to_owned());
+        }
+        for (verdict, names) in verdicts {
+            lines.insert(format!(
+                "{verdict}: {} {}\n",
+                message.name(),
+                names.join(" ")
+            ));
+        }
+    }
+
+    /// A new field changes this list. Before you update it, decide whether an auditor needs the field.
+    #[test]
+    fn every_text_field_of_an_audited_call_is_shown_or_hidden_on_purpose() {
+        let mut lines = BTreeSet::new();
+        for service in api::json::descriptors().services() {
+            for call in service.methods() {
+                let rules = rules(&format!("/{}/{}", service.full_name(), call.name()));
+                if rules.is_some_and(|(_, recording)| *recording != Recording::Never) {
+                    list_text_fields(&call.input(), &mut lines);
+                }
+            }
+        }
+        expect_test::expect_file!["fields.txt"].assert_eq(&String::from_iter(lines));
+    }
+
+    #[test]
+    fn a_relay_or_proxy_is_shown_without_a_login() {
+        for name in ["relay", "proxy"] {
+            assert_eq!(string(name, "a.test:587").as_deref(), Some("a.test:587"));
+            assert_eq!(string(name, "socks5://ann:secret@a.test:1080"), None);
         }
     }
 }
