@@ -2,6 +2,8 @@
 
 mod completions;
 mod help;
+#[cfg(test)]
+mod mentions;
 mod parse;
 
 use std::fmt::Display;

@@ -65,7 +65,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let page = Page::new("Sources")
         .lead(html!(
             "The addresses and relays that mail leaves from. Add one with {}.",
-            code("postrider source add")
+            code("postrider source set")
         ))
         .with(Card::new("").with(table))
         .with_all(warm_ups.iter().map(warm_up))
