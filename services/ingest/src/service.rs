@@ -242,40 +242,34 @@ async fn start_services(
         store: queue.dmarc(),
     };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
-    let services = records::services(
-        deps,
-        &tenants,
-        erasures,
-        &suppressions.writer,
-        memory,
-        tasks,
-    )
-    .await
-    .add_service(health)
-    .add_service(reflection().build_v1().context("describe the API")?)
-    .add_service(reflection().build_v1alpha().context("describe the API")?)
-    .add_service(submission(agent.clone(), largest_call, tasks))
-    .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
-    .add_service(WarmUpsServer::new(warm_ups))
-    .add_service(BlocklistsServer::new(blocklists.clone()))
-    .add_service(DmarcReportsServer::new(dmarc.clone()))
-    .add_service(reputation(deps, &operations, blocklists, dmarc))
-    .add_service(LimitsServer::from_arc(limits))
-    .add_service(TlsServer::new(TlsService::new(&directory, clock)))
-    .add_service(messages(memory, deps, directory, erasures, tasks).await?)
-    .add_service(TrackingServer::new(TrackingService {
-        tenants: tenants.clone(),
-        domains: Arc::clone(&domains),
-        opt_outs: deps.queue.opt_outs(),
-    }))
-    .add_service(AdminServer::new(AdminService {
-        domains,
-        tenants,
-        remover,
-    }))
-    .add_service(OperationsServer::new(operations))
-    .add_service(WebhooksServer::new(webhooks))
-    .add_service(SuppressionsServer::new(suppressions));
+    let writer = &suppressions.writer;
+    let services = records::services(deps, &tenants, erasures, writer, memory, tasks).await;
+    let services = services
+        .add_service(health)
+        .add_service(reflection().build_v1().context("describe the API")?)
+        .add_service(reflection().build_v1alpha().context("describe the API")?)
+        .add_service(submission(agent.clone(), largest_call, tasks))
+        .add_service(sources(deps, directory.clone(), warm_ups.clone(), &limits))
+        .add_service(WarmUpsServer::new(warm_ups))
+        .add_service(BlocklistsServer::new(blocklists.clone()))
+        .add_service(DmarcReportsServer::new(dmarc.clone()))
+        .add_service(reputation(deps, &operations, blocklists, dmarc))
+        .add_service(LimitsServer::from_arc(limits))
+        .add_service(TlsServer::new(TlsService::new(&directory, clock)))
+        .add_service(messages(memory, deps, directory, erasures, tasks).await?)
+        .add_service(TrackingServer::new(TrackingService {
+            tenants: tenants.clone(),
+            domains: Arc::clone(&domains),
+            opt_outs: deps.queue.opt_outs(),
+        }))
+        .add_service(AdminServer::new(AdminService {
+            domains,
+            tenants,
+            remover,
+        }))
+        .add_service(OperationsServer::new(operations))
+        .add_service(WebhooksServer::new(webhooks))
+        .add_service(SuppressionsServer::new(suppressions));
     let trail = Trail::start(queue, Arc::clone(&keys), Arc::clone(clock), tasks);
     let services = audit::admit_and_record(services.prepare().into_axum_router(), state, &trail);
     Ok(Services {

@@ -65,29 +65,11 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
         record("192.0.2.1", 1000, "pass", "") + &record("198.51.100.7", 20, "pass", &forwarded);
     let mut reporter = connect(port, 1).await?;
     for day in (1..=7).chain([3]) {
-        let answer = send(
-            &mut reporter,
-            address,
-            &signed(&google, &mail(&report("acme.example", day, &rows))?)?,
-        )
-        .await?;
+        let mail = signed(&google, &mail(&report("acme.example", day, &rows))?)?;
+        let answer = send(&mut reporter, address, &mail).await?;
         assert!(answer.contains("stored"), "{answer}");
     }
-    let forged = |day| {
-        mail(&report(
-            "acme.example",
-            day,
-            &record("192.0.2.1", 500, "fail", ""),
-        ))
-    };
-    let own_name = forged(3)?.replace("@google.com", "@evil.example");
-    for forged in [
-        forged(1)?,
-        signed(&evil, &forged(2)?)?,
-        signed(&evil, &own_name)?,
-    ] {
-        send(&mut reporter, address, &forged).await?;
-    }
+    forge(port, address, &evil).await?;
 
     // This mail is larger than what is kept of a bounce.
     let filler = format!("{}\r\n", "x".repeat(78)).repeat(4000);
@@ -98,12 +80,8 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
         "<spf><domain>crm.example</domain><result>pass</result></spf>",
     );
     let large = mail(&report("acme.example", 8, &crm))?.replace("A report.\r\n", &filler);
-    send(
-        &mut reporter,
-        &address.to_uppercase(),
-        &signed(&google, &large)?,
-    )
-    .await?;
+    let large = signed(&google, &large)?;
+    send(&mut reporter, &address.to_uppercase(), &large).await?;
     for (xml, reason) in [
         (report("bank.example", 9, &rows), "another domain"),
         ("<feedback>".to_owned(), "damaged"),
@@ -119,6 +97,27 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
     a_stranger_takes_bounded_room(&cluster, port, address).await?;
     an_existing_policy_is_kept(&mut cluster, address).await?;
     cluster.finish().await
+}
+
+/// Sends a report without a signature, one that a stranger has signed for Google, and one under his own name.
+async fn forge(port: SocketAddr, address: &str, evil: &Signer) -> anyhow::Result<()> {
+    let mut client = connect(port, 3).await?;
+    let forged = |day| {
+        mail(&report(
+            "acme.example",
+            day,
+            &record("192.0.2.1", 500, "fail", ""),
+        ))
+    };
+    let own_name = forged(3)?.replace("@google.com", "@evil.example");
+    for forged in [
+        forged(1)?,
+        signed(evil, &forged(2)?)?,
+        signed(evil, &own_name)?,
+    ] {
+        send(&mut client, address, &forged).await?;
+    }
+    Ok(())
 }
 
 async fn the_figures_are_those_that_were_sent(cluster: &Cluster) -> anyhow::Result<()> {

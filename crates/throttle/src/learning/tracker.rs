@@ -254,4 +254,13 @@ mod tests {
         share(&mut tracker, None);
         assert!(tracker.stop(class, now).is_none());
     }
+
+    #[test]
+    fn a_stored_reply_names_nobody() {
+        let (provider, source) = (Provider::new("google"), "eu-1".parse().unwrap());
+        let mut tracker =
+            Tracker::new(Scope::Path(Path { provider, source }), Limits::new(None, 1));
+        tracker.record_reply(&Reply::new(450, None, "<ann@a.test>: too fast"));
+        assert_eq!(tracker.news.reply, "450 <[address]>: too fast");
+    }
 }
