@@ -21,6 +21,7 @@ mod units;
 
 pub use address::mailbox::{AuthorError, Mailbox, author, mailboxes};
 pub use address::recipient_key::RecipientKey;
+pub use address::redaction::without_addresses;
 pub use address::{Address, AddressError, Domain};
 pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
@@ -35,7 +36,8 @@ pub use directory::pool::{
 };
 pub use directory::removal::Removal;
 pub use directory::sending_domain::{
-    DkimAlgorithm, DkimKey, DomainState, KeyStage, LabelError, ReturnPathLabel, SendingDomain,
+    DkimAlgorithm, DkimKey, DnsFault, DnsPart, DomainState, KeyStage, LabelError, ReturnPathLabel,
+    SendingDomain,
 };
 pub use directory::source::{
     Endpoint, EndpointError, Login, OUTAGE_PREFIX, RelayTls, SourceOutage, SourceRecord, Way,

@@ -242,7 +242,9 @@ async fn start_services(
         store: queue.dmarc(),
     };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
-    let services = records::services(deps, &tenants, erasures, &suppressions.writer, memory)
+    let writer = &suppressions.writer;
+    let services = records::services(deps, &tenants, erasures, writer, memory, tasks).await;
+    let services = services
         .add_service(health)
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Class, Reply, Timestamp};
+use model::{Class, Reply, Timestamp, without_addresses};
 
 use super::state::{News, State};
 use super::{Seconds, seconds, timestamp};
@@ -155,7 +155,8 @@ impl Tracker {
     }
 
     pub(crate) fn record_reply(&mut self, reply: &Reply) {
-        self.news.reply = reply.to_string().chars().take(MAX_REPLY_CHARS).collect();
+        let text = without_addresses(&reply.to_string());
+        self.news.reply = text.chars().take(MAX_REPLY_CHARS).collect();
     }
 
     /// Takes the news and the rest of the allowance. `None` if the scope has no state and needs none: most paths
@@ -252,5 +253,14 @@ mod tests {
         tracker.refund();
         share(&mut tracker, None);
         assert!(tracker.stop(class, now).is_none());
+    }
+
+    #[test]
+    fn a_stored_reply_names_nobody() {
+        let (provider, source) = (Provider::new("google"), "eu-1".parse().unwrap());
+        let mut tracker =
+            Tracker::new(Scope::Path(Path { provider, source }), Limits::new(None, 1));
+        tracker.record_reply(&Reply::new(450, None, "<ann@a.test>: too fast"));
+        assert_eq!(tracker.news.reply, "450 <[address]>: too fast");
     }
 }
