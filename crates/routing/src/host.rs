@@ -8,12 +8,15 @@ pub(crate) fn normalise(host: &str) -> String {
 /// Whether `name` can name a mail server: at least two labels, not an IP address, and nothing to
 /// escape. RFC 1123 forbids underscores, but real mail servers have them.
 pub(crate) fn is_host_name(name: &str) -> bool {
+    let is_number = |label: &str| label.bytes().all(|c| c.is_ascii_digit());
+    name.contains('.') && has_only_labels(name) && !name.rsplit('.').next().is_some_and(is_number)
+}
+
+/// Whether `name` has the syntax of a domain. An IPv4 address and a single label have it too.
+pub(crate) fn has_only_labels(name: &str) -> bool {
     let allowed = |c: u8| c.is_ascii_alphanumeric() || c == b'-' || c == b'_';
     let is_label = |label: &str| !label.is_empty() && label.bytes().all(allowed);
-    let is_number = |label: &str| label.bytes().all(|c| c.is_ascii_digit());
-    name.contains('.')
-        && name.split('.').all(is_label)
-        && !name.rsplit('.').next().is_some_and(is_number)
+    name.split('.').all(is_label)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use model::Domain;
 use crate::Routing;
 use crate::cache::{MAX_NEGATIVE_TTL, Resolved};
 use crate::dns::Lookup;
-use crate::host::{is_host_name, normalise};
+use crate::host::{has_only_labels, normalise};
 
 /// The longest `max_age`: one year (section 3.2).
 const MAX_AGE_SECONDS: u64 = 31_557_600;
@@ -62,20 +62,17 @@ pub struct InvalidStsPolicy(&'static str);
 impl StsPolicy {
     /// Reads a policy (section 3.2).
     ///
-    /// Beyond the grammar it accepts empty lines, spaces around a line, and a dot at the end of a host name. Anything
-    /// else makes the policy invalid: its owner cannot have seen it work, so enforcing it could stop good mail.
+    /// A line that is no field, and an `mx` that is no name, are skipped: one odd line must not remove the protection.
+    /// But a policy needs a valid version, mode and `max_age`, and one `mx`. Without them, its owner cannot have seen it
+    /// work, so enforcing it could stop good mail.
     pub fn parse(body: &[u8]) -> Result<Self, InvalidStsPolicy> {
         let text = String::from_utf8_lossy(body);
-        let lines = text
-            .lines()
-            .map(str::trim_ascii)
-            .filter(|line| !line.is_empty());
-        let fields: Option<Vec<(&str, &str)>> = lines.map(|line| line.split_once(':')).collect();
-        let fields = fields.ok_or(InvalidStsPolicy(
-            "each line must be a name, a colon and a value",
-        ))?;
+        let lines = text.trim_start_matches('\u{feff}').lines();
+        let fields: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(':')).collect();
         let values = |name: &'static str| {
-            let named = fields.iter().filter(move |(key, _)| *key == name);
+            let named = fields
+                .iter()
+                .filter(move |(key, _)| key.trim_ascii() == name);
             named.map(|(_, value)| value.trim_ascii())
         };
         // Of a repeated field, the first counts. Unknown fields are ignored.
@@ -89,12 +86,11 @@ impl StsPolicy {
             _ => return Err(InvalidStsPolicy("mode must be enforce, testing or none")),
         };
         let max_age = values("max_age").next().and_then(seconds);
-        let max_age = max_age.ok_or(InvalidStsPolicy("max_age must be from 0 to 31557600"))?;
-        let mx = match values("mx").map(pattern).collect::<Option<Vec<String>>>() {
-            Some(mx) if !mx.is_empty() => mx,
-            _ if mode == StsMode::None => Vec::new(),
-            _ => return Err(InvalidStsPolicy("mx must name hosts")),
-        };
+        let max_age = max_age.ok_or(InvalidStsPolicy("max_age must be a number of seconds"))?;
+        let mx: Vec<String> = values("mx").filter_map(pattern).collect();
+        if mx.is_empty() && mode != StsMode::None {
+            return Err(InvalidStsPolicy("mx must name hosts"));
+        }
         Ok(Self { mode, max_age, mx })
     }
 
@@ -169,21 +165,21 @@ fn policy_id(records: &[String]) -> Option<&str> {
     let (fields, None) = (announcements.next()?, announcements.next()) else {
         return None;
     };
-    let mut fields = fields.split(';').map(|field| field.trim_matches(WSP));
-    let id = fields.find_map(|field| field.strip_prefix("id="))?;
-    let is_id = (1..=255).contains(&id.len()) && id.bytes().all(|c| c.is_ascii_graphic());
-    is_id.then_some(id)
+    let fields = fields.split(';').map(|field| field.trim_matches(WSP));
+    let mut ids = fields.filter_map(|field| field.strip_prefix("id="));
+    ids.find(|id| (1..=255).contains(&id.len()) && id.bytes().all(|c| c.is_ascii_graphic()))
 }
 
+/// A longer time counts as the maximum.
 fn seconds(text: &str) -> Option<Duration> {
-    let is_number = (1..=10).contains(&text.len()) && text.bytes().all(|c| c.is_ascii_digit());
-    let seconds: u64 = text.parse().ok().filter(|_| is_number)?;
-    (seconds <= MAX_AGE_SECONDS).then(|| Duration::from_secs(seconds))
+    let is_number = !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
+    let seconds = text.parse().unwrap_or(u64::MAX).min(MAX_AGE_SECONDS);
+    is_number.then_some(Duration::from_secs(seconds))
 }
 
 fn pattern(text: &str) -> Option<String> {
     let pattern = normalise(text);
-    is_host_name(pattern.strip_prefix("*.").unwrap_or(&pattern)).then_some(pattern)
+    has_only_labels(pattern.strip_prefix("*.").unwrap_or(&pattern)).then_some(pattern)
 }
 
 /// Panics if `body` breaks a promise of the parser.
@@ -236,15 +232,52 @@ mod tests {
     }
 
     #[test]
-    fn every_field_must_be_valid() {
+    fn one_odd_line_removes_no_protection() {
+        for odd in [
+            "mx: 192.0.2.5",
+            "mx: [192.0.2.5]",
+            "mx: 2001:db8::1",
+            "mx: localhost",
+            "mx: *",
+            "mx: *.*.b.test",
+            "mx: .b.test",
+            "mx: mx.b.test:25",
+            "mx: bücher.test",
+            "mx:",
+            "# a comment",
+            "<html>",
+            "\u{feff}",
+        ] {
+            for text in [format!("{odd}\n{POLICY}"), format!("{POLICY}{odd}")] {
+                let policy = StsPolicy::parse(text.as_bytes()).expect(odd);
+                assert_eq!(policy.mode, StsMode::Enforce, "{odd}");
+                assert!(
+                    policy.allows("mx.a.test") && !policy.allows("mx.b.test"),
+                    "{odd}"
+                );
+            }
+        }
+        let parse = |text: String| StsPolicy::parse(text.as_bytes()).unwrap();
+        assert_eq!(parse(format!("\u{feff}{POLICY}")), parse(POLICY.into()));
+        for long in ["31557601", "9999999999", "99999999999999999999999"] {
+            assert_eq!(
+                parse(POLICY.replace("86400", long)).max_age.as_secs(),
+                31_557_600
+            );
+        }
+        let only_an_address = "version: STSv1\nmode: enforce\nmx: 192.0.2.5\nmax_age: 1";
+        assert!(!parse(only_an_address.into()).allows("mx.a.test"));
+    }
+
+    #[test]
+    fn every_required_field_must_be_valid() {
         for (field, wrong) in [
             ("STSv1", "STSv2"),
             ("mode", "mood"),
             ("mx:", "xm:"),
-            ("*.mx", "*.*.mx"),
+            ("mx:", "mx: ?"),
             ("86400", "+1"),
-            ("86400", "31557601"),
-            ("86400", "1\n<html>"),
+            ("86400", ""),
         ] {
             assert!(
                 StsPolicy::parse(POLICY.replace(field, wrong).as_bytes()).is_err(),
@@ -263,6 +296,10 @@ mod tests {
             id(&["v=spf1 -all", "v=STSv1 ; x=y; id=1a ;"]),
             Some("1a".into())
         );
+        for odd in ["x", "", "id=", "x=a b", "ü=ü", "v=STSv2"] {
+            let record = format!("v=STSv1; {odd}; id=1; {odd}");
+            assert_eq!(id(&[&record, odd]), Some("1".into()), "{odd}");
+        }
         assert_eq!(id(&["v=STSv1; id=1", "v=STSv1; id=2"]), None);
         for invalid in [
             "v=STSv1;",
