@@ -10,7 +10,10 @@ use model::{Domain, Tlsa};
 
 use crate::cache::{MAX_NEGATIVE_TTL, Resolved};
 use crate::dns::{Mx, host_name};
-use crate::{Route, RouteError, Routing};
+use crate::{ResolverFault, Route, RouteError, Routing};
+
+/// A probe of this age still counts as fresh, so that a burst of failed lookups causes one probe.
+const FRESH: Duration = Duration::from_secs(1);
 
 /// The signed TLSA records of a mail exchanger.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,9 +25,25 @@ pub struct TlsaRecords {
 }
 
 impl Routing {
-    /// Checks that DNSSEC can be validated through the resolvers.
-    pub async fn probe_dnssec(&self) -> Result<(), RouteError> {
-        self.dnssec.probe().await
+    /// Checks that the resolvers can answer every kind of query that DANE needs.
+    pub async fn probe_dnssec(&self) -> Result<(), ResolverFault> {
+        let ask = || Resolved::of(async { Ok((self.dnssec.probe().await.err(), FRESH)) });
+        self.probes.limit_age("", FRESH).await;
+        let fault = self.probes.get("", ask).await;
+        fault.ok().flatten().map_or(Ok(()), Err)
+    }
+
+    /// Whether `domain` is proven to be signed. That can be so although [`Self::signed_route`] fails.
+    pub async fn is_signed(&self, domain: &Domain) -> bool {
+        let domain = domain.as_str();
+        let asking = async {
+            Ok((
+                self.dnssec.is_signed(&absolute(domain)?).await,
+                Duration::ZERO,
+            ))
+        };
+        let proven = self.signed_domains.get(domain, || Resolved::of(asking));
+        proven.await.unwrap_or(false)
     }
 
     /// The route of `domain` by its signed MX records, or by the signed proof that it has none. `None` if the domain is
@@ -59,13 +78,24 @@ impl Routing {
         };
         let exchangers: Vec<Mx> = records.iter().filter_map(Mx::of).collect();
         let route = match exchangers.is_empty() {
-            true => self.implicit(domain.to_owned()).await?,
+            true => self.signed_implicit(domain.to_owned(), &found.name).await?,
             false => self.explicit(domain.to_owned(), exchangers)?,
         };
         let mut next_hop = vec![domain.to_owned(), host_name(&found.name)];
         next_hop.dedup();
         let route = Arc::unwrap_or_clone(route).signed(next_hop);
         Ok((Some(Arc::new(route)), found.ttl))
+    }
+
+    /// The domain as its own mail exchanger, unless it is proven that `name`, which it stands for, has no address.
+    async fn signed_implicit(&self, domain: String, name: &Name) -> Result<Arc<Route>, RouteError> {
+        for kind in [RecordType::A, RecordType::AAAA] {
+            let found = self.dnssec.lookup(name, kind).await?;
+            if found.records.is_none_or(|records| !records.is_empty()) {
+                return self.own_exchanger(domain);
+            }
+        }
+        Err(RouteError::NoMailHost { domain })
     }
 
     /// RFC 7672 sections 2.2.2 and 2.2.3.

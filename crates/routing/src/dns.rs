@@ -115,6 +115,8 @@ pub(crate) struct Dns {
 
 struct Server {
     resolver: TokioResolver,
+    /// For a server that rejects EDNS (RFC 6891 section 7).
+    without_edns: TokioResolver,
     /// Whether it has ever resolved a name.
     has_found: AtomicBool,
     /// Whether it has ever returned NXDOMAIN for a name that another server resolved.
@@ -125,15 +127,18 @@ impl Dns {
     pub(crate) fn new(settings: &Settings) -> Result<Self, NetError> {
         let servers = servers(settings);
         let permits = Semaphore::new((settings.sockets / servers.len()).max(1));
-        let options = resolver_options(settings.timeout);
-        let asking = |server| -> Result<Server, NetError> {
+        let resolver = |server, edns0| {
             let config = ResolverConfig::from_parts(None, vec![], vec![server]);
-            let runtime = TokioRuntimeProvider::default();
-            let resolver = TokioResolver::builder_with_config(config, runtime)
-                .with_options(options.clone())
-                .build()?;
+            let mut options = resolver_options(settings.timeout);
+            options.edns0 = edns0;
+            TokioResolver::builder_with_config(config, TokioRuntimeProvider::default())
+                .with_options(options)
+                .build()
+        };
+        let asking = |server: NameServerConfig| -> Result<Server, NetError> {
             Ok(Server {
-                resolver,
+                resolver: resolver(server.clone(), true)?,
+                without_edns: resolver(server, false)?,
                 has_found: AtomicBool::default(),
                 was_wrong: AtomicBool::default(),
             })
@@ -255,7 +260,15 @@ impl Server {
         read: impl Fn(&RData) -> Option<T>,
         limit: Duration,
     ) -> Lookup<T> {
-        let answer = timeout(limit, self.resolver.lookup(name.clone(), kind)).await;
+        let asking = async {
+            match self.resolver.lookup(name.clone(), kind).await {
+                Err(NetError::Dns(DnsError::ResponseCode(
+                    ResponseCode::FormErr | ResponseCode::NotImp,
+                ))) => Box::pin(self.without_edns.lookup(name.clone(), kind)).await,
+                answer => answer,
+            }
+        };
+        let answer = timeout(limit, asking).await;
         let lookup = match answer.unwrap_or(Err(NetError::Timeout)) {
             Ok(answer) => {
                 let records = answer.answers().iter();

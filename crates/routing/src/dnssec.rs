@@ -11,6 +11,7 @@
 
 mod client;
 mod denial;
+mod probe;
 mod zone;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use tokio::time::timeout;
 
 use self::client::Client;
 use self::denial::Denial;
+pub use self::probe::{Need, ResolverFault};
 use self::zone::{Proven, Zone};
 use crate::cache::{Cache, MAX_NEGATIVE_TTL, Resolved};
 use crate::dns::{Dns, shown};
@@ -51,8 +53,6 @@ const PRIVATE_DOMAINS: [&str; 8] = [
     "localhost",
     "test",
 ];
-/// A label that no zone has. The probe asks for the proof of that.
-const PROBE_LABEL: &str = "postrider-dnssec-probe";
 
 /// The validated result of a lookup.
 #[derive(Debug)]
@@ -108,15 +108,31 @@ impl Dnssec {
         })
     }
 
-    /// Checks that a resolver passes on signatures, and proofs that a name does not exist. Uses no cache.
-    pub(crate) async fn probe(&self) -> Result<(), RouteError> {
-        for apex in self.anchors.keys() {
-            let (zone, _) = self.anchored_zone(apex).await?;
-            let absent = apex.prepend_label(PROBE_LABEL);
-            let absent = absent.map_err(|error| RouteError::not_validated(apex, error))?;
-            self.ask(&zone, &absent, RecordType::DS).await?;
-        }
-        Ok(())
+    /// Whether `name` is proven to exist in a signed zone, even if that zone's own answers do not validate.
+    pub(crate) async fn is_signed(&self, name: &Name) -> bool {
+        let Some(apex) = self.anchor_of(name) else {
+            return false;
+        };
+        let descent = async {
+            let mut zone = None;
+            for labels in apex.iter().count()..=name.iter().count() {
+                let step = name.trim_to(labels);
+                match (self.cut(zone.as_deref(), &step).await, &zone) {
+                    (Ok(Cut::Signed(below)), _) => zone = Some(below),
+                    (Ok(Cut::None), _) => {}
+                    // Perhaps only the zone's keys have failed. Its DS records are proof enough.
+                    (Err(_), Some(parent)) if step == *name => {
+                        return match self.ask(parent, name, RecordType::DS).await {
+                            Ok((Proven::Records(all), _)) => !usable_signers(all).is_empty(),
+                            Ok(_) | Err(_) => false,
+                        };
+                    }
+                    (Ok(Cut::Unsigned | Cut::NoName) | Err(_), _) => return false,
+                }
+            }
+            true
+        };
+        name.iter().count() <= MAX_LABELS && timeout(self.lookup_timeout, descent).await == Ok(true)
     }
 
     /// The records of `name`, after following its aliases.
@@ -158,12 +174,9 @@ impl Dnssec {
         kind: RecordType,
     ) -> Result<(Proven, Duration), RouteError> {
         let unsigned = Ok((Proven::Denied(Denial::Unsigned), MAX_NEGATIVE_TTL));
-        let Some(apex) = self.anchors.keys().rfind(|apex| apex.zone_of(name)) else {
+        let Some(apex) = self.anchor_of(name) else {
             return unsigned;
         };
-        if self.has_public_root && is_private(name) {
-            return unsigned;
-        }
         let mut zone = None;
         for labels in apex.iter().count()..=name.iter().count() {
             if labels > MAX_LABELS {
@@ -187,13 +200,19 @@ impl Dnssec {
         self.ask(&zone, name, kind).await
     }
 
+    /// The nearest zone above `name` with a trust anchor. `None` if the name counts as unsigned without a proof.
+    fn anchor_of(&self, name: &Name) -> Option<&Name> {
+        let apex = self.anchors.keys().rfind(|apex| apex.zone_of(name));
+        apex.filter(|_| !(self.has_public_root && is_private(name)))
+    }
+
     /// Whether a zone begins at `name`, which is directly below a name of `parent`, or else has a trust anchor.
     async fn cut(&self, parent: Option<&Zone>, name: &Name) -> Result<Cut, RouteError> {
         let asking = async {
             match parent {
                 Some(parent) => self.ask_for_cut(parent, name).await,
                 None => {
-                    let (zone, ttl) = self.anchored_zone(name).await?;
+                    let (zone, ttl) = self.anchored_zone(&self.client, name).await?;
                     Ok((Cut::Signed(Arc::new(zone)), ttl))
                 }
             }
@@ -222,7 +241,7 @@ impl Dnssec {
             };
             signers.iter().any(names)
         };
-        let (zone, keys_ttl) = self.zone(name, is_named).await?;
+        let (zone, keys_ttl) = self.zone(&self.client, name, is_named).await?;
         let cut = match zone.has_short_key() {
             true => Cut::Unsigned,
             false => Cut::Signed(Arc::new(zone)),
@@ -230,20 +249,25 @@ impl Dnssec {
         Ok((cut, ttl.min(keys_ttl)))
     }
 
-    async fn anchored_zone(&self, apex: &Name) -> Result<(Zone, Duration), RouteError> {
+    async fn anchored_zone(
+        &self,
+        client: &Client,
+        apex: &Name,
+    ) -> Result<(Zone, Duration), RouteError> {
         let trusted = self.anchors.get(apex);
         let is_trusted = |key: &DNSKEY| trusted.is_some_and(|keys| keys.contains(key.public_key()));
-        self.zone(apex, is_trusted).await
+        self.zone(client, apex, is_trusted).await
     }
 
     /// The zone at `apex`, if one of the keys that `is_trusted` has signed all its keys.
     async fn zone(
         &self,
+        client: &Client,
         apex: &Name,
         is_trusted: impl Fn(&DNSKEY) -> bool,
     ) -> Result<(Zone, Duration), RouteError> {
         let validate = |answer: &_| Zone::enter(apex, answer, &is_trusted, self.clock.now());
-        self.client.ask(apex, RecordType::DNSKEY, validate).await
+        client.ask(apex, RecordType::DNSKEY, validate).await
     }
 
     async fn ask(

@@ -67,6 +67,14 @@ pub enum RouteError {
         /// What is wrong with the answer.
         problem: String,
     },
+    /// An unsigned answer denies a route to a domain that has an enforced MTA-STS policy.
+    #[error(
+        "DNS says that {denial}, but the domain's MTA-STS policy is still valid, so the answer may be forged"
+    )]
+    Doubted {
+        /// What the answer says.
+        denial: String,
+    },
     /// DNS did not answer in time.
     #[error("DNS did not answer for {name} in time")]
     TimedOut {
@@ -94,6 +102,7 @@ impl RouteError {
             Self::NoAddress { .. }
             | Self::Unconfirmed { .. }
             | Self::NotValidated { .. }
+            | Self::Doubted { .. }
             | Self::Unanswered { .. }
             | Self::TimedOut { .. } => Permanence::Soft,
         }
@@ -110,6 +119,7 @@ impl RouteError {
             | Self::NoAddress { .. }
             | Self::Unconfirmed { .. }
             | Self::NotValidated { .. }
+            | Self::Doubted { .. }
             | Self::Unanswered { .. }
             | Self::TimedOut { .. } => BounceClass::Dns,
         }
@@ -125,6 +135,7 @@ impl RouteError {
             Self::NoAddress { .. } => (450, EnhancedCode(4, 4, 4)),
             Self::Unconfirmed { .. }
             | Self::NotValidated { .. }
+            | Self::Doubted { .. }
             | Self::Unanswered { .. }
             | Self::TimedOut { .. } => (450, EnhancedCode(4, 4, 3)),
         }
@@ -141,6 +152,7 @@ impl RouteError {
             | Self::NoAddress { .. } => true,
             Self::Unconfirmed { .. }
             | Self::NotValidated { .. }
+            | Self::Doubted { .. }
             | Self::Unanswered { .. }
             | Self::TimedOut { .. } => false,
         }

@@ -39,6 +39,7 @@ mod records;
 
 pub use dane::TlsaRecords;
 pub use dialable::{Dialable, NotDialable, is_private};
+pub use dnssec::{Need, ResolverFault};
 pub use error::RouteError;
 #[cfg(any(test, fuzzing))]
 pub use mta_sts::fuzz_sts_policy;

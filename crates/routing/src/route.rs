@@ -26,6 +26,7 @@ pub struct Site {
     hosts: Arc<str>,
     /// `None` if the route is not signed. Otherwise the names besides its own that an exchanger's certificate may have.
     other_names: Option<Arc<[String]>>,
+    is_tentative: bool,
 }
 
 impl Site {
@@ -39,6 +40,7 @@ impl Site {
         Self {
             hosts: ranks.collect::<Vec<_>>().join(" ").into(),
             other_names: None,
+            is_tentative: false,
         }
     }
 
@@ -111,6 +113,19 @@ impl Route {
     /// Whether DNSSEC has validated the names of the hosts. Only then does DANE apply.
     pub fn is_signed(&self) -> bool {
         self.next_hop.is_some()
+    }
+
+    /// The same route, for a signed domain that is not known to have TLSA records. It has a site of its own, so that
+    /// known domains never use its connections.
+    pub fn tentative(&self) -> Self {
+        let mut route = self.clone();
+        route.site.is_tentative = true;
+        route
+    }
+
+    /// Whether mail may go without DANE if a TLSA lookup fails because of the resolvers.
+    pub fn is_tentative(&self) -> bool {
+        self.site.is_tentative
     }
 
     /// The same route, on which DANE also accepts a certificate for the recipients' domain (RFC 7672 section 3.2.2). Such

@@ -9,14 +9,14 @@ use futures_util::future::{Either, select};
 use hickory_resolver::net::NetError;
 use model::{Clock, Domain};
 use tokio::time::timeout;
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cache::{Cache, MAX_NEGATIVE_TTL, Resolved};
-use crate::dns::{Dns, Lookup, Mx, servers};
+use crate::dns::{Dns, Lookup, Mx};
 use crate::dnssec::Dnssec;
 use crate::host::{is_host_name, normalise};
 use crate::{
-    Exchanger, ProviderError, Providers, Route, RouteError, Settings, StsRecord, TlsaRecords,
+    Exchanger, ProviderError, Providers, ResolverFault, Route, RouteError, Settings, StsRecord,
+    TlsaRecords,
 };
 
 /// The maximum number of addresses tried per host.
@@ -44,12 +44,13 @@ pub enum StartError {
 pub struct Routing {
     pub(crate) dns: Arc<Dns>,
     pub(crate) dnssec: Dnssec,
-    dnssec_setup: u64,
     providers: Providers,
     own_hosts: Vec<String>,
     routes: Cache<Arc<Route>>,
     addresses: Cache<Arc<[IpAddr]>>,
     pub(crate) signed_routes: Cache<Option<Arc<Route>>>,
+    pub(crate) signed_domains: Cache<bool>,
+    pub(crate) probes: Cache<Option<ResolverFault>>,
     pub(crate) tlsa: Cache<Option<Arc<TlsaRecords>>>,
     pub(crate) sts_records: Cache<StsRecord>,
 }
@@ -62,7 +63,6 @@ impl Routing {
         let dns = Arc::new(Dns::new(&settings)?);
         Ok(Self {
             dnssec: Dnssec::new(&settings, Arc::clone(&dns), Arc::clone(&clock))?,
-            dnssec_setup: dnssec_setup(&settings),
             dns,
             providers: Providers::with(settings.providers)?,
             own_hosts: settings
@@ -72,16 +72,13 @@ impl Routing {
                 .collect(),
             routes: Cache::new(capacity, stale, Arc::clone(&clock)),
             signed_routes: Cache::new(capacity, stale, Arc::clone(&clock)),
+            signed_domains: Cache::new(capacity, Duration::ZERO, Arc::clone(&clock)),
+            probes: Cache::new(1, Duration::ZERO, Arc::clone(&clock)),
             // An old answer would let an attacker who blocks DNS hide new records.
             tlsa: Cache::new(capacity, Duration::ZERO, Arc::clone(&clock)),
             sts_records: Cache::new(capacity, Duration::ZERO, Arc::clone(&clock)),
             addresses: Cache::new(capacity, stale, clock),
         })
-    }
-
-    /// A number that is the same in all processes with the same resolvers and trust anchors.
-    pub fn dnssec_setup(&self) -> u64 {
-        self.dnssec_setup
     }
 
     /// The hosts that may receive mail for `domain`.
@@ -161,12 +158,15 @@ impl Routing {
     }
 
     /// The domain as its own mail exchanger, if it has an address.
-    pub(crate) async fn implicit(&self, domain: String) -> Result<Arc<Route>, RouteError> {
+    async fn implicit(&self, domain: String) -> Result<Arc<Route>, RouteError> {
         match self.addresses(&domain).await {
-            Ok(_) => {}
-            Err(RouteError::NoAddress { .. }) => return Err(RouteError::NoMailHost { domain }),
-            Err(other) => return Err(other),
+            Ok(_) => self.own_exchanger(domain),
+            Err(RouteError::NoAddress { .. }) => Err(RouteError::NoMailHost { domain }),
+            Err(other) => Err(other),
         }
+    }
+
+    pub(crate) fn own_exchanger(&self, domain: String) -> Result<Arc<Route>, RouteError> {
         let own = self.own_hosts.contains(&domain);
         let host = Exchanger {
             preference: 0,
@@ -195,15 +195,6 @@ impl Routing {
         };
         both_families(host, ipv4, ipv6)
     }
-}
-
-fn dnssec_setup(settings: &Settings) -> u64 {
-    let mut text = settings.trust_anchors.clone().unwrap_or_default();
-    for server in servers(settings) {
-        let port = server.connections.first().map_or(0, |first| first.port);
-        text.push_str(&format!(" {} {port}", server.ip));
-    }
-    xxh3_64(text.as_bytes())
 }
 
 impl From<Mx> for Exchanger {

@@ -35,6 +35,7 @@ pub const METRICS: &[&Metric] = &[
     &tls::POLICY_RESULTS,
     &tls::STS_FETCHES,
     &tls::DANE_ON,
+    &tls::DNSSEC_MISSING,
 ];
 
 /// Outcomes by provider and class.

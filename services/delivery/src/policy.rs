@@ -8,18 +8,20 @@ mod dane;
 mod fetch;
 mod mta_sts;
 pub(crate) mod store;
+mod tlsa_domains;
 
 use std::sync::Arc;
 
 use model::{BounceClass, DirectoryRecord, Domain, Job, Permanence, tls_exemption_key};
 use queue::Directory;
-use routing::{Route, RouteError, Routing, StsMode};
+use routing::{Route, RouteError, StsMode};
 use runtime::Tasks;
 use telemetry::Metrics;
 
-use self::dane::DaneSwitch;
+use self::dane::{Dane, Signed};
 use self::mta_sts::{Discovery, MtaSts};
 use self::store::{Store, Stored};
+use self::tlsa_domains::TlsaDomains;
 use crate::config::{Config, Published};
 use crate::connect::hosts::Hosts;
 use crate::connect::policy::PolicyName;
@@ -28,10 +30,9 @@ use crate::sources::pools::Placement;
 
 /// The TLS policies of all recipients' domains.
 pub(crate) struct Policies {
-    routing: Arc<Routing>,
     hosts: Hosts,
     directory: Directory<DirectoryRecord>,
-    dane: Arc<DaneSwitch>,
+    dane: Arc<Dane>,
     /// `None` if MTA-STS is switched off.
     mta_sts: Option<Arc<MtaSts>>,
 }
@@ -55,16 +56,21 @@ impl Policies {
         (metrics, clock): (&Metrics, &Arc<dyn model::Clock>),
         tasks: &Tasks,
     ) -> anyhow::Result<Self> {
-        let (routing, store) = (Arc::clone(&connector.routing), Store::new(stored));
-        let dane = DaneSwitch::start(config.tls.dane, &routing, &store, metrics, tasks);
+        let known = TlsaDomains::new(stored.clone(), connector, clock, tasks);
+        let dane = Dane::start(config.tls.dane, &connector.routing, known, metrics, tasks);
         let start = || {
             let fetcher = fetch::Fetcher::new(config, connector)?;
-            anyhow::Ok(MtaSts::start(fetcher, store, metrics, clock, tasks))
+            anyhow::Ok(MtaSts::start(
+                fetcher,
+                Store::new(stored),
+                metrics,
+                clock,
+                tasks,
+            ))
         };
         Ok(Self {
             mta_sts: config.tls.mta_sts.then(start).transpose()?,
             hosts: connector.hosts.clone(),
-            routing,
             directory,
             dane,
         })
@@ -83,28 +89,31 @@ impl Policies {
             placement.published = reason;
             return Ok(placement);
         }
-        if let Some(signed) = self.signed_route(job.destination(), &placement).await? {
-            placement.route = signed;
-        }
+        let dnssec_failure = self.sign(job, &mut placement).await?;
         let mut found = self.discover(job, job.next_attempt() > 1).await;
         if found.forbids(&placement.route) {
             // RFC 8461 section 5: the domain may have moved, and published a new policy.
             found = self.discover(job, true).await;
         }
-        self.obey(job, placement, &found)
+        self.obey(job, placement, &found, dnssec_failure)
     }
 
-    /// Why the job has no route, after DNS has given `error` without signatures. Anybody may have forged that answer, so
-    /// the mail for a signed domain bounces only if its signed records agree.
+    /// Why the job has no route, after DNS has given `error` without signatures. Anybody may have forged that answer. So
+    /// the mail does not bounce if the signed records disagree, or if the domain has an enforced MTA-STS policy.
     pub(crate) async fn confirm(&self, job: &Job, error: RouteError) -> RouteError {
         let is_final = |error: &RouteError| error.permanence() == Permanence::Hard;
-        if !is_final(&error) || self.reason_to_ignore(job).is_some() || !self.dane.is_on().await {
+        if !is_final(&error) || self.reason_to_ignore(job).is_some() {
             return error;
         }
-        match self.routing.signed_route(job.destination()).await {
-            Ok(Some(_)) => disputed(job.destination(), format!("without signatures, {error}")),
+        let domain = job.destination();
+        let is_enforced = |mta_sts: &Arc<MtaSts>| mta_sts.is_enforced(domain);
+        match self.dane.route(job).await {
+            Ok(Signed::Route(_)) => disputed(domain, format!("without signatures, {error}")),
             Err(doubt) if !is_final(&doubt) => doubt,
-            Ok(None) | Err(_) => error,
+            Ok(_) if self.mta_sts.as_ref().is_some_and(is_enforced) => RouteError::Doubted {
+                denial: error.to_string(),
+            },
+            Ok(_) | Err(_) => error,
         }
     }
 
@@ -120,20 +129,20 @@ impl Policies {
         }
     }
 
-    /// The route by validated records. `None` if DANE is off, or the domain is unsigned.
-    async fn signed_route(
-        &self,
-        domain: &Domain,
-        placement: &Placement,
-    ) -> Result<Option<Arc<Route>>, Stop> {
-        if !self.dane.is_on().await {
-            return Ok(None);
-        }
-        match self.routing.signed_route(domain).await {
-            Ok(Some(route)) if self.may_be_named_after(domain, &route) => {
-                Ok(Some(Arc::new(route.accepting_domain())))
+    /// Gives `placement` the route by validated records, if there is one. Returns the error of a lookup that the job does
+    /// not wait for.
+    async fn sign(&self, job: &Job, placement: &mut Placement) -> Result<Option<RouteError>, Stop> {
+        let domain = job.destination();
+        match self.dane.route(job).await {
+            Ok(Signed::Route(route)) => {
+                placement.route = match self.may_be_named_after(domain, &route) {
+                    true => Arc::new(route.accepting_domain()),
+                    false => route,
+                };
+                Ok(None)
             }
-            Ok(route) => Ok(route),
+            Ok(Signed::No) => Ok(None),
+            Ok(Signed::Unknown(error)) => Ok(Some(error)),
             Err(error) => {
                 // The job has a route, perhaps from an internal zone. So it waits, and the operator can exempt it.
                 let error = match error.permanence() == Permanence::Hard {
@@ -173,13 +182,14 @@ impl Policies {
         job: &Job,
         mut placement: Placement,
         found: &Discovery,
+        dnssec_failure: Option<RouteError>,
     ) -> Result<Placement, Stop> {
         // RFC 8689 section 4.2.1: DNSSEC or MTA-STS must confirm a name that comes from an MX record.
         let is_own_name = |route: &Route| matches!(route.exchangers(), [only] if only.host == job.destination().as_str());
         let needs_confirming =
             job.require_tls && !placement.route.is_signed() && !is_own_name(&placement.route);
         let Some(policy) = found.policy() else {
-            return match self.doubt(found) {
+            return match doubt(found, dnssec_failure) {
                 _ if found.is_fetching => Err(Stop::Fetching),
                 _ if !needs_confirming => Ok(placement),
                 Some((name, doubt)) => Err(forbidden(&placement, name, BounceClass::Tls, doubt)),
@@ -226,23 +236,16 @@ impl Policies {
             }
         }
     }
+}
 
-    /// Why a later attempt may be able to confirm the names of the exchangers.
-    fn doubt(&self, found: &Discovery) -> Option<(PolicyName, String)> {
-        let (name, cause) = match &found.failure {
-            Some(failure) => (PolicyName::MtaSts, &**failure),
-            None if self.dane.is_undecided() => {
-                (PolicyName::Dane, "DNS does not answer DNSSEC queries")
-            }
-            None => return None,
-        };
-        Some((
-            name,
-            format!(
-                "the message requires TLS, and the mail exchangers cannot be confirmed: {cause}"
-            ),
-        ))
-    }
+/// Why a later attempt may be able to confirm the names of the exchangers.
+fn doubt(found: &Discovery, dnssec_failure: Option<RouteError>) -> Option<(PolicyName, String)> {
+    let (name, cause) = match &found.failure {
+        Some(failure) => (PolicyName::MtaSts, failure.to_string()),
+        None => (PolicyName::Dane, dnssec_failure?.to_string()),
+    };
+    let problem = "the message requires TLS, and the mail exchangers cannot be confirmed";
+    Some((name, format!("{problem}: {cause}")))
 }
 
 /// Only one of the signed and the unsigned answer has a route. `denial` is what the other one says.

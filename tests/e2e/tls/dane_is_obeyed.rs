@@ -1,6 +1,6 @@
 //! Mail for an exchanger with TLSA records goes to the holder of the published key, or nowhere (RFC 7672).
 
-use delivery::config::{RawDomain, RawTls};
+use delivery::config::{DaneMode, RawDomain, RawTls};
 
 use super::dns::{Attack, DAMAGED};
 use super::servers::{Authority, Identity};
@@ -15,6 +15,7 @@ const MISNAMED: &str = "Deferred [dane] .. not for this host";
 const KEYLESS: &str = "Deferred [dane] the TLS handshake failed .. BadSignature";
 const NOT_VALIDATED: &str = "Deferred [dane] DNSSEC validation failed";
 const NO_ANSWER: &str = "Deferred [dane] DNS gave no answer .. (TLSA)";
+const MANY_LABELS: &str = "a.b.c.d.e.f.g.h.i.j.k.l.m.n.any.signed.example";
 
 #[tokio::test]
 async fn dane_is_obeyed() -> anyhow::Result<()> {
@@ -86,11 +87,12 @@ async fn dane_is_obeyed() -> anyhow::Result<()> {
     assert!(status.contains("TLS policy: dane"), "{status}");
 
     a_new_worker_cannot_be_talked_out_of_dane(&mut world).await?;
+    on_is_strict(&mut world).await?;
     world.cluster.finish().await
 }
 
 async fn a_new_worker_cannot_be_talked_out_of_dane(world: &mut World) -> anyhow::Result<()> {
-    assert!(doctor(world).await?.contains("validates, so DANE is on"));
+    assert!(world.doctor().await?.contains("validates, so DANE is on"));
     world.attacker.set("*", Attack::Strip);
     world
         .cluster
@@ -102,22 +104,37 @@ async fn a_new_worker_cannot_be_talked_out_of_dane(world: &mut World) -> anyhow:
         ("other.signed.example", "Delivered [exempt]"),
     ];
     world.expect(&cases).await?;
-    assert!(doctor(world).await?.contains("does not validate"));
+    assert!(world.doctor().await?.contains("does not validate"));
     Ok(())
 }
 
-async fn doctor(world: &mut World) -> anyhow::Result<String> {
-    let config = world.cluster.stack()?.config_file().display().to_string();
-    let args = [
-        "doctor",
-        "--config",
-        &config,
-        "--to",
-        "plain.example",
-        "-o",
-        "json",
+async fn on_is_strict(world: &mut World) -> anyhow::Result<()> {
+    world
+        .cluster
+        .reconfigure(|config| config.delivery.tls.dane = DaneMode::On)?;
+    world.replace_worker().await?;
+    let unprotected = ["plain.example", "none.signed.example"];
+    world
+        .expect(&unprotected.map(|domain| (domain, NOT_VALIDATED)))
+        .await?;
+
+    world.attacker.stop();
+    disown(world);
+    world.replace_worker().await?;
+    let cases = [
+        ("disowned.example", NOT_VALIDATED),
+        (MANY_LABELS, "Deferred [dane] .. too many labels"),
+        ("ee.signed.example", BY_DANE),
+        ("plain.example", UNPROTECTED),
     ];
-    Ok(world.cluster.verbs()?.run(&args).await?.out)
+    world.expect(&cases).await.map(drop)
+}
+
+/// Replays the parent's proof about an unsigned zone for a signed one.
+fn disown(world: &World) {
+    let proof = Attack::Replay("plain.example".into());
+    world.attacker.set("disowned.example DS", proof);
+    world.attacker.set("disowned.example MX", Attack::Strip);
 }
 
 /// A domain's first label, what its exchanger shows, its TLSA record, and the expected outcome.
@@ -341,21 +358,12 @@ async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> 
         world.publish_tlsa(&host, &identity.tlsa(3, 0));
     }
     world.publish("hosted.test", "MX 10 mx.other.signed.example.");
-    // The parent's proof about an unsigned zone is replayed for a signed one.
     let host = world.domain("disowned.example", None).await?;
     world.publish_tlsa(&host, &identity.tlsa(3, 0));
-    world.attacker.set(
-        "disowned.example DS",
-        Attack::Replay("plain.example".into()),
-    );
-    world.attacker.set("disowned.example MX", Attack::Strip);
+    disown(world);
     let cases = [
         ("sha1.example", BY_DANE),
         ("short.example", UNPROTECTED),
-        (
-            "a.b.c.d.e.f.g.h.i.j.k.l.m.n.any.signed.example",
-            "Deferred [dane] .. too many labels",
-        ),
         ("plain.example", UNPROTECTED),
         ("unsigned.test", UNPROTECTED),
         ("hosted.test", UNPROTECTED),
@@ -363,7 +371,9 @@ async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> 
             "expired.example",
             "Deferred [dane] .. the signature has expired",
         ),
-        ("disowned.example", NOT_VALIDATED),
+        // These two are not proven to be signed. Only `on` makes their mail wait.
+        ("disowned.example", UNPROTECTED),
+        (MANY_LABELS, UNPROTECTED),
     ];
     Ok(cases
         .map(|(domain, expected)| (domain.to_owned(), expected))
@@ -377,6 +387,7 @@ fn denials(world: &mut World) -> Cases {
     let rows = [
         ("erased", "MX",       Attack::Replay(gone.into()),     "Deferred .. DNSSEC validation failed"),
         ("hidden", "MX plain", Attack::Replay(gone.into()),     "Deferred .. disagree .. does not exist"),
+        ("no-a",   "A plain",  Attack::Replay(gone.into()),     "Deferred .. disagree .. nor an address"),
         ("nulled", "MX plain", Attack::Forge("0 .".into()),     "Deferred .. disagree .. null MX"),
         ("inside", "MX plain", Attack::Forge(exchanger.into()), "Deferred [dane] .. disagree: by the signed records"),
     ];
@@ -385,6 +396,7 @@ fn denials(world: &mut World) -> Cases {
         let domain = format!("{name}.signed.example");
         match name {
             "inside" => world.publish(&domain, "TXT \"only an internal zone has its MX record\""),
+            "no-a" => world.publish(&domain, "A 127.0.9.1"),
             _ => world.publish(&domain, &format!("MX {exchanger}")),
         }
         world.attacker.set(&format!("{domain} {question}"), attack);

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use postrider::local::{Child, free_port};
 use runtime::Tasks;
 use tests::{PATIENCE, eventually};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::process::Command;
 
 /// Each zone before its parent, with its algorithm and the flags that sign it. `-n` is NSEC3, and `-p` is opt-out.
@@ -51,13 +52,18 @@ pub(super) enum Attack {
     Replay(String),
 }
 
-/// The attacks by "name TYPE". "name TYPE plain" is only a query that asks for no signatures. "*" is every other question.
+/// The attacks by "name TYPE". "name TYPE plain" is only a query that asks for no signatures. The other questions are
+/// "* TYPE", "by TCP", "too large" if the answer is likely to be truncated, and "*".
 #[derive(Clone, Default)]
 pub(super) struct Attacker(Arc<Mutex<HashMap<String, Attack>>>);
 
 impl Attacker {
     pub(super) fn set(&self, question: &str, attack: Attack) {
         self.0.lock().insert(question.to_owned(), attack);
+    }
+
+    pub(super) fn stop(&self) {
+        self.0.lock().clear();
     }
 
     /// Passes queries to `resolver`. With `always`, that also happens to every answer.
@@ -67,7 +73,21 @@ impl Attacker {
         always: Option<Attack>,
         tasks: &Tasks,
     ) -> anyhow::Result<SocketAddr> {
-        let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await?);
+        let (socket, listener) = loop {
+            let socket = UdpSocket::bind("127.0.0.1:0").await?;
+            if let Ok(listener) = TcpListener::bind(socket.local_addr()?).await {
+                break (Arc::new(socket), listener);
+            }
+        };
+        let (this, spawner, attack) = (self.clone(), tasks.clone(), always.clone());
+        tasks.spawn("attack by TCP", async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                spawner.spawn(
+                    "answer",
+                    this.clone().serve(stream, resolver, attack.clone()),
+                );
+            }
+        });
         let (address, this, spawner) = (socket.local_addr()?, self.clone(), tasks.clone());
         tasks.spawn("attack", async move {
             let mut buffer = [0; 1500];
@@ -75,7 +95,7 @@ impl Attacker {
                 let (query, socket) = (buffer[..size].to_vec(), Arc::clone(&socket));
                 let (this, always) = (this.clone(), always.clone());
                 spawner.spawn("answer", async move {
-                    let answer = this.answer(resolver, &query, always).await?;
+                    let answer = this.answer(resolver, &query, "by UDP", always).await?;
                     anyhow::Ok(socket.send_to(&answer, client).await?)
                 });
             }
@@ -83,10 +103,28 @@ impl Attacker {
         Ok(address)
     }
 
+    async fn serve(
+        self,
+        mut stream: TcpStream,
+        resolver: SocketAddr,
+        always: Option<Attack>,
+    ) -> anyhow::Result<()> {
+        loop {
+            let mut query = vec![0; stream.read_u16().await?.into()];
+            stream.read_exact(&mut query).await?;
+            let answer = self
+                .answer(resolver, &query, "by TCP", always.clone())
+                .await?;
+            stream.write_u16(answer.len().try_into()?).await?;
+            stream.write_all(&answer).await?;
+        }
+    }
+
     async fn answer(
         &self,
         resolver: SocketAddr,
         query: &[u8],
+        mut way: &str,
         always: Option<Attack>,
     ) -> anyhow::Result<Vec<u8>> {
         let mut query = Message::from_vec(query)?;
@@ -98,7 +136,15 @@ impl Attacker {
             "{question} {}",
             if wants_signatures { "signed" } else { "plain" }
         );
-        let attack = [exact.as_str(), question.as_str(), "*"]
+        match &mut query.edns {
+            Some(edns) if way == "by TCP" => {
+                edns.set_max_payload(4096);
+            }
+            Some(edns) if edns.max_payload() == 512 => way = "too large",
+            Some(_) | None => {}
+        }
+        let any_name = format!("* {}", asked.query_type());
+        let attack = [exact.as_str(), &question, &any_name, way, "*"]
             .into_iter()
             .find_map(|key| self.0.lock().get(key).cloned());
         if let Some(Attack::Replay(other)) = &attack {

@@ -88,9 +88,15 @@ async fn mta_sts_is_obeyed() -> anyhow::Result<()> {
             },
         );
     }
+    for domain in ["one-label.test", "testing.test"] {
+        let denial = Attack::Replay("nothing.test".into());
+        world.attacker.set(&format!("{domain} MX"), denial);
+    }
     world.replace_worker().await?;
     world
         .expect(&[
+            ("one-label.test", "Deferred .. may be forged"),
+            ("testing.test", "Bounced .. does not exist"),
             ("stripped.test", STRIPPED),
             ("forged.test", UNNAMED),
             ("good.test", BY_STS),

@@ -37,9 +37,12 @@ impl World {
     /// A cluster without workers. A job is attempted once.
     pub(super) async fn new() -> anyhow::Result<Self> {
         tests::install_tool("dnssec")?;
-        let setup = Setup::new(PROGRAM).administered().configured(|config| {
-            config.delivery.retry_delays = vec!["1h".into()];
-        });
+        let setup = Setup::new(PROGRAM)
+            .allowing("the resolvers are no longer fit for DANE")
+            .administered()
+            .configured(|config| {
+                config.delivery.retry_delays = vec!["1h".into()];
+            });
         let mut cluster = setup.start_with(0).await?;
         Ok(Self {
             mx_port: cluster.stack()?.mx_port(),
@@ -170,6 +173,21 @@ impl World {
         let name = self.worker();
         self.cluster.stack()?.start_worker(&name)?;
         self.cluster.shared_out(&[name], PATIENCE).await
+    }
+
+    /// What `postrider doctor` finds.
+    pub(super) async fn doctor(&mut self) -> anyhow::Result<String> {
+        let config = self.cluster.stack()?.config_file().display().to_string();
+        let args = [
+            "doctor",
+            "--config",
+            &config,
+            "--to",
+            "plain.example",
+            "-o",
+            "json",
+        ];
+        Ok(self.cluster.verbs()?.run(&args).await?.out)
     }
 
     /// A message to a new recipient at `domain`.

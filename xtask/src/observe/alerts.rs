@@ -5,6 +5,7 @@ mod capacity;
 mod guard;
 mod log;
 mod processes;
+mod resolvers;
 mod sources;
 mod webhooks;
 
@@ -45,6 +46,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         blocklists::source_is_listed(),
         blocklists::domain_is_listed(),
         blocklists::list_is_down(),
+        resolvers::resolver_breaks_dane(),
         mail_bounces(),
         recipients_complain(),
         guard::mail_is_above_a_line(),

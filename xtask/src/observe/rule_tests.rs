@@ -7,6 +7,7 @@ mod incidents;
 
 use std::fmt::Write as _;
 
+use delivery::metrics::tls::DNSSEC_MISSING;
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
 use ingest::metrics::{
@@ -201,6 +202,11 @@ fn healthy_gauges() -> Recording {
         (series(&READER_LAG, "reader=\"timelines\""), "1x150"),
         (series(&READER_LOSING, "reader=\"timelines\""), "0x150"),
         (series(&CERTIFICATE_VALIDITY, ""), "2592000-60x150"),
+        // A resolver that was restarted.
+        (
+            series(&DNSSEC_MISSING, "need=\"valid signatures\""),
+            "0x50 1x2 0x100",
+        ),
         // A record that was wrong for a few minutes.
         (
             series(&DEGRADED_DOMAINS, "tenant=\"acme\""),

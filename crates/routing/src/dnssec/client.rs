@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use hickory_resolver::config::{NameServerConfig, ProtocolConfig};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, DnsHandle as _, NetError, RetryDnsHandle};
 use hickory_resolver::proto::op::{DnsRequestOptions, Query};
@@ -18,6 +19,9 @@ use crate::{RouteError, Settings};
 
 type Server = RetryDnsHandle<NameServerPool<TokioRuntimeProvider>>;
 
+/// The smallest limit on a UDP answer that a query can ask for (RFC 6891 section 6.2.3).
+const MIN_PAYLOAD: u16 = 512;
+
 /// The records of a response. Anybody may have written them.
 #[derive(Debug, Default)]
 pub(super) struct Response {
@@ -25,8 +29,12 @@ pub(super) struct Response {
     pub(super) authorities: Vec<Record>,
 }
 
+#[derive(Clone)]
 pub(super) struct Client {
     servers: Vec<Server>,
+    configs: Vec<NameServerConfig>,
+    context: Arc<PoolContext>,
+    options: DnsRequestOptions,
     timeout: Duration,
     /// Limits all queries of the process.
     dns: Arc<Dns>,
@@ -34,19 +42,41 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(settings: &Settings, dns: Arc<Dns>) -> Result<Self, NetError> {
-        let options = resolver_options(settings.timeout);
-        let attempts = options.attempts;
-        let context = Arc::new(PoolContext::new(options, TlsConfig::new()?));
-        let server = |server| {
-            let runtime = TokioRuntimeProvider::default();
-            let pool = NameServerPool::from_config([server], Arc::clone(&context), runtime);
-            RetryDnsHandle::new(pool, attempts)
-        };
+        let context = PoolContext::new(resolver_options(settings.timeout), TlsConfig::new()?);
+        let (context, configs) = (Arc::new(context), servers(settings));
+        let mut options = DnsRequestOptions::default();
+        options.edns_set_dnssec_ok = true;
         Ok(Self {
-            servers: servers(settings).into_iter().map(server).collect(),
+            servers: handles(configs.clone(), &context),
+            configs,
+            context,
+            options,
             timeout: settings.timeout,
             dns,
         })
+    }
+
+    /// A client that asks only over new TCP connections.
+    pub(super) fn by_tcp(&self) -> Self {
+        let mut configs = self.configs.clone();
+        for NameServerConfig { connections, .. } in &mut configs {
+            connections.retain(|connection| matches!(connection.protocol, ProtocolConfig::Tcp));
+        }
+        Self {
+            servers: handles(configs, &self.context),
+            ..self.clone()
+        }
+    }
+
+    /// A client for which ordinary answers are too large for UDP.
+    pub(super) fn with_small_packets(&self) -> Self {
+        let mut options = self.options;
+        options.edns_payload_len = MIN_PAYLOAD;
+        Self {
+            servers: handles(self.configs.clone(), &self.context),
+            options,
+            ..self.clone()
+        }
     }
 
     /// What `validate` makes of the first response that it accepts.
@@ -81,9 +111,7 @@ impl Client {
     }
 
     async fn ask_one(&self, server: &Server, query: Query) -> Result<Response, NetError> {
-        let mut options = DnsRequestOptions::default();
-        options.edns_set_dnssec_ok = true;
-        let mut responses = server.lookup(query, options);
+        let mut responses = server.lookup(query, self.options);
         match timeout(self.timeout, responses.next()).await {
             Ok(Some(Ok(response))) => {
                 let message = response.into_message();
@@ -100,4 +128,13 @@ impl Client {
             Ok(None) | Err(_) => Err(NetError::Timeout),
         }
     }
+}
+
+fn handles(configs: Vec<NameServerConfig>, context: &Arc<PoolContext>) -> Vec<Server> {
+    let handle = |config| {
+        let runtime = TokioRuntimeProvider::default();
+        let pool = NameServerPool::from_config([config], Arc::clone(context), runtime);
+        RetryDnsHandle::new(pool, context.options.attempts)
+    };
+    configs.into_iter().map(handle).collect()
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use routing::{RouteError, Routing, Settings};
+use routing::{Need, RouteError, Routing, Settings};
 
 use crate::support::{Dns, Fault, TestClock, domain};
 
@@ -40,4 +40,15 @@ async fn a_lookup_ends_after_the_time_of_three_queries() {
         matches!(found, Err(RouteError::TimedOut { .. })),
         "{found:?}"
     );
+}
+
+#[tokio::test]
+async fn a_resolver_that_rejects_edns_gives_routes_and_fails_the_probe() {
+    let dns = Dns::serving("shop 60 IN MX 10 mx.shop.test.").await;
+    dns.fail("*", Fault::NoEdns);
+    let routing = dns.routing();
+    let route = routing.resolve(&domain("shop.test")).await.unwrap();
+    assert_eq!(route.site().as_str(), "mx.shop.test");
+    let fault = routing.probe_dnssec().await.unwrap_err();
+    assert_eq!(fault.missing, Need::Signatures);
 }

@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     Code(ResponseCode),
     /// Does not answer.
     Silence,
+    /// Answers FORMERR to a query with EDNS.
+    NoEdns,
 }
 
 /// The state that tests can change and inspect while the server runs.
@@ -142,7 +144,12 @@ impl Handler {
         let mut state = self.state.lock().unwrap();
         let faults = [&question, &name, "*"].map(|key| state.faults.get(key).copied());
         state.asked.push(question);
-        faults.into_iter().flatten().next()
+        match faults.into_iter().flatten().next() {
+            Some(Fault::NoEdns) if request.edns.is_some() => {
+                Some(Fault::Code(ResponseCode::FormErr))
+            }
+            fault => fault,
+        }
     }
 }
 
@@ -154,7 +161,7 @@ impl RequestHandler for Handler {
         mut response: R,
     ) -> ResponseInfo {
         match self.note(request) {
-            None => self.zone.handle_request::<R, T>(request, response).await,
+            None | Some(Fault::NoEdns) => self.zone.handle_request::<R, T>(request, response).await,
             Some(Fault::Code(code)) => {
                 let answer = MessageResponseBuilder::from_message_request(request)
                     .error_msg(&request.metadata, code);

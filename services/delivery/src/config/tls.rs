@@ -13,8 +13,8 @@ pub struct TlsConfig {
     pub mta_sts: bool,
     /// The port of the web servers that have the MTA-STS policies. Change it only for tests.
     pub mta_sts_port: u16,
-    /// Whether to obey DANE (RFC 7672). "auto": from the time when DNSSEC first validates through `delivery.dns_servers`.
-    /// "on": always, so all mail waits if it does not. "off": never.
+    /// Whether to obey DANE (RFC 7672). If a DNSSEC lookup fails, "on" makes the mail wait. "auto" makes it wait only if its
+    /// domain is known to have TLSA records, or is proven to be signed while the resolvers work. "off": DANE is ignored.
     pub dane: DaneMode,
     /// A file with the DNSKEY records that DNSSEC trusts, one on each line. They replace the built-in keys of the root
     /// zone. Names outside of their zones count as unsigned.
@@ -25,7 +25,7 @@ pub struct TlsConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DaneMode {
-    /// Once DNSSEC has validated.
+    /// For domains that ask for it. Faulty resolvers stop no other mail.
     Auto,
     /// Always.
     On,

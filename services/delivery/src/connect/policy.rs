@@ -3,7 +3,8 @@
 //! Invariants:
 //!
 //! - Nothing that a domain publishes weakens the operator's policy. A certificate must then satisfy both.
-//! - Under a policy there is no fallback to a weaker session, and a failed TLSA lookup skips the exchanger.
+//! - Under a policy there is no fallback to a weaker session, and a failed TLSA lookup skips the exchanger. The one
+//!   exception is a tentative route while the resolvers fail the probe (ADR 64).
 
 use std::sync::Arc;
 
@@ -140,6 +141,12 @@ impl Connector {
         let tlsa = match route.is_signed() {
             true => self.routing.tlsa(host, self.mx_port).await,
             false => Ok(None),
+        };
+        let tlsa = match tlsa {
+            Err(_) if route.is_tentative() && self.routing.probe_dnssec().await.is_err() => {
+                Ok(None)
+            }
+            tlsa => tlsa,
         };
         let tlsa = tlsa.map_err(|error| {
             let hop = self.hop_without_address(route, host);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{BounceClass, Clock, Domain, Provider, SourceRecord, is_connect_timeout};
-use routing::{Route, RouteError};
+use routing::{ResolverFault, Route, RouteError};
 use signing::Sealer;
 use smtp::client::Framing;
 
@@ -91,8 +91,8 @@ impl Probe {
         self.connector.routing.resolve(domain).await
     }
 
-    /// Checks that DNSSEC validates through the worker's resolvers.
-    pub async fn dnssec(&self) -> Result<(), RouteError> {
+    /// Checks that the worker's resolvers can answer every kind of query that DANE needs.
+    pub async fn dnssec(&self) -> Result<(), ResolverFault> {
         self.connector.routing.probe_dnssec().await
     }
 

@@ -28,6 +28,15 @@ pub const DANE_ON: Metric = Metric {
     kind: Kind::Gauge,
     unit: Unit::Things("worker"),
     labels: &[],
-    about: "1 if the worker obeys DANE. 0 if it is switched off, or DNSSEC has never validated through its resolvers.",
+    about: "1 if the worker obeys DANE. 0 if it is switched off, or is \"auto\" and the resolvers fail the probe.",
     question: "Is DANE in force?",
+};
+/// What the resolvers lack for DANE.
+pub const DNSSEC_MISSING: Metric = Metric {
+    name: "postrider.delivery.dnssec.missing",
+    kind: Kind::Gauge,
+    unit: Unit::Things("worker"),
+    labels: &["need"],
+    about: "1 for the first need of DANE that none of the worker's resolvers meets, such as \"answers by TCP\".",
+    question: "Why do the lookups for DANE fail?",
 };

@@ -1,111 +1,181 @@
-//! Decides whether this worker obeys DANE.
+//! Decides whether DANE applies to a domain, and whether its mail waits if the lookups fail (ADR 64).
 //!
-//! Invariant: with `dane = "auto"` it only ever switches on. The queue remembers that DNSSEC has validated through these
-//! resolvers, so an attacker who removes signatures stops mail, even in a new worker, and cannot switch DANE off.
+//! Invariants:
+//!
+//! - With `dane = "on"`, and for a domain that is known to have TLSA records, every failed lookup makes mail wait.
+//! - With `auto`, other mail waits only if its domain is proven to be signed, and the resolvers pass the probe.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use routing::{RouteError, Routing};
+use model::{Domain, Job, Permanence};
+use moka::sync::Cache;
+use parking_lot::RwLock;
+use routing::{Need, ResolverFault, Route, RouteError, Routing};
 use runtime::Tasks;
 use telemetry::Metrics;
-use tokio::sync::watch;
+use tokio::time::Instant;
 
-use super::store::Store;
+use super::tlsa_domains::TlsaDomains;
 use crate::config::DaneMode;
-use crate::metrics::tls::DANE_ON;
+use crate::metrics::tls::{DANE_ON, DNSSEC_MISSING};
 
-/// The pause after a probe has failed, or its result was not stored.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// How often the queue's record is renewed, so that it does not expire.
-const RENEWAL: Duration = Duration::from_secs(86_400);
+/// The pause between two probes.
+const PROBE_PAUSE: Duration = Duration::from_secs(10);
+/// After a failure, a domain's lookups are skipped for this many times as long as they took, within the two limits. So
+/// few messages wait for a server that does not answer.
+const SKIP_FACTOR: u32 = 30;
+const MIN_SKIP: Duration = Duration::from_secs(10);
+const MAX_SKIP: Duration = Duration::from_secs(600);
+const MAX_SKIPPED: u64 = 20_000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
-    /// The first probe has not ended. Mail waits for it.
-    Probing,
-    On,
-    /// By the configuration, or because the resolvers answer without valid signatures.
-    Off,
-    /// Off, because the probe gets no answer.
-    Undecided,
+/// What DNSSEC says about a domain's route.
+pub(super) enum Signed {
+    /// The route by validated records.
+    Route(Arc<Route>),
+    /// DANE does not apply.
+    No,
+    /// The lookups have failed, and the mail need not wait for them.
+    Unknown(RouteError),
 }
 
-pub(super) struct DaneSwitch(watch::Sender<State>);
+pub(super) struct Dane {
+    mode: DaneMode,
+    routing: Arc<Routing>,
+    known: Arc<TlsaDomains>,
+    /// The result of the last probe, if one has ended.
+    probed: RwLock<Option<Result<(), Need>>>,
+    /// The domains whose lookups have failed, and until when they are skipped.
+    skipped: Cache<Domain, Instant>,
+}
 
-impl DaneSwitch {
+impl Dane {
+    /// Starts to probe the resolvers.
     pub(super) fn start(
         mode: DaneMode,
         routing: &Arc<Routing>,
-        store: &Store,
+        known: TlsaDomains,
         metrics: &Metrics,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let this = Arc::new(Self(watch::Sender::new(match mode {
-            DaneMode::On => State::On,
-            DaneMode::Off => State::Off,
-            DaneMode::Auto if store.has_validated(routing.dnssec_setup()) => State::On,
-            DaneMode::Auto => State::Probing,
-        })));
-        let state = this.0.subscribe();
-        metrics.observe(&DANE_ON, move |on| {
-            on.set(f64::from(u8::from(*state.borrow() == State::On)), &[]);
+        let this = Arc::new(Self {
+            mode,
+            routing: Arc::clone(routing),
+            known: Arc::new(known),
+            probed: RwLock::default(),
+            skipped: Cache::new(MAX_SKIPPED),
         });
-        if mode == DaneMode::Auto {
-            let probing = Arc::clone(&this).probe(Arc::clone(routing), store.clone());
-            let (until, state) = (tasks.shutdown().token(), this.0.clone());
-            tasks.spawn("probe dnssec", async move {
-                until.run_until_cancelled_owned(probing).await;
-                // At shutdown, no job may wait for the probe, or go without it.
-                if *state.borrow() == State::Probing {
-                    state.send_replace(State::On);
-                }
-            });
+        this.observe(metrics);
+        if mode != DaneMode::Off {
+            let (probing, until) = (Arc::clone(&this).keep_probing(), tasks.shutdown().token());
+            tasks.spawn("probe dnssec", until.run_until_cancelled_owned(probing));
         }
         this
     }
 
-    /// Waits for the first probe.
-    pub(super) async fn is_on(&self) -> bool {
-        if *self.0.borrow() == State::Probing {
-            // This cannot fail, because `self` owns a sender.
-            let _ = self
-                .0
-                .subscribe()
-                .wait_for(|state| *state != State::Probing)
-                .await;
+    /// The signed route of the job's domain. A permanent error is what the signed records say. After any other error, the
+    /// mail must wait.
+    pub(super) async fn route(&self, job: &Job) -> Result<Signed, RouteError> {
+        let domain = job.destination();
+        // REQUIRETLS may need the signed names, so it is worth the wait.
+        if self.mode == DaneMode::Off || !job.require_tls && self.is_skipped(domain) {
+            return Ok(Signed::No);
         }
-        *self.0.borrow() == State::On
+        let began = Instant::now();
+        let route = match self.routing.signed_route(domain).await {
+            Ok(route) => route,
+            Err(error) => return Box::pin(self.failed(domain, error, began)).await,
+        };
+        if self.mode == DaneMode::Auto {
+            self.known.learn(domain, route.as_ref()).await;
+        }
+        Ok(match route {
+            Some(route) if self.is_strict(domain) => Signed::Route(route),
+            Some(route) => Signed::Route(Arc::new(route.tentative())),
+            None => Signed::No,
+        })
     }
 
-    /// Whether DANE is off only because DNS has not answered.
-    pub(super) fn is_undecided(&self) -> bool {
-        *self.0.borrow() == State::Undecided
+    fn is_strict(&self, domain: &Domain) -> bool {
+        self.mode == DaneMode::On || self.known.contains(domain)
     }
 
-    async fn probe(self: Arc<Self>, routing: Arc<Routing>, store: Store) {
+    /// Whether the lookups would only delay the mail.
+    fn is_skipped(&self, domain: &Domain) -> bool {
+        let is_ahead = |until| Instant::now() < until;
+        let would_fail = self.missing().is_some_and(|need| !need.is_rare())
+            || self.skipped.get(domain).is_some_and(is_ahead);
+        would_fail && !self.is_strict(domain)
+    }
+
+    async fn failed(
+        &self,
+        domain: &Domain,
+        error: RouteError,
+        began: Instant,
+    ) -> Result<Signed, RouteError> {
+        // The resolvers may have broken since the last probe.
+        let is_domains_fault = async || {
+            self.missing().is_none()
+                && self.routing.is_signed(domain).await
+                && self.probe().await.is_ok()
+        };
+        if self.is_strict(domain) || is_domains_fault().await {
+            return Err(error);
+        }
+        if error.permanence() == Permanence::Hard {
+            return Ok(Signed::No);
+        }
+        if !self.is_skipped(domain) {
+            tracing::info!(%domain, %error, "dnssec lookup failed, going on without DANE");
+            let time = (began.elapsed() * SKIP_FACTOR).clamp(MIN_SKIP, MAX_SKIP);
+            self.skipped.insert(domain.clone(), Instant::now() + time);
+        }
+        Ok(Signed::Unknown(error))
+    }
+
+    fn missing(&self) -> Option<Need> {
+        self.probed.read().and_then(Result::err)
+    }
+
+    async fn keep_probing(self: Arc<Self>) {
         loop {
-            let probed = routing.probe_dnssec().await;
-            let (before, is_known) = (
-                *self.0.borrow(),
-                store.has_validated(routing.dnssec_setup()),
-            );
-            let state = match &probed {
-                Ok(()) => State::On,
-                Err(_) if before == State::On || is_known => State::On,
-                Err(RouteError::NotValidated { .. }) => State::Off,
-                Err(_) => State::Undecided,
-            };
-            self.0.send_replace(state);
-            match &probed {
-                _ if state == before => {}
-                Err(error) if state != State::On => {
-                    tracing::info!(%error, "dnssec does not validate, so DANE is off until it does");
-                }
-                Ok(()) | Err(_) => tracing::info!("dnssec has validated, so DANE is on"),
-            }
-            let is_stored = probed.is_ok() && store.record_validation(routing.dnssec_setup()).await;
-            tokio::time::sleep(if is_stored { RENEWAL } else { RETRY_DELAY }).await;
+            let _ = self.probe().await;
+            tokio::time::sleep(PROBE_PAUSE).await;
         }
+    }
+
+    /// Probes the resolvers, and records the result.
+    async fn probe(&self) -> Result<(), ResolverFault> {
+        let probed = self.routing.probe_dnssec().await;
+        let now = probed.clone().map_err(|fault| fault.missing);
+        let before = self.probed.write().replace(now);
+        match &probed {
+            _ if before == Some(now) => {}
+            Ok(()) => {
+                self.skipped.invalidate_all();
+                tracing::info!("the resolvers are fit for DANE");
+            }
+            Err(fault) if before == Some(Ok(())) => {
+                tracing::warn!(%fault, "the resolvers are no longer fit for DANE");
+            }
+            Err(fault) => tracing::info!(%fault, "the resolvers are not fit for DANE"),
+        }
+        probed
+    }
+
+    fn observe(self: &Arc<Self>, metrics: &Metrics) {
+        let gauge = |is_so| f64::from(u8::from(is_so));
+        let this = Arc::clone(self);
+        metrics.observe(&DANE_ON, move |on| {
+            let is_on = this.mode == DaneMode::On || *this.probed.read() == Some(Ok(()));
+            on.set(gauge(is_on), &[]);
+        });
+        let this = Arc::clone(self);
+        metrics.observe(&DNSSEC_MISSING, move |missing| {
+            for need in Need::ALL {
+                missing.set(gauge(this.missing() == Some(need)), &[need.as_str()]);
+            }
+        });
     }
 }

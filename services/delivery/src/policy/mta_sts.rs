@@ -38,7 +38,7 @@ const MAX_REFRESHES: usize = 16;
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(86_400);
 /// It is refreshed for this many intervals after its last use.
 const IDLE_REFRESHES: u32 = 35;
-/// The pause between searches for policies to refresh, and what each stored policy adds to it.
+/// The pause between searches for policies to refresh, and what each stored record adds to it.
 const SWEEP_PAUSE: Duration = Duration::from_secs(2);
 const SWEEP_PAUSE_PER_POLICY: Duration = Duration::from_millis(1);
 
@@ -208,6 +208,11 @@ impl MtaSts {
             cached,
             failure,
         }
+    }
+
+    /// Whether `domain` is known to have an enforced policy. Does not query DNS.
+    pub(super) fn is_enforced(&self, domain: &Domain) -> bool {
+        (self.valid(domain)).is_some_and(|cached| cached.policy.mode == StsMode::Enforce)
     }
 
     fn valid(&self, domain: &Domain) -> Option<Arc<Cached>> {

@@ -25,14 +25,15 @@ const RECORD_BYTES: usize = 300;
 const PATTERN_BYTES: usize = 32;
 /// A policy applies at least this long, so that a `max_age` of 0 does not cause a fetch for each job.
 const MIN_LIFETIME: Duration = Duration::from_secs(10);
-/// The prefix of the keys that say which resolvers have validated DNSSEC. No domain has a single label.
-const VALIDATED_PREFIX: &str = "dnssec/";
+/// The prefix of the keys of domains with TLSA records. No registered domain has a single label.
+pub(super) const TLSA_PREFIX: &str = "tlsa/";
 
 /// A record of the bucket.
 #[derive(Debug)]
 pub(crate) enum Stored {
     Policy(Arc<Cached>),
-    Validated,
+    /// When a domain was last seen to have TLSA records.
+    TlsaSeen(Timestamp),
 }
 
 /// A policy that was fetched. It may have expired.
@@ -77,8 +78,11 @@ impl Cached {
 impl Stored {
     /// Decodes the record of `key`.
     pub(crate) fn read(key: &str, bytes: &Bytes) -> Result<Self, String> {
-        if key.starts_with(VALIDATED_PREFIX) {
-            return Ok(Self::Validated);
+        if key.starts_with(TLSA_PREFIX) {
+            let seen_at = String::from_utf8_lossy(bytes).parse::<Timestamp>();
+            return seen_at
+                .map(Self::TlsaSeen)
+                .map_err(|error| error.to_string());
         }
         let record = StsPolicyRecord::decode(bytes.clone()).map_err(|error| error.to_string())?;
         let time = |time: Option<_>| {
@@ -163,7 +167,7 @@ impl Store {
         written.await.is_ok()
     }
 
-    /// Forgets what the bucket has dropped. Returns the number of policies, and those that are `wanted`.
+    /// Forgets what the bucket has dropped. Returns the number of records, and the policies that are `wanted`.
     pub(super) fn sweep(
         &self,
         now: Timestamp,
@@ -188,19 +192,6 @@ impl Store {
         (count, found)
     }
 
-    /// Whether a worker with this `setup` of DNS has validated DNSSEC.
-    pub(super) fn has_validated(&self, setup: u64) -> bool {
-        self.bucket.get(&validated_key(setup)).is_some()
-    }
-
-    /// Returns whether it was stored.
-    pub(super) async fn record_validation(&self, setup: u64) -> bool {
-        self.bucket
-            .force_put(&validated_key(setup), vec![1])
-            .await
-            .is_ok()
-    }
-
     /// Counts `cached` if it fits. A full bucket still takes changes to the policies that it has.
     fn reserve(&self, domain: &Domain, cached: &Cached) -> bool {
         let size_of = |record: &Record<Stored>| policy_in(record).map_or(0, |cached| cached.size());
@@ -222,13 +213,9 @@ fn key(domain: &Domain) -> String {
     format!("{}/{domain}", registered_domain(domain))
 }
 
-fn validated_key(setup: u64) -> String {
-    format!("{VALIDATED_PREFIX}{setup:016x}")
-}
-
 fn policy_in(record: &Record<Stored>) -> Option<Arc<Cached>> {
     match record.value.as_deref() {
         Ok(Stored::Policy(cached)) => Some(Arc::clone(cached)),
-        Ok(Stored::Validated) | Err(_) => None,
+        Ok(Stored::TlsaSeen(_)) | Err(_) => None,
     }
 }

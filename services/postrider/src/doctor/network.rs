@@ -63,10 +63,10 @@ async fn dnssec(probe: &Probe, mode: DaneMode) -> Finding {
     let about = "dnssec";
     let (grade, consequence) = match mode {
         DaneMode::Off => return Finding::fine(about, "not used: delivery.tls.dane is off"),
-        DaneMode::On => (Grade::Bad, "all mail waits"),
+        DaneMode::On => (Grade::Bad, "mail waits if its lookups fail"),
         DaneMode::Auto => (
             Grade::Doubtful,
-            "DANE is off, or, if it has validated before, mail waits",
+            "mail whose lookups fail goes without DANE, or waits if its domain is known to have TLSA records",
         ),
     };
     match within(CHECK_TIMEOUT, probe.dnssec()).await {
@@ -74,8 +74,8 @@ async fn dnssec(probe: &Probe, mode: DaneMode) -> Finding {
         Err(error) => Finding::new(
             about,
             grade,
-            format!("does not validate, so {consequence}: {error}"),
-            "Set delivery.dns_servers to resolvers that pass signatures on, such as unbound, and check this machine's clock. Or set delivery.tls.dane to off.",
+            format!("does not validate: {error}; so {consequence}"),
+            "Set delivery.dns_servers to resolvers that support DNSSEC by UDP and TCP, such as unbound, and check this machine's clock. Or set delivery.tls.dane to off.",
         ),
     }
 }

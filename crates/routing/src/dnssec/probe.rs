@@ -1,0 +1,98 @@
+//! Tests whether the resolvers can answer every kind of query that DANE needs.
+//!
+//! Asks only about the zones of the trust anchors, so no recipient's domain can change the result. An answer counts only
+//! if it validates.
+
+use hickory_resolver::proto::rr::{Name, RecordType};
+
+use super::Dnssec;
+use super::client::Client;
+use crate::RouteError;
+
+/// A label that no zone has. The probe asks for the proof of that.
+const ABSENT: &str = "postrider-dnssec-probe";
+
+/// Something that DANE needs from a resolver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// EDNS, DNSKEY records and signatures.
+    Signatures,
+    /// Answers to DS queries, with the proof that a record does not exist.
+    NegativeAnswers,
+    /// Answers to TLSA queries.
+    Tlsa,
+    /// Answers by TCP.
+    Tcp,
+    /// Truncation of an answer that is too large for UDP, so that the query is repeated by TCP.
+    LargeAnswers,
+}
+
+impl Need {
+    /// All needs, in the order of the tests.
+    pub const ALL: [Self; 5] = [
+        Self::Signatures,
+        Self::NegativeAnswers,
+        Self::Tlsa,
+        Self::Tcp,
+        Self::LargeAnswers,
+    ];
+
+    /// The name for people, and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Signatures => "valid signatures",
+            Self::NegativeAnswers => "signed negative answers",
+            Self::Tlsa => "TLSA answers",
+            Self::Tcp => "answers by TCP",
+            Self::LargeAnswers => "large answers",
+        }
+    }
+
+    /// Whether most lookups succeed without it.
+    pub fn is_rare(self) -> bool {
+        matches!(self, Self::Tcp | Self::LargeAnswers)
+    }
+}
+
+/// Why the resolvers are not fit for DANE.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("no resolver gives {}: {failure}", missing.as_str())]
+pub struct ResolverFault {
+    /// The first need that is not met.
+    pub missing: Need,
+    failure: RouteError,
+}
+
+impl Dnssec {
+    /// Uses no cache.
+    pub(crate) async fn probe(&self) -> Result<(), ResolverFault> {
+        for apex in self.anchors.keys() {
+            self.probe_zone(apex).await?;
+        }
+        Ok(())
+    }
+
+    async fn probe_zone(&self, apex: &Name) -> Result<(), ResolverFault> {
+        let lacks = |missing| move |failure| ResolverFault { missing, failure };
+        let keys = self.anchored_zone(&self.client, apex).await;
+        let (zone, _) = keys.map_err(lacks(Need::Signatures))?;
+        let ask_below = async |prefix: &str, kind| {
+            let name = Name::from_ascii(prefix).and_then(|name| name.append_domain(apex));
+            let name = name.map_err(|error| RouteError::not_validated(apex, error))?;
+            self.ask(&zone, &name, kind).await
+        };
+        let keys_by = async |client: Client| self.anchored_zone(&client, apex).await;
+        let service = format!("_25._tcp.{ABSENT}");
+        let (no_name, no_data, tlsa, tcp, large) = tokio::join!(
+            ask_below(ABSENT, RecordType::DS),
+            self.ask(&zone, apex, RecordType::MX),
+            ask_below(&service, RecordType::TLSA),
+            keys_by(self.client.by_tcp()),
+            keys_by(self.client.with_small_packets()),
+        );
+        no_name.and(no_data).map_err(lacks(Need::NegativeAnswers))?;
+        tlsa.map_err(lacks(Need::Tlsa))?;
+        tcp.map_err(lacks(Need::Tcp))?;
+        large.map(drop).map_err(lacks(Need::LargeAnswers))
+    }
+}
