@@ -6,6 +6,7 @@ mod a_provider_that_hangs_delays_no_other;
 mod a_rate_limited_lane_is_not_pulled;
 mod a_short_backlog_is_not_postponed;
 mod a_slow_provider_delays_no_other;
+mod dead_exchangers_hold_no_provider;
 mod hidden_limits_are_learned;
 mod learned_rates_hold_and_grow;
 mod limits_change_without_a_restart;

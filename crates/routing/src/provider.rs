@@ -1,8 +1,11 @@
-//! Finds the provider that runs a set of mail exchangers.
+//! Finds the provider that runs each of a domain's mail exchangers.
 //!
-//! The names come from `providers.toml`; all hosts of the set must match. An unknown set is named after its hosts.
+//! The names come from `providers.toml`. Other hosts are named after those of the set with the same registered domain.
+//! Invariant: a host gets no provider's name by being listed beside that provider's hosts, and takes none away (ADR 65).
 //! Invariant: names from the file have no dot, and names from hosts have one. So host names cannot imitate a known
 //! provider.
+
+use std::collections::HashMap;
 
 use model::Provider;
 use serde::Deserialize;
@@ -66,13 +69,30 @@ impl Providers {
         self.0.iter().map(|rule| rule.name.as_str())
     }
 
-    /// The provider that runs `hosts`. They must be in lower case, the most preferred first.
-    pub fn name(&self, hosts: &[&str]) -> Provider {
-        let runs_all = |rule: &&ProviderRule| hosts.iter().all(|host| rule.runs(host));
-        match self.0.iter().find(runs_all) {
-            Some(rule) => Provider::new(&rule.name),
-            None => Provider::new(&name_of_set(hosts)),
+    /// The provider that runs each of `hosts`. They must be in lower case.
+    pub fn of_each(&self, hosts: &[&str]) -> Vec<Provider> {
+        if let Some(rule) = self.rule_for(hosts) {
+            return vec![Provider::new(&rule.name); hosts.len()];
         }
+        let unknown = hosts.iter().filter(|host| self.rule_for(&[host]).is_none());
+        let mut by_domain: HashMap<&str, Vec<&str>> = HashMap::new();
+        for host in unknown {
+            by_domain
+                .entry(registered_domain(host))
+                .or_default()
+                .push(host);
+        }
+        let provider = |host: &&str| match self.rule_for(&[host]) {
+            Some(rule) => Provider::new(&rule.name),
+            None => Provider::new(&name_of_set(&by_domain[registered_domain(host)])),
+        };
+        hosts.iter().map(provider).collect()
+    }
+
+    /// The first rule that matches all `hosts`.
+    fn rule_for(&self, hosts: &[&str]) -> Option<&ProviderRule> {
+        let runs_all = |rule: &&ProviderRule| hosts.iter().all(|host| rule.runs(host));
+        self.0.iter().find(runs_all)
     }
 }
 
@@ -108,21 +128,14 @@ fn is_public_suffix(name: &str) -> bool {
     psl::suffix_str(name).is_some_and(|public| public == name)
 }
 
-/// Names a set of hosts by their common suffix, or by the first host if that suffix is public. A
-/// single host is its own name.
+fn registered_domain(host: &str) -> &str {
+    psl::domain_str(host).unwrap_or(host)
+}
+
+/// Names hosts of one registered domain by their common suffix. A single host is its own name.
 fn name_of_set(hosts: &[&str]) -> String {
-    let mut sorted = hosts.to_vec();
-    sorted.sort_unstable();
-    let Some((&first, rest)) = sorted.split_first() else {
-        return String::new();
-    };
-    let shared = rest
-        .iter()
-        .fold(first, |shared, host| common_suffix(shared, host));
-    if shared.contains('.') && !is_public_suffix(shared) {
-        return shared.to_owned();
-    }
-    first.to_owned()
+    let shared = hosts.iter().copied().reduce(common_suffix);
+    shared.unwrap_or_default().to_owned()
 }
 
 /// The longest common suffix of `a` and `b`, in whole labels.
@@ -143,8 +156,12 @@ mod tests {
         Providers::with(vec![]).unwrap()
     }
 
+    /// The providers of `hosts`, without repetitions.
     fn name(hosts: &[&str]) -> String {
-        built_in().name(hosts).to_string()
+        let mut providers = built_in().of_each(hosts);
+        providers.dedup();
+        let names: Vec<&str> = providers.iter().map(Provider::as_str).collect();
+        names.join(" ")
     }
 
     #[test]
@@ -155,7 +172,7 @@ mod tests {
             assert!(names.insert(&rule.name), "{} has two rules", rule.name);
             for known in &rule.hosts {
                 let host = known.replacen('.', "mx1.", usize::from(known.starts_with('.')));
-                assert_eq!(providers.name(&[&host]).as_str(), rule.name, "{host}");
+                assert_eq!(providers.of_each(&[&host])[0].as_str(), rule.name, "{host}");
                 let claims = providers.0.iter().filter(|rule| rule.runs(&host));
                 assert_eq!(claims.count(), 1, "{known} is claimed twice");
             }
@@ -194,11 +211,24 @@ mod tests {
     }
 
     #[test]
-    fn one_foreign_host_among_a_providers_own_takes_the_name_away() {
-        assert_eq!(
-            name(&["aspmx.l.google.com", "mx.example.test"]),
-            "aspmx.l.google.com"
-        );
+    fn a_host_neither_gets_nor_changes_the_name_of_those_beside_it() {
+        for (hosts, expected) in [
+            (
+                &["aspmx.l.google.com", "mx.evil.test"][..],
+                "google mx.evil.test",
+            ),
+            (
+                &["mx.evil.test", "aspmx.l.google.com"],
+                "mx.evil.test google",
+            ),
+            (
+                &["mx1.a.test", "mx2.a.test", "mx.evil.test"],
+                "a.test mx.evil.test",
+            ),
+            (&["mx1.free.fr", "home.free.fr"], "free-fr home.free.fr"),
+        ] {
+            assert_eq!(name(hosts), expected);
+        }
     }
 
     #[test]
@@ -224,9 +254,9 @@ mod tests {
 
     #[test]
     fn a_public_suffix_names_nobody() {
-        assert_eq!(name(&["mx.b.co.uk", "mx.a.co.uk"]), "mx.a.co.uk");
-        assert_eq!(name(&["mx.b.com", "mx.a.com"]), "mx.a.com");
-        assert_eq!(name(&["mx.b.com", "mx.a.net"]), "mx.a.net");
+        assert_eq!(name(&["mx.b.co.uk", "mx.a.co.uk"]), "mx.b.co.uk mx.a.co.uk");
+        assert_eq!(name(&["mx.b.com", "mx.a.com"]), "mx.b.com mx.a.com");
+        assert_eq!(name(&["mx.b.com", "mx.a.net"]), "mx.b.com mx.a.net");
     }
 
     #[test]
@@ -236,8 +266,11 @@ mod tests {
             hosts: vec![".l.google.com".into()],
         };
         let providers = Providers::with(vec![extra]).unwrap();
-        assert_eq!(providers.name(&["aspmx.l.google.com"]).as_str(), "ours");
-        assert_eq!(providers.name(&["mx.google.com"]).as_str(), "google");
+        assert_eq!(
+            providers.of_each(&["aspmx.l.google.com"])[0].as_str(),
+            "ours"
+        );
+        assert_eq!(providers.of_each(&["mx.google.com"])[0].as_str(), "google");
     }
 
     #[test]

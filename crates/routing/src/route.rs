@@ -59,6 +59,8 @@ impl fmt::Display for Site {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     provider: Provider,
+    /// The hosts that other providers run.
+    foreign: Vec<(String, Provider)>,
     exchangers: Vec<Exchanger>,
     site: Site,
     /// If the route is signed: the recipients' domain, and the name that it is an alias of.
@@ -66,21 +68,25 @@ pub struct Route {
 }
 
 impl Route {
-    /// Builds a route from `exchangers`, with the provider that `name` returns. `None` if there are
+    /// Builds a route from `exchangers`, with the providers that `name` returns for them. `None` if there are
     /// no exchangers.
     pub(crate) fn over(
         mut exchangers: Vec<Exchanger>,
-        name: impl FnOnce(&[Exchanger]) -> Provider,
+        name: impl FnOnce(&[Exchanger]) -> Vec<Provider>,
     ) -> Option<Self> {
         exchangers.sort();
         let mut seen = BTreeSet::new();
         exchangers.retain(|exchanger| seen.insert(exchanger.host.clone()));
         exchangers.truncate(MAX_EXCHANGERS);
-        if exchangers.is_empty() {
-            return None;
-        }
+        let providers = name(&exchangers);
+        let provider = providers.first()?.clone();
+        let foreign = exchangers
+            .iter()
+            .zip(providers)
+            .filter(|(_, of)| *of != provider);
         Some(Self {
-            provider: name(&exchangers),
+            foreign: foreign.map(|(one, of)| (one.host.clone(), of)).collect(),
+            provider,
             site: Site::of(&exchangers),
             next_hop: None,
             exchangers,
@@ -95,6 +101,7 @@ impl Route {
         }];
         Self {
             provider: Provider::new(host),
+            foreign: Vec::new(),
             site: Site::of(&exchangers),
             next_hop: None,
             exchangers,
@@ -137,9 +144,15 @@ impl Route {
         (!route.exchangers.is_empty()).then(|| Arc::new(route))
     }
 
-    /// The provider that runs the mailboxes.
+    /// The provider that runs the mailboxes: that of the most preferred exchanger.
     pub fn provider(&self) -> &Provider {
         &self.provider
+    }
+
+    /// The provider that runs `host`. Its limits apply there, and the host's replies speak only for it.
+    pub fn provider_of(&self, host: &str) -> &Provider {
+        let foreign = self.foreign.iter().find(|(one, _)| one == host);
+        foreign.map_or(&self.provider, |(_, provider)| provider)
     }
 
     /// The hosts by preference, and then by name.
@@ -175,7 +188,9 @@ mod tests {
             preference: *preference,
             host: (*host).into(),
         });
-        Route::over(exchangers.collect(), |_| Provider::new("any"))
+        Route::over(exchangers.collect(), |all| {
+            vec![Provider::new("any"); all.len()]
+        })
     }
 
     #[test]

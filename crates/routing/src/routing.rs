@@ -179,7 +179,7 @@ impl Routing {
     fn route_over(&self, exchangers: Vec<Exchanger>) -> Option<Route> {
         Route::over(exchangers, |exchangers| {
             let hosts: Vec<&str> = exchangers.iter().map(|e| e.host.as_str()).collect();
-            self.providers.name(&hosts)
+            self.providers.of_each(&hosts)
         })
     }
 

@@ -22,7 +22,7 @@ use crate::scripts::Decision;
 use crate::slot_table::{SlotId, SlotTable};
 use crate::token_queue::TokenQueue;
 use crate::waiter::Waiter;
-use crate::{Limits, Mode, Scope, Wait};
+use crate::{Address, Limits, Mode, Scope, Wait};
 
 /// How long the state of an unused path is kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -43,7 +43,7 @@ pub(crate) struct Gate {
     pub(crate) token_queue: TokenQueue,
     /// Held during a token request to Redis, so that concurrent callers share one request.
     pub(crate) request_lock: tokio::sync::Mutex<()>,
-    /// Wakes the waiter with the turn when the limits change.
+    /// Wakes the waiter with the turn when the limits change, or a token is passed on.
     pub(crate) limits_changed: tokio::sync::Notify,
     /// Wakes idle sessions when a waiter or another worker may need their slot.
     pub(crate) slot_wanted: tokio::sync::Notify,
@@ -138,6 +138,11 @@ impl Gate {
         }
     }
 
+    /// The key of the slots that are set aside at `address`.
+    pub(crate) fn aside_key(&self, address: &Address) -> String {
+        format!("{}|at:{address}", self.slots_key)
+    }
+
     /// Sets the path's ceilings and starting values. They also apply to existing waiters.
     pub(crate) fn set_limits(&self, limits: &Limits) {
         self.state().asked_at = Instant::now();
@@ -205,6 +210,13 @@ impl Gate {
         self.state().lease.put_back(expires);
     }
 
+    /// Passes a token that a connection has not used to the next waiter. It is valid for up to `time`.
+    pub(crate) fn pass_on(&self, time: Duration) {
+        let now = Instant::now();
+        self.state().lease.add(now, now + time);
+        self.limits_changed.notify_one();
+    }
+
     /// Grants or refuses a token from the token lease or a cached decision. Returns `None` if
     /// neither applies.
     pub(crate) fn take_cached(
@@ -261,6 +273,7 @@ impl Gate {
                 return Ok(());
             }
             Decision::RateLimited { wait } | Decision::ConnectionsInUse { wait } => wait,
+            Decision::SlowExchanger => Duration::ZERO,
         };
         state.denial = Some(Denial {
             until: now + wait,
@@ -294,17 +307,22 @@ impl Gate {
     pub(crate) fn open_from_share(
         &self,
         id: SlotId,
+        address: &Address,
         waiter: &Arc<dyn Waiter>,
         share: &Limits,
         delay: Duration,
     ) -> Result<(), Wait> {
         let now = Instant::now();
         let mut slot_table = self.slot_table();
-        if slot_table.len() >= share.connections() as usize {
+        let aside = slot_table.aside.at(address) - usize::from(slot_table.aside.contains(id));
+        if aside > 0 && aside >= share.connections() as usize {
+            return Err(Wait::for_exchanger());
+        }
+        if slot_table.len() + aside >= share.connections() as usize {
             return Err(Wait::for_connection(Duration::MAX));
         }
         self.state().take_from_share(share, now, delay)?;
-        slot_table.insert(id, waiter, now);
+        slot_table.insert(id, address, waiter, now);
         Ok(())
     }
 

@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::gate::Gate;
 use crate::link::{Connection, Unavailable};
-use crate::release::Release;
+use crate::release::{Change, Release};
 use crate::scripts::{BeatKind, BeatReply};
 use crate::slot_table::SlotId;
 use crate::throttle::Inner;
-use crate::{Mode, Settings};
+use crate::{Address, Mode, Settings};
 
 /// Slots renewed in one call: about a millisecond of Redis's time.
 const RENEWALS_PER_CALL: usize = 100;
@@ -66,6 +66,8 @@ struct RenewedSlot {
     gate: Arc<Gate>,
     id: SlotId,
     member: String,
+    /// Its key, if it is set aside.
+    aside_key: Option<String>,
 }
 
 impl Heartbeat {
@@ -185,9 +187,10 @@ impl Heartbeat {
     ) -> Result<bool, Unavailable> {
         let inner = &self.inner;
         let epoch = inner.epoch();
-        let slots = own_slots
-            .iter()
-            .map(|slot| (slot.gate.slots_key.as_str(), slot.member.as_str()));
+        let slots = own_slots.iter().map(|slot| {
+            let key = slot.aside_key.as_ref().unwrap_or(&slot.gate.slots_key);
+            (key.as_str(), slot.member.as_str())
+        });
         let script = inner.scripts.beat(
             inner.caller(&epoch),
             &inner.workers_key,
@@ -201,7 +204,8 @@ impl Heartbeat {
         inner.update_cell(workers, state);
         inner.remember_epoch(&epoch);
         let mut previous_gate = None;
-        for (slot, is_wanted) in own_slots.iter().zip(wanted) {
+        let answers = own_slots.iter().zip(wanted);
+        for (slot, is_wanted) in answers.filter(|(slot, _)| slot.aside_key.is_none()) {
             slot.gate.slot_table().renewed(slot.id, asked_at);
             // The slots of a path are adjacent. Set the preemption request once per path.
             let gate = Arc::as_ptr(&slot.gate);
@@ -216,15 +220,20 @@ impl Heartbeat {
         let mut own_slots = Vec::new();
         for gate in self.inner.live_gates() {
             let slots = gate.slot_table().ids();
-            for id in slots {
-                own_slots.push(RenewedSlot {
-                    gate: Arc::clone(&gate),
-                    id,
-                    member: self.inner.member(id),
-                });
-            }
+            own_slots.extend(slots.into_iter().map(|id| self.slot(&gate, id, None)));
+            let aside = gate.slot_table().aside.all();
+            own_slots.extend(aside.iter().map(|(id, at)| self.slot(&gate, *id, Some(at))));
         }
         own_slots
+    }
+
+    fn slot(&self, gate: &Arc<Gate>, id: SlotId, aside_at: Option<&Address>) -> RenewedSlot {
+        RenewedSlot {
+            gate: Arc::clone(gate),
+            id,
+            member: self.inner.member(id),
+            aside_key: aside_at.map(|address| gate.aside_key(address)),
+        }
     }
 
     async fn release(
@@ -232,17 +241,32 @@ impl Heartbeat {
         connection: &Connection,
         batch: &mut Vec<Release>,
     ) -> Result<(), Unavailable> {
+        let (batch, mut aside) = (std::mem::take(batch), Vec::new());
         let mut commands = redis::pipe();
-        for release in &*batch {
-            commands
-                .cmd("ZREM")
-                .arg(&release.gate.slots_key)
-                .arg(self.inner.member(release.id))
-                .ignore();
+        for Release {
+            gate,
+            id,
+            address,
+            change,
+        } in &batch
+        {
+            match change {
+                Change::SetAside => aside.push(self.slot(gate, *id, Some(address))),
+                Change::Free => {
+                    let member = self.inner.member(*id);
+                    commands.zrem(&gate.slots_key, &member).ignore();
+                    commands.zrem(gate.aside_key(address), &member).ignore();
+                }
+            }
         }
-        let released = self.inner.link.run_commands(connection, &commands).await;
-        batch.clear();
-        released
+        // This comes first, so that no connection is ever without a slot.
+        if !aside.is_empty() {
+            self.renew(connection, BeatKind::Regular, &aside).await?;
+        }
+        if aside.len() < batch.len() {
+            self.inner.link.run_commands(connection, &commands).await?;
+        }
+        Ok(())
     }
 
     async fn deregister(&self) {

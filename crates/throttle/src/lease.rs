@@ -65,6 +65,14 @@ impl TokenLease {
         self.tokens += u32::from(self.expires == Some(expires));
     }
 
+    /// Adds a token that was granted earlier and not used. If there are no others, it is valid until `expires`.
+    pub(crate) fn add(&mut self, now: Instant, expires: Instant) {
+        if self.tokens == 0 || self.expires.is_none_or(|expires| expires <= now) {
+            (self.tokens, self.expires) = (0, Some(expires));
+        }
+        self.tokens += 1;
+    }
+
     /// When the tokens expire.
     pub(crate) fn expires(&self) -> Option<Instant> {
         self.expires
@@ -75,7 +83,7 @@ impl TokenLease {
     pub(crate) fn demand(&mut self, chunk: u32) -> u32 {
         let next = match self.tokens {
             0 => self.wanted.saturating_mul(2),
-            left => self.granted - left,
+            left => self.granted.saturating_sub(left),
         };
         self.wanted = next.clamp(1, chunk);
         self.wanted

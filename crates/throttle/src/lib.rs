@@ -19,6 +19,8 @@
 //! - If other workers have all slots of a path, a worker without a slot gets one within a heartbeat and the time of
 //!   one message. A site without a slot gets the next one that its worker gives up. It gets it at once if its mail is
 //!   transactional and the other site's mail is not ([`SlotGuard::is_wanted`]; `slot_table.rs`).
+//! - A slot that is set aside counts only against connections to its own address ([`SlotGuard::set_aside`];
+//!   `slot_table/aside.rs`, `scripts/admit.lua`).
 //! - If Redis is down, slow or wiped, mail is still sent, and the limits still hold. Each worker uses its share of
 //!   the limits ([`Mode::Local`]; `gate.rs`, `path_use.rs`). `scripts/epoch.lua` distinguishes a wiped Redis from an
 //!   idle one. Mail that was sent in the meantime is not counted later, so the return of Redis can cost a path one
@@ -51,7 +53,7 @@ pub use learning::state::{Learned, State};
 pub use learning::tracker::Answer;
 pub use limits::Limits;
 pub use limits::defaults::{Defaults, Origin, ProviderLimits, Value};
-pub use limits::scope::Scope;
+pub use limits::scope::{Address, Scope, Target};
 pub use link::Mode;
 pub use settings::Settings;
 pub use slot::SlotGuard;

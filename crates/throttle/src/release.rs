@@ -1,10 +1,11 @@
-//! Returns slots to Redis.
+//! Returns slots to Redis, or sets them aside there.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
+use crate::Address;
 use crate::gate::Gate;
 use crate::slot_table::SlotId;
 
@@ -13,14 +14,26 @@ use crate::slot_table::SlotId;
 pub(crate) struct Release {
     pub(crate) gate: Arc<Gate>,
     pub(crate) id: SlotId,
+    pub(crate) address: Address,
+    pub(crate) change: Change,
+}
+
+/// What happens to the slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    Free,
+    /// It is new, and stands for a connection whose slot is freed next.
+    SetAside,
 }
 
 impl Release {
-    pub(crate) fn new(gate: &Arc<Gate>, id: SlotId) -> Self {
+    pub(crate) fn new(gate: &Arc<Gate>, id: SlotId, address: &Address, change: Change) -> Self {
         gate.releases.begun.fetch_add(1, Ordering::Relaxed);
         Self {
             gate: Arc::clone(gate),
             id,
+            address: address.clone(),
+            change,
         }
     }
 }

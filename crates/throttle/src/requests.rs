@@ -112,10 +112,12 @@ impl Inner {
         &self,
         connection: &Connection,
         slot: &OwnedSlot,
+        waiter: &Arc<dyn Waiter>,
         connections: u32,
         tokens: Option<TokenRequest>,
     ) -> Result<Decision, Unavailable> {
-        let member = self.member(slot.id);
+        let member = self.member(slot.id());
+        let aside_key = slot.gate.aside_key(&slot.address);
         let replaces = slot
             .gate
             .slot_table()
@@ -129,6 +131,8 @@ impl Inner {
                 connections,
                 replaces,
                 is_first,
+                aside_key: &aside_key,
+                waiter: Arc::as_ptr(waiter).addr(),
             }),
             tokens,
             known_users: slot.gate.outdated_users(),

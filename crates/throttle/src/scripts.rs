@@ -45,6 +45,10 @@ pub(crate) struct SlotRequest<'a> {
     pub(crate) replaces: bool,
     /// Whether this worker has no slot of the path.
     pub(crate) is_first: bool,
+    /// The key of the slots that are set aside at the exchanger.
+    pub(crate) aside_key: &'a str,
+    /// Tells the waiter from the others of this worker.
+    pub(crate) waiter: usize,
 }
 
 /// A request for tokens.
@@ -83,6 +87,7 @@ pub(crate) enum Decision {
     ConnectionsInUse {
         wait: Duration,
     },
+    SlowExchanger,
     /// The worker takes tokens from its local share for `time`. A requested slot is granted.
     UseShare {
         time: Duration,
@@ -98,6 +103,7 @@ impl Decision {
             1 => Some(Self::RateLimited { wait }),
             2 => Some(Self::ConnectionsInUse { wait }),
             3 => Some(Self::UseShare { time: wait }),
+            4 => Some(Self::SlowExchanger),
             _ => None,
         }
     }
@@ -132,9 +138,14 @@ impl Scripts {
     }
 
     /// Frees the slot `member`, whose connection was refused.
-    pub(crate) fn refused(&self, slots_key: &str, member: &str) -> ScriptInvocation<'_> {
+    pub(crate) fn refused(
+        &self,
+        slots_key: &str,
+        aside_key: &str,
+        member: &str,
+    ) -> ScriptInvocation<'_> {
         let mut call = self.refused.key(slots_key);
-        call.arg(member);
+        call.key(aside_key).arg(member);
         call
     }
 
@@ -151,7 +162,10 @@ impl Scripts {
             connections: 0,
             replaces: false,
             is_first: false,
+            aside_key: request.slots_key,
+            waiter: 0,
         });
+        call.key(slot.aside_key);
         call.arg(slot.member).arg(slot.connections);
         match request.tokens {
             Some(TokenRequest { terms, wanted, .. }) => call
@@ -167,7 +181,8 @@ impl Scripts {
         let known_users = request.known_users.map(|users| users.to_string());
         call.arg(class.map_or("", Class::as_str))
             .arg(ClassTurns::TRANSACTIONAL)
-            .arg(known_users.unwrap_or_default());
+            .arg(known_users.unwrap_or_default())
+            .arg(slot.waiter);
         call
     }
 

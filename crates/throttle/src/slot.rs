@@ -2,7 +2,7 @@
 //! slot goes to a waiter in this worker, or back to Redis.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{Reply, Timestamp};
@@ -10,11 +10,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::gate::Gate;
 use crate::learning::Seconds;
-use crate::release::Release;
+use crate::release::{Change, Release};
 use crate::slot_table::SlotId;
 use crate::throttle::Throttle;
 use crate::waiter::Waiter;
-use crate::{Answer, Limits, Mode, Wait};
+use crate::{Address, Answer, Limits, Mode, Wait};
 
 /// How often an idle session checks, without a wakeup, whether its slot is wanted. The answer
 /// changes with the waiters' next messages and with the slot's age.
@@ -26,31 +26,62 @@ const MAX_STOP: Duration = Duration::from_secs(2);
 /// How long a provider may take to notice that a connection is closed.
 const LINGER: Duration = Duration::from_millis(250);
 
+/// Below this rate, a connection keeps its first token. The next one could come too late for it.
+const MAX_INTERVAL_TO_PASS_ON: Duration = Duration::from_secs(10);
+
 /// A slot that was or may have been granted. On drop it is handed over or released, unless it was
 /// withdrawn.
 #[derive(Debug)]
 pub(crate) struct OwnedSlot {
     throttle: Throttle,
     pub(crate) gate: Arc<Gate>,
-    pub(crate) id: SlotId,
+    pub(crate) address: Address,
+    /// Changes when the slot is set aside.
+    id: AtomicU64,
     withdrawn: bool,
 }
 
 impl OwnedSlot {
     /// A new slot that is not requested yet.
-    pub(crate) fn new(throttle: &Throttle, gate: Arc<Gate>) -> Self {
+    pub(crate) fn new(throttle: &Throttle, gate: Arc<Gate>, address: &Address) -> Self {
         let id = throttle.inner.next_slot();
-        Self::of(throttle, gate, id)
+        Self::of(throttle, gate, address, id)
     }
 
     /// Takes ownership of slot `id`. It must have no other owner.
-    pub(crate) fn of(throttle: &Throttle, gate: Arc<Gate>, id: SlotId) -> Self {
+    pub(crate) fn of(throttle: &Throttle, gate: Arc<Gate>, address: &Address, id: SlotId) -> Self {
         Self {
             throttle: throttle.clone(),
             gate,
-            id,
+            address: address.clone(),
+            id: id.into(),
             withdrawn: false,
         }
+    }
+
+    pub(crate) fn id(&self) -> SlotId {
+        self.id.load(Ordering::Relaxed)
+    }
+
+    fn is_aside(&self) -> bool {
+        self.gate.slot_table().aside.contains(self.id())
+    }
+
+    /// Exchanges the slot for a new one that is set aside.
+    fn set_aside(&self) {
+        let Self {
+            throttle,
+            gate,
+            address,
+            ..
+        } = self;
+        let aside = throttle.inner.next_slot();
+        let id = self.id.swap(aside, Ordering::Relaxed);
+        gate.slot_table().vacate(id, aside, address);
+        let _ = throttle
+            .releases
+            .send(Release::new(gate, aside, address, Change::SetAside));
+        drop(Self::of(throttle, Arc::clone(gate), address, id));
     }
 
     /// The slot was refused: there is nothing to give back.
@@ -63,17 +94,18 @@ impl OwnedSlot {
     fn is_renewed(&self) -> bool {
         let slot_ttl = self.throttle.inner.settings.slot_ttl;
         let slot_table = self.gate.slot_table();
-        slot_table.is_renewed(self.id, slot_ttl.mul_f64(0.75))
+        slot_table.is_renewed(self.id(), slot_ttl.mul_f64(0.75))
     }
 }
 
 impl Drop for OwnedSlot {
     fn drop(&mut self) {
-        if self.withdrawn || self.is_renewed() && self.gate.slot_table().hand_over(self.id) {
+        let (id, limit) = (self.id(), self.gate.limits().connections());
+        if self.withdrawn || self.is_renewed() && self.gate.slot_table().hand_over(id, limit) {
             return;
         }
-        let release = Release::new(&self.gate, self.id);
-        self.gate.slot_table().release(self.id);
+        let release = Release::new(&self.gate, id, &self.address, Change::Free);
+        self.gate.slot_table().release(id);
         // If the heartbeat has ended, the slot expires in Redis.
         let _ = self.throttle.releases.send(release);
     }
@@ -119,8 +151,12 @@ impl SlotGuard {
     /// current message and close the connection.
     pub fn is_valid(&self) -> bool {
         let inner = &self.slot.throttle.inner;
-        let OwnedSlot { gate, id, .. } = &self.slot;
-        let is_within_share = || gate.is_within_share(*id, &inner.share(gate, &gate.limits()));
+        let (gate, id) = (&self.slot.gate, self.slot.id());
+        let is_within_share = || gate.is_within_share(id, &inner.share(gate, &gate.limits()));
+        if self.slot.is_aside() {
+            // `take_back` decides.
+            return true;
+        }
         if inner.limits_slots_locally() {
             return is_within_share();
         }
@@ -140,12 +176,42 @@ impl SlotGuard {
     /// The same applies if the ceiling for connections was lowered, or if the path is paused or capped for long.
     pub fn is_wanted(&self) -> bool {
         let stop = self.slot.gate.check_open(&self.waiter);
-        let mut slot_table = self.slot.gate.slot_table();
+        let (mut slot_table, id) = (self.slot.gate.slot_table(), self.slot.id());
         stop.is_err_and(|wait| wait.retry_after > MAX_STOP)
-            || slot_table.is_revoked(self.slot.id)
-            || slot_table.should_yield_to_worker(self.slot.id)
-            || self.has_served.load(Ordering::Relaxed)
-                && slot_table.should_yield_to_waiter(self.slot.id)
+            || slot_table.is_revoked(id)
+            || !slot_table.aside.contains(id) && slot_table.should_yield_to_worker(id)
+            || self.has_served.load(Ordering::Relaxed) && slot_table.should_yield_to_waiter(id)
+    }
+
+    /// Frees the slot and its unused token for other exchangers, because this one keeps the connection waiting. The
+    /// connection goes on, and counts only against further ones to the same address (ADR 65).
+    pub fn set_aside(&self) {
+        if !self.slot.is_aside() {
+            self.pass_token_on();
+            self.slot.set_aside();
+        }
+    }
+
+    /// Undoes [`set_aside`](Self::set_aside), after a message. If this returns false, others need the slot: close the
+    /// connection.
+    pub async fn take_back(&self) -> bool {
+        !self.slot.is_aside() || self.slot.throttle.take_back(&self.slot, &self.waiter).await
+    }
+
+    /// How many slots of the path this worker has set aside.
+    pub fn slots_aside(&self) -> usize {
+        self.slot.gate.slot_table().aside.len()
+    }
+
+    /// Leaves the token that came with the slot to other mail, if it is still unused.
+    pub fn pass_token_on(&self) {
+        let OwnedSlot { throttle, gate, .. } = &self.slot;
+        let rate = gate.limits().rate();
+        if rate.is_some_and(|rate| rate.interval() <= MAX_INTERVAL_TO_PASS_ON)
+            && self.take_first_token()
+        {
+            gate.pass_on(throttle.inner.settings.slot_ttl);
+        }
     }
 
     /// Waits until the slot is wanted, for an idle session.
@@ -211,13 +277,8 @@ impl SlotGuard {
     /// Learns that the provider has refused this slot's connection as one too many. The slot is then void. Returns
     /// how many other connections are open.
     pub async fn record_too_many_connections(&self, reply: &Reply) -> u32 {
-        let OwnedSlot {
-            throttle, gate, id, ..
-        } = &self.slot;
-        throttle
-            .inner
-            .record_refused_connection(gate, *id, reply)
-            .await
+        let inner = &self.slot.throttle.inner;
+        inner.record_refused_connection(&self.slot, reply).await
     }
 
     /// Gives the slot up, after its connection was closed. If the provider counts connections, it gets a moment to
@@ -229,13 +290,18 @@ impl SlotGuard {
         }
     }
 
-    /// Takes the token that came with the slot, and counts its message. It expires after one slot TTL.
+    /// Takes the token that came with the slot, unless it has expired. It does after one slot TTL.
+    fn take_first_token(&self) -> bool {
+        let OwnedSlot { throttle, gate, .. } = &self.slot;
+        self.has_first_token.swap(false, Ordering::Relaxed)
+            && self.granted_at.elapsed() < throttle.inner.settings.slot_ttl
+            && gate.tracker().state.pace.valid_from() < self.last_pause + 0.001
+    }
+
+    /// Takes the token that came with the slot, and counts its message.
     async fn first_token(&self) -> bool {
         let OwnedSlot { throttle, gate, .. } = &self.slot;
-        let is_valid = self.has_first_token.swap(false, Ordering::Relaxed)
-            && self.granted_at.elapsed() < throttle.inner.settings.slot_ttl
-            && gate.tracker().state.pace.valid_from() < self.last_pause + 0.001;
-        is_valid
+        self.take_first_token()
             && throttle
                 .inner
                 .count_message(gate, &self.waiter)

@@ -5,7 +5,9 @@
 //! When a slot becomes free, it goes to a waiter without a slot, without a request to Redis. If another waiter has to
 //! give up a slot for it, this is decided when that waiter asks whether it may keep its slot.
 
-use std::collections::BTreeMap;
+mod aside;
+
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +15,8 @@ use model::{Class, ClassTurns};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::aside::Aside;
+use crate::Address;
 use crate::waiter::Waiter;
 
 /// A slot's number within this process. Older slots have lower numbers.
@@ -26,7 +30,9 @@ pub(crate) const MIN_SLOT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(crate) struct SlotTable {
+    /// The slots that count for the whole path.
     slots: BTreeMap<SlotId, SlotEntry>,
+    pub(crate) aside: Aside,
     slot_waiters: BTreeMap<SlotWaiterId, SlotWaiter>,
     next_slot_waiter: SlotWaiterId,
     /// Decides which class gets the next free slot.
@@ -49,16 +55,20 @@ enum Preemption {
 
 #[derive(Debug)]
 struct SlotEntry {
+    address: Address,
     waiter: Arc<dyn Waiter>,
     /// When the waiter got the slot.
     since: Instant,
     renewed: Instant,
     /// Whether it was granted under a ceiling that has been lowered since.
     is_revoked: bool,
+    /// Whether its connection goes on, with a slot that is set aside.
+    is_vacated: bool,
 }
 
 #[derive(Debug)]
 struct SlotWaiter {
+    address: Address,
     waiter: Arc<dyn Waiter>,
     /// The slot that will be given up for this waiter.
     yielding_slot: Option<SlotId>,
@@ -71,6 +81,7 @@ impl SlotTable {
     pub(crate) fn new() -> Self {
         Self {
             slots: BTreeMap::new(),
+            aside: Aside::default(),
             slot_waiters: BTreeMap::new(),
             next_slot_waiter: 0,
             turns: ClassTurns::default(),
@@ -80,12 +91,21 @@ impl SlotTable {
     }
 
     /// Adds a slot that was granted to `waiter` at `at`.
-    pub(crate) fn insert(&mut self, id: SlotId, waiter: &Arc<dyn Waiter>, at: Instant) {
+    pub(crate) fn insert(
+        &mut self,
+        id: SlotId,
+        address: &Address,
+        waiter: &Arc<dyn Waiter>,
+        at: Instant,
+    ) {
+        self.aside.remove(id);
         let entry = SlotEntry {
+            address: address.clone(),
             waiter: Arc::clone(waiter),
             since: at,
             renewed: at,
             is_revoked: false,
+            is_vacated: false,
         };
         self.slots.insert(id, entry);
         if self.slots.len() >= self.peak.0 {
@@ -106,7 +126,18 @@ impl SlotTable {
         entry.is_some_and(|entry| entry.renewed.elapsed() < time)
     }
 
+    /// Gives the connection of slot `id` the new slot `aside`. Slot `id` must be handed over or released next.
+    pub(crate) fn vacate(&mut self, id: SlotId, aside: SlotId, address: &Address) {
+        self.aside.insert(aside, address);
+        if let Some(entry) = self.slots.get_mut(&id) {
+            entry.is_vacated = true;
+        }
+    }
+
     pub(crate) fn release(&mut self, id: SlotId) {
+        if self.aside.remove(id) {
+            return;
+        }
         self.slots.remove(&id);
         self.stop_yielding(id);
         if self.is_for_other_worker(id) {
@@ -219,6 +250,7 @@ impl SlotTable {
     /// if it has a slot or is already registered.
     pub(crate) fn add_waiter(
         &mut self,
+        address: &Address,
         waiter: &Arc<dyn Waiter>,
     ) -> Option<(SlotWaiterId, Arc<Notify>)> {
         let is_slot_waiter = |slot_waiter: &SlotWaiter| Arc::ptr_eq(&slot_waiter.waiter, waiter);
@@ -228,6 +260,7 @@ impl SlotTable {
         self.next_slot_waiter += 1;
         let wakeup = Arc::new(Notify::new());
         let slot_waiter = SlotWaiter {
+            address: address.clone(),
             waiter: Arc::clone(waiter),
             yielding_slot: None,
             assigned: None,
@@ -237,31 +270,42 @@ impl SlotTable {
         Some((self.next_slot_waiter, wakeup))
     }
 
-    /// Hands the free slot `id` to the next waiter: transactional before bulk, eight to one, and
-    /// then by arrival. Returns false if there is no waiter, or if another worker gets the slot.
-    pub(crate) fn hand_over(&mut self, id: SlotId) -> bool {
-        if self.is_for_other_worker(id) || self.is_revoked(id) {
+    /// Hands the free slot `id` to the next waiter: transactional before bulk, eight to one, then to the exchanger with
+    /// the fewest slots, and then by arrival. No exchanger gets more than `limit` connections. Returns false if there is
+    /// no such waiter, or if another worker gets the slot.
+    pub(crate) fn hand_over(&mut self, id: SlotId, limit: u32) -> bool {
+        if self.slot_waiters.is_empty() || self.is_for_other_worker(id) || self.is_revoked(id) {
             return false;
         }
+        let mut held: HashMap<Address, usize> = HashMap::new();
+        for entry in self.slots.values() {
+            *held.entry(entry.address.clone()).or_default() += 1;
+        }
+        let held = |address: &Address| held.get(address).copied().unwrap_or_default();
         let Some(entry) = self.slots.get_mut(&id) else {
             return false;
         };
-        let mut candidates: Vec<_> = self.slot_waiters.values_mut().collect();
-        candidates.retain(|slot_waiter| slot_waiter.assigned.is_none());
-        let classes: Vec<Class> = candidates
-            .iter()
-            .map(|slot_waiter| slot_waiter.waiter.class())
+        let has_room = |address: &Address| match *address == entry.address {
+            // One more connection is for Redis to grant, which counts those of all workers.
+            true => !entry.is_vacated,
+            false => held(address) + self.aside.at(address) < limit as usize,
+        };
+        let waiters = self.slot_waiters.values_mut();
+        let candidates: Vec<_> = waiters
+            .filter(|one| one.assigned.is_none() && has_room(&one.address))
+            .map(|one| (one.waiter.class(), one))
             .collect();
-        let Some(class) = self.turns.next(|class| classes.contains(&class)) else {
+        let is_waiting = |class| candidates.iter().any(|(of, _)| *of == class);
+        let Some(class) = self.turns.next(is_waiting) else {
             return false;
         };
-        let first = candidates.into_iter().zip(&classes);
-        let mut first = first.filter(|(_, of)| **of == class);
-        let Some((slot_waiter, _)) = first.next() else {
+        let of_class = candidates.into_iter().filter(|(of, _)| *of == class);
+        let Some((_, slot_waiter)) = of_class.min_by_key(|(_, one)| held(&one.address)) else {
             return false;
         };
+        entry.address = slot_waiter.address.clone();
         entry.waiter = Arc::clone(&slot_waiter.waiter);
-        entry.since = Instant::now();
+        (entry.since, entry.is_vacated) = (Instant::now(), false);
         slot_waiter.assigned = Some(id);
         slot_waiter.yielding_slot = None;
         slot_waiter.wakeup.notify_one();
@@ -304,11 +348,15 @@ mod tests {
         FakeWaiter::new(class)
     }
 
+    fn mx() -> Address {
+        "mx".into()
+    }
+
     /// A table with the new slots 0, 1, ... Each has its own waiter of the given class.
     fn table_with(classes: &[Class]) -> SlotTable {
         let mut slot_table = SlotTable::new();
         for (id, class) in (0..).zip(classes) {
-            slot_table.insert(id, &waiter(*class), Instant::now());
+            slot_table.insert(id, &mx(), &waiter(*class), Instant::now());
         }
         slot_table
     }
@@ -317,10 +365,10 @@ mod tests {
     async fn bulk_gives_its_slot_to_transactional() {
         let mut slot_table = table_with(&[Class::Bulk, Class::Transactional]);
         assert!(!slot_table.should_yield_to_waiter(0), "nobody waits");
-        let (bulk, _) = slot_table.add_waiter(&waiter(Class::Bulk)).unwrap();
+        let (bulk, _) = slot_table.add_waiter(&mx(), &waiter(Class::Bulk)).unwrap();
         assert!(!slot_table.should_yield_to_waiter(0) && !slot_table.should_yield_to_waiter(1));
         let (urgent, _) = slot_table
-            .add_waiter(&waiter(Class::Transactional))
+            .add_waiter(&mx(), &waiter(Class::Transactional))
             .unwrap();
         assert!(!slot_table.should_yield_to_waiter(1) && slot_table.should_yield_to_waiter(0));
         slot_table.remove_waiter(urgent);
@@ -329,7 +377,7 @@ mod tests {
             !slot_table.should_yield_to_waiter(0),
             "nobody waits any more"
         );
-        slot_table.add_waiter(&waiter(Class::Bulk)).unwrap();
+        slot_table.add_waiter(&mx(), &waiter(Class::Bulk)).unwrap();
         tokio::time::advance(MIN_SLOT_TIME).await;
         assert!(slot_table.should_yield_to_waiter(1));
     }
@@ -343,12 +391,12 @@ mod tests {
                 .collect()
         };
         slot_table
-            .add_waiter(&waiter(Class::Transactional))
+            .add_waiter(&mx(), &waiter(Class::Transactional))
             .unwrap();
         let first: Vec<bool> = wanted(&mut slot_table);
         assert_eq!(first, [true, false, false]);
         slot_table
-            .add_waiter(&waiter(Class::Transactional))
+            .add_waiter(&mx(), &waiter(Class::Transactional))
             .unwrap();
         assert_eq!(wanted(&mut slot_table), [true, true, false]);
         slot_table.release(0);
@@ -361,8 +409,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_sessions_give_way_at_once() {
         let mut slot_table = SlotTable::new();
-        slot_table.insert(0, &waiter(None), Instant::now());
-        slot_table.add_waiter(&waiter(Class::Bulk)).unwrap();
+        slot_table.insert(0, &mx(), &waiter(None), Instant::now());
+        slot_table.add_waiter(&mx(), &waiter(Class::Bulk)).unwrap();
         assert!(slot_table.should_yield_to_waiter(0));
     }
 
@@ -371,16 +419,19 @@ mod tests {
         let mut slot_table = table_with(&[Class::Bulk]);
         let mut slot_waiters = vec![(
             "bulk",
-            slot_table.add_waiter(&waiter(Class::Bulk)).unwrap().0,
+            slot_table
+                .add_waiter(&mx(), &waiter(Class::Bulk))
+                .unwrap()
+                .0,
         )];
         for _ in 0..10 {
             let slot_waiter = slot_table
-                .add_waiter(&waiter(Class::Transactional))
+                .add_waiter(&mx(), &waiter(Class::Transactional))
                 .unwrap();
             slot_waiters.push(("urgent", slot_waiter.0));
         }
         let mut order = Vec::new();
-        while slot_table.hand_over(0) {
+        while slot_table.hand_over(0, 1) {
             let slot_waiter = slot_waiters
                 .iter()
                 .find(|(_, id)| slot_table.take_assigned(*id) == Some(0));
@@ -396,10 +447,10 @@ mod tests {
     async fn a_slot_for_another_worker_is_not_handed_over_locally() {
         let mut slot_table = table_with(&[Class::Bulk]);
         slot_table
-            .add_waiter(&waiter(Class::Transactional))
+            .add_waiter(&mx(), &waiter(Class::Transactional))
             .unwrap();
         slot_table.set_preemption(true);
-        assert!(slot_table.should_yield_to_worker(0) && !slot_table.hand_over(0));
+        assert!(slot_table.should_yield_to_worker(0) && !slot_table.hand_over(0, 1));
     }
 
     /// Other sessions may wait ten minutes for the reply to a message.
@@ -418,9 +469,35 @@ mod tests {
     async fn a_slot_passes_to_a_session_that_has_none() {
         let mut slot_table = SlotTable::new();
         let (holder, waits) = (waiter(Class::Bulk), waiter(Class::Bulk));
-        slot_table.insert(0, &holder, Instant::now());
-        assert!(slot_table.add_waiter(&holder).is_none() && !slot_table.others_go_before(&holder));
-        assert!(slot_table.add_waiter(&waits).is_some() && slot_table.add_waiter(&waits).is_none());
+        slot_table.insert(0, &mx(), &holder, Instant::now());
+        assert!(
+            slot_table.add_waiter(&mx(), &holder).is_none()
+                && !slot_table.others_go_before(&holder)
+        );
+        assert!(
+            slot_table.add_waiter(&mx(), &waits).is_some()
+                && slot_table.add_waiter(&mx(), &waits).is_none()
+        );
         assert!(slot_table.others_go_before(&holder) && !slot_table.others_go_before(&waits));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_free_slot_goes_to_the_exchanger_with_the_fewest_if_that_has_room() {
+        let mut slot_table = table_with(&[Class::Bulk; 2]);
+        (10..12).for_each(|id| slot_table.aside.insert(id, &"dead".into()));
+        let [_, same, other] = ["dead", "mx", "other"].map(|address| {
+            let added = slot_table.add_waiter(&address.into(), &waiter(Class::Bulk));
+            added.unwrap().0
+        });
+        assert!(slot_table.hand_over(0, 2));
+        assert_eq!(slot_table.remove_waiter(other), Some(0));
+        slot_table.vacate(1, 12, &mx());
+        assert!(!slot_table.hand_over(1, 2), "its connection is still open");
+        assert!(slot_table.hand_over(0, 3));
+        assert_eq!(
+            slot_table.take_assigned(same),
+            None,
+            "the dead one has room now"
+        );
     }
 }

@@ -21,7 +21,7 @@ use crate::path_use::PathUse;
 use crate::release::Release;
 use crate::scripts::{Caller, Decision, Scripts, TokenRequest};
 use crate::slot::OwnedSlot;
-use crate::{Bottleneck, Limits, Mode, Scope, Settings, SlotGuard, Wait, Waiter};
+use crate::{Address, Bottleneck, Limits, Mode, Scope, Settings, SlotGuard, Target, Wait, Waiter};
 
 /// The configured address is not a valid Redis URL.
 #[derive(Debug, thiserror::Error)]
@@ -101,44 +101,53 @@ impl Throttle {
         Ok((Self { inner, releases }, heartbeat))
     }
 
-    /// Asks for a connection on `path` for `waiter`, and for the token of its first message with it.
+    /// Asks for a connection to `target` for `waiter`, and for the token of its first message with it.
     ///
     /// That token waits in the guard for as long as a connection may take; use it through [`SlotGuard::take`] or
     /// [`SlotGuard::token`].
     pub async fn open(
         &self,
-        path: &Path,
+        target: impl Into<Target>,
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
-        let gate = self.inner.gate(path.into(), limits);
-        self.open_at(&gate, waiter).await
+        let Target { path, address } = target.into();
+        let gate = self.inner.gate(Scope::Path(path), limits);
+        self.open_at(&gate, &address, waiter).await
     }
 
     /// As [`open`](Self::open), and records a refusal.
     pub(crate) async fn open_at(
         &self,
         gate: &Arc<Gate>,
+        address: &Address,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
         self.inner.mark_active(gate);
-        let opened = self.try_open(Arc::clone(gate), waiter).await;
+        let opened = self.try_open(Arc::clone(gate), address, waiter).await;
         opened.inspect_err(|wait| gate.record_refusal(wait.reason))
     }
 
-    async fn try_open(&self, gate: Arc<Gate>, waiter: &Arc<dyn Waiter>) -> Result<SlotGuard, Wait> {
+    async fn try_open(
+        &self,
+        gate: Arc<Gate>,
+        address: &Address,
+        waiter: &Arc<dyn Waiter>,
+    ) -> Result<SlotGuard, Wait> {
         gate.check_open(waiter)?;
         let limits = &gate.limits();
         if gate.slot_table().others_go_before(waiter) {
             return Err(Wait::for_connection(Duration::MAX));
         }
-        let mut slot = OwnedSlot::new(self, gate);
+        let mut slot = OwnedSlot::new(self, gate, address);
         // Use a leased token first, or it would expire.
         let token_expiry = match limits.rate() {
             Some(_) => slot.gate.spend(),
             None => None,
         };
-        let opened = self.acquire_slot(&slot, limits, waiter, token_expiry).await;
+        let terms = LeaseTerms::of(limits, self.inner.settings.lease);
+        let terms = terms.filter(|_| token_expiry.is_none());
+        let opened = self.acquire_slot(&slot, limits, waiter, terms).await;
         if opened.is_err()
             && let Some(expires) = token_expiry
         {
@@ -154,13 +163,19 @@ impl Throttle {
         }
     }
 
-    /// Requests `slot`. `token_expiry` is set if the caller already has a leased token.
+    /// Makes `slot`, which is set aside, count for the whole path again. Returns whether there is room for it.
+    pub(crate) async fn take_back(&self, slot: &OwnedSlot, waiter: &Arc<dyn Waiter>) -> bool {
+        let limits = slot.gate.limits();
+        self.acquire_slot(slot, &limits, waiter, None).await.is_ok()
+    }
+
+    /// Requests `slot`, and a token if there are `terms`.
     async fn acquire_slot(
         &self,
         slot: &OwnedSlot,
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
-        token_expiry: Option<Instant>,
+        terms: Option<LeaseTerms>,
     ) -> Result<(), SlotDenial> {
         let (gate, asked_at) = (&slot.gate, Instant::now());
         let share = self.inner.share(gate, limits);
@@ -169,11 +184,8 @@ impl Throttle {
         {
             return Err(SlotDenial::NotGranted(Wait::for_connection(Duration::MAX)));
         }
-        let open_locally = |delay| gate.open_from_share(slot.id, waiter, &share, delay);
-        let terms = match token_expiry {
-            Some(_) => None,
-            None => LeaseTerms::of(limits, self.inner.settings.lease),
-        };
+        let open_locally =
+            |delay| gate.open_from_share(slot.id(), &slot.address, waiter, &share, delay);
         let tokens = terms.map(|terms| TokenRequest {
             terms,
             wanted: 1,
@@ -186,9 +198,9 @@ impl Throttle {
         let decision = match self.inner.link.connection() {
             Some(connection) => {
                 let max_connections = limits.connections();
-                let asked = self
-                    .inner
-                    .request_slot(&connection, slot, max_connections, tokens);
+                let asked =
+                    self.inner
+                        .request_slot(&connection, slot, waiter, max_connections, tokens);
                 asked.await
             }
             None => Err(Unavailable),
@@ -213,12 +225,16 @@ impl Throttle {
                     false => Err(SlotDenial::NotGranted(Wait::for_connection(wait))),
                 };
             }
+            Ok(Decision::SlowExchanger) => {
+                return Err(SlotDenial::NotGranted(Wait::for_exchanger()));
+            }
             Err(Unavailable) => {
                 let delay = self.inner.settings.return_jitter;
                 return open_locally(delay).map_err(SlotDenial::MaybeGranted);
             }
         }
-        gate.slot_table().insert(slot.id, waiter, asked_at);
+        gate.slot_table()
+            .insert(slot.id(), &slot.address, waiter, asked_at);
         Ok(())
     }
 

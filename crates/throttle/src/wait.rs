@@ -16,10 +16,19 @@ pub enum Reason {
     RateLimited,
     /// All the path's connections are open.
     ConnectionsInUse,
+    /// All connections that the exchanger may have are open, and wait for it. Other exchangers can get more.
+    SlowExchanger,
     /// The provider has refused mail for our pace, and gets none for a while.
     Paused,
     /// An hourly or daily cap is used up.
     Capped,
+}
+
+impl Reason {
+    /// Whether another connection must end first.
+    pub fn is_about_connections(self) -> bool {
+        matches!(self, Self::ConnectionsInUse | Self::SlowExchanger)
+    }
 }
 
 /// The limit that delays mail, with its value.
@@ -66,6 +75,14 @@ impl Wait {
         Self {
             reason: Reason::RateLimited,
             retry_after: time,
+        }
+    }
+
+    /// A wait for one of the connections to a slow exchanger.
+    pub(crate) fn for_exchanger() -> Self {
+        Self {
+            reason: Reason::SlowExchanger,
+            ..Self::for_connection(Duration::MAX)
         }
     }
 

@@ -8,7 +8,6 @@ mod slot_ticket;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Path;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -16,7 +15,7 @@ use self::slot_ticket::SlotTicket;
 use crate::gate::Gate;
 use crate::throttle::Throttle;
 use crate::token_queue::Ticket;
-use crate::{Limits, Mode, Reason, Scope, SlotGuard, Wait, Waiter};
+use crate::{Address, Limits, Mode, Reason, Scope, SlotGuard, Target, Wait, Waiter};
 
 /// How often a waiter looks whether a pause or a cap still applies. Another worker may end it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,23 +46,25 @@ impl Throttle {
         }
     }
 
-    /// Waits for a connection on `path` for `waiter`, and the token of its first message.
+    /// Waits for a connection to `target` for `waiter`, and the token of its first message.
     ///
     /// A waiter without a slot waits until it gets one: from Redis, or from another waiter of this worker, and then
     /// without a token. A waiter that already has a slot, or already waits for one, gets a refusal at once if all
-    /// connections are in use. Every waiter gets one during a pause, and if a cap is used up.
+    /// connections are in use. Every waiter gets one during a pause, if a cap is used up, and if all
+    /// connections of its exchanger are set aside.
     pub async fn slot(
         &self,
-        path: &Path,
+        target: impl Into<Target>,
         limits: &Limits,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
-        let gate = self.inner.gate(path.into(), limits);
-        let wait = match self.open_in_turn(&gate, waiter).await {
+        let Target { path, address } = target.into();
+        let gate = self.inner.gate(Scope::Path(path), limits);
+        let wait = match self.open_in_turn(&gate, &address, waiter).await {
             Err(wait) if wait.reason == Reason::ConnectionsInUse => wait,
             decided => return decided,
         };
-        let Some(ticket) = SlotTicket::join(self, &gate, waiter) else {
+        let Some(ticket) = SlotTicket::join(self, &gate, &address, waiter) else {
             return Err(wait);
         };
         tokio::select! {
@@ -71,7 +72,7 @@ impl Throttle {
             slot = ticket.assigned() => {
                 Ok(SlotGuard::assigned(slot, Arc::clone(waiter)))
             }
-            decided = self.open_later(&gate, waiter, wait) => decided,
+            decided = self.open_later(&gate, &address, waiter, wait) => decided,
         }
     }
 
@@ -80,6 +81,7 @@ impl Throttle {
     async fn open_later(
         &self,
         gate: &Arc<Gate>,
+        address: &Address,
         waiter: &Arc<dyn Waiter>,
         mut wait: Wait,
     ) -> Result<SlotGuard, Wait> {
@@ -88,7 +90,7 @@ impl Throttle {
             if waiter.next_class().is_none() {
                 return Err(wait);
             }
-            wait = match self.open_in_turn(gate, waiter).await {
+            wait = match self.open_in_turn(gate, address, waiter).await {
                 Err(again) if again.reason == Reason::ConnectionsInUse => again,
                 decided => return decided,
             };
@@ -100,13 +102,14 @@ impl Throttle {
     async fn open_in_turn(
         &self,
         gate: &Arc<Gate>,
+        address: &Address,
         waiter: &Arc<dyn Waiter>,
     ) -> Result<SlotGuard, Wait> {
         self.inner.mark_active(gate);
         gate.check_open(waiter)?;
         let class = waiter.class();
         if gate.limits().rate().is_none() || gate.token_queue.lets_pass(class) {
-            match self.open_at(gate, waiter).await {
+            match self.open_at(gate, address, waiter).await {
                 Err(wait) if wait.reason == Reason::RateLimited => {}
                 decided => {
                     count_grant(gate, &decided, waiter);
@@ -121,7 +124,7 @@ impl Throttle {
             if waiter.next_class().is_none() {
                 return Err(Wait::for_token(Duration::ZERO));
             }
-            match self.open_at(gate, waiter).await {
+            match self.open_at(gate, address, waiter).await {
                 Err(wait) if wait.reason == Reason::RateLimited => {
                     sleep_until_retry(gate, &ticket, &mut mode, wait.retry_after).await;
                 }

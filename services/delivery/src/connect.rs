@@ -1,5 +1,6 @@
 //! Connects to a site: selects the host, the address and TLS.
 
+pub(crate) mod admission;
 pub(crate) mod dial;
 pub(crate) mod handshake;
 pub(crate) mod hosts;
@@ -16,12 +17,13 @@ use std::sync::Arc;
 
 use classify::SmtpStage;
 use model::{BounceClass, Hop, Reply, Source};
-use routing::{Dialable, NotDialable, Route, Routing};
+use routing::{Dialable, Exchanger, NotDialable, Route, Routing};
 use smtp::client::{
     Options, Session, SessionError, TlsDetails, TlsFailure, Verb, VerificationFailure,
 };
 use tokio::net::TcpStream;
 
+use self::admission::{Admission, Standing};
 use self::dial::{Dialler, Race, SourceFault};
 use self::handshake::{OpenSession, error_chain};
 use self::hosts::Hosts;
@@ -151,6 +153,11 @@ impl NotConnected {
         }
     }
 
+    fn not_admitted(host: &str) -> Self {
+        let detail = format!("{host}: the limits of its provider allow no further connection");
+        Self::new(BounceClass::Connect, detail)
+    }
+
     /// Whether the server does not satisfy `policy`.
     fn breaks(&self, policy: PolicyName) -> bool {
         let mut hop = self.hop.iter();
@@ -209,7 +216,7 @@ impl NotConnected {
 }
 
 impl Connector {
-    /// Connects to the first host of `route` that satisfies `transport`.
+    /// Connects to the first of the `exchangers` of `route` that satisfies `transport`.
     ///
     /// If no host satisfies REQUIRETLS, returns a session without it, which refuses each message
     /// with the reason. But if any host failed, returns that failure: the host may support
@@ -217,9 +224,10 @@ impl Connector {
     async fn connect_to_exchanger(
         &self,
         route: &Route,
+        exchangers: &[&Exchanger],
         transport: Transport,
+        admission: &mut impl Admission,
     ) -> Result<Connection, NotConnected> {
-        let file = self.files.open().await;
         let mut last = None;
         let mut fallback: Option<Connection> = None;
         let mut budget = Budget {
@@ -230,20 +238,23 @@ impl Connector {
                 Security::RequireTlsExtension => ADDRESS_LIMIT,
             },
         };
-        let exchangers = route.attempt_order(&mut rand::rng());
-        for exchanger in self.hosts.in_order(exchangers) {
-            match self
-                .connect_to_host(route, &exchanger.host, transport, &mut budget)
-                .await
-            {
+        for exchanger in exchangers {
+            let Some(standing) = admission.admit(&exchanger.host).await else {
+                last = last.or(Some(NotConnected::not_admitted(&exchanger.host)));
+                continue;
+            };
+            let connecting =
+                self.connect_to_host(route, &exchanger.host, transport, standing, &mut budget);
+            match admission.watch(Box::pin(connecting)).await {
                 Ok(mut connection) if connection.satisfies(transport.security) => {
                     let preferred = route.exchangers().first().map(|first| first.preference);
                     connection.is_second_choice |=
                         last.is_some() || preferred < Some(exchanger.preference);
-                    connection.file = file;
                     return Ok(connection);
                 }
-                Ok(connection) => {
+                Ok(mut connection) => {
+                    // Attempts that each kept one file and waited for another could wait forever.
+                    connection.file = FilePermit::default();
                     if let Some(earlier) = fallback.replace(connection) {
                         earlier.session.quit().await;
                     }
@@ -264,10 +275,13 @@ impl Connector {
             }
         }
         match (fallback, last) {
-            (Some(mut connection), None) => {
-                connection.file = file;
-                Ok(connection)
-            }
+            (Some(connection), None) => match admission.admit(&connection.hop.mx_host).await {
+                Some(standing) => Ok(Connection {
+                    file: self.files.open(standing).await,
+                    ..connection
+                }),
+                None => Err(NotConnected::not_admitted(&connection.hop.mx_host)),
+            },
             (unused, last) => {
                 if let Some(unused) = unused {
                     unused.session.quit().await;
@@ -284,16 +298,19 @@ impl Connector {
         route: &Route,
         host: &str,
         transport: Transport,
+        standing: Standing,
         budget: &mut Budget,
     ) -> Result<Connection, Option<NotConnected>> {
         let addresses = self.routing.addresses(host).await;
         let addresses = addresses
             .map_err(|error| NotConnected::new(error.bounce_class(), format!("{host}: {error}")))?;
         let policy = self.policy_of(route, host, transport).await?;
+        let file = self.files.open(standing).await;
         let path = self.path(route.provider());
         let _wait = self.waits.begin(&path, host, Awaited::Connection);
         let hop = |address| self.hop(route, host, address);
-        self.connect_to(addresses, &policy, hop, budget).await
+        let connection = self.connect_to(addresses, &policy, hop, budget).await?;
+        Ok(Connection { file, ..connection })
     }
 
     /// Connects to the first address of one host that works. Otherwise returns the last failure.

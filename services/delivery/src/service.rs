@@ -40,6 +40,7 @@ use crate::pull::owned_lanes::OwnedLanes;
 use crate::session::outgoing::Hook;
 use crate::session::refusal_warnings::RefusalWarnings;
 use crate::session::sender::Sender;
+use crate::session::standings::Standings;
 use crate::settle::failures::FailureRecorder;
 use crate::settle::{MAX_OVERFLOW_WRITES, REDIS_FLUSH_TIMEOUT, Settler};
 use crate::site::postponing::MinDelays;
@@ -225,6 +226,7 @@ async fn assemble(
     metrics::observe(&metrics, &throttle, &duplicates);
     let sender = Arc::new(Sender {
         hosts: connector.hosts,
+        standings: Standings::default(),
         waits: connector.waits,
         throttle,
         limiter,

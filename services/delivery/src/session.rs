@@ -8,6 +8,8 @@ mod pace;
 pub(crate) mod refusal_warnings;
 mod reroute;
 pub(crate) mod sender;
+pub(crate) mod standings;
+mod target;
 mod worker_steps;
 
 use std::time::Duration;
@@ -23,6 +25,8 @@ use self::attempt::{IsFirst, attempt};
 use self::open::AdmittedConnection;
 use self::outgoing::{BodyEncoding, Outgoing, Unsendable};
 use self::sender::Sender;
+use self::standings::{SLOW_AFTER, watch_quit};
+use self::target::{Permit, limits};
 use crate::connect::Connection;
 use crate::job::ActiveJob;
 use crate::judge::Disposition;
@@ -47,7 +51,7 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
         sender,
         site,
         claim: opened.claim,
-        slot: opened.slot,
+        permit: opened.permit,
         connection: opened.connection,
         connecting: Some(opened.connecting),
         sending: sender.clock.now(),
@@ -64,21 +68,26 @@ pub(crate) async fn run(sender: &Sender, site: &Site, opened: AdmittedConnection
         session_loop.wait_for_signature(&outgoing).await;
         let disposition = session_loop.send(&outgoing).await;
         session_loop.update_site(&disposition);
+        session_loop.update_standing(&disposition);
+        if !is_last {
+            session_loop.take_slot_back().await;
+        }
         session_loop.conclude(outgoing, disposition).await;
         if is_last || !session_loop.can_continue() {
             break;
         }
     }
     session_loop.wait_for_completion_record().await;
-    session_loop.connection.session.quit().await;
-    session_loop.slot.release().await;
+    let slot = session_loop.permit.slot;
+    watch_quit(&slot, session_loop.connection.session.quit()).await;
+    slot.release().await;
 }
 
 struct SessionLoop<'a> {
     sender: &'a Sender,
     site: &'a Site,
     claim: Claim,
-    slot: SlotGuard,
+    permit: Permit,
     connection: Connection,
     /// When connecting began and ended. Only the trace of the first message shows it.
     connecting: Option<(Timestamp, Timestamp)>,
@@ -102,7 +111,7 @@ impl SessionLoop<'_> {
                     self.site,
                     self.encoding(),
                     &self.claim,
-                    &self.slot,
+                    &self.permit,
                 )
                 .await?
             }
@@ -118,16 +127,16 @@ impl SessionLoop<'_> {
 
     /// Whether the current message must be the last on this connection.
     fn is_used_up(&self) -> bool {
-        let is_at_limit = self.sent >= self.slot.max_messages();
-        is_at_limit || self.slot.is_wanted() || !self.slot.is_valid()
+        let slot = &self.permit.slot;
+        self.sent >= slot.max_messages() || slot.is_wanted() || !slot.is_valid()
     }
 
     /// Prepares the next message, so that its envelope can be pipelined.
     async fn look_ahead(&mut self) {
         if self.site.is_prompt() {
-            let (encoding, slot) = (self.encoding(), &self.slot);
+            let (encoding, permit) = (self.encoding(), &self.permit);
             self.following =
-                try_next_message(self.sender, self.site, encoding, &self.claim, slot).await;
+                try_next_message(self.sender, self.site, encoding, &self.claim, permit).await;
         }
     }
 
@@ -146,7 +155,7 @@ impl SessionLoop<'_> {
         let sending = attempt(
             sender,
             site,
-            &self.slot,
+            &self.permit,
             connection,
             outgoing,
             next.as_ref(),
@@ -198,6 +207,28 @@ impl SessionLoop<'_> {
         }
     }
 
+    /// Records an exchanger as prompt after the first message of a connection.
+    fn update_standing(&self, disposition: &Disposition) {
+        let (Disposition::Settle(judgement), Some((begun, connected))) =
+            (disposition, self.connecting)
+        else {
+            return;
+        };
+        let sending = self.sender.clock.now().duration_since(self.sending);
+        if judgement.event.reply.is_some()
+            && sending.max(connected.duration_since(begun)).unsigned_abs() < SLOW_AFTER
+        {
+            self.sender.standings.record_prompt(&self.permit.target);
+        }
+    }
+
+    /// Retires the connection if its slot was set aside, and the path has no room for it now.
+    async fn take_slot_back(&mut self) {
+        if self.can_continue() && !self.permit.slot.take_back().await {
+            self.connection.is_retired = true;
+        }
+    }
+
     /// Applies `disposition` to the job. Puts the next message back if the connection cannot continue.
     async fn conclude(&mut self, outgoing: Outgoing, disposition: Disposition) {
         let mut active = match disposition {
@@ -223,9 +254,10 @@ impl SessionLoop<'_> {
     /// Withdraws a pipelined envelope, if there is one. Shutdown does not wait for this, because no
     /// content was sent.
     async fn withdraw_envelope(&mut self) {
+        let (Permit { slot, target }, session) = (&self.permit, &mut self.connection.session);
         tokio::select! {
             biased;
-            () = self.connection.session.withdraw() => {}
+            () = self.sender.standings.watch(target, slot, session.withdraw()) => {}
             () = self.sender.shutdown().requested() => {}
         }
     }
@@ -266,7 +298,7 @@ async fn wait_for_message(
     site: &Site,
     encoding: BodyEncoding,
     claim: &Claim,
-    slot: &SlotGuard,
+    Permit { slot, target }: &Permit,
 ) -> Option<Outgoing> {
     let token_timeout = (sender.idle * TOKEN_TIMEOUT_FACTOR).max(MIN_TOKEN_TIMEOUT);
     loop {
@@ -276,7 +308,7 @@ async fn wait_for_message(
             turn = site.next_turn(sender.idle) => turn?,
             () = slot.wanted() => return None,
         };
-        let limits = claim.source().limits();
+        let limits = limits(sender, claim.source(), &target.path);
         tokio::select! {
             biased;
             () = sender.shutdown().requested() => return None,
@@ -330,13 +362,15 @@ async fn try_next_message(
     site: &Site,
     encoding: BodyEncoding,
     claim: &Claim,
-    slot: &SlotGuard,
+    Permit { slot, target }: &Permit,
 ) -> Option<Outgoing> {
     if sender.shutdown().is_requested() {
         return None;
     }
     let turn = site.turn()?;
-    slot.take(&claim.source().limits()).await.ok()?;
+    slot.take(&limits(sender, claim.source(), &target.path))
+        .await
+        .ok()?;
     let outgoing = match turn.take() {
         Some(active) => prepare_or_dispose(sender, site, encoding, active).await,
         None => None,

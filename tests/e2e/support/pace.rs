@@ -200,11 +200,16 @@ impl Pair {
     /// The p99 of the second tenant's messages to `free.example`, alternating between the clusters.
     /// Only their recipients may begin with `name`.
     pub(crate) async fn time(&self, name: &str) -> anyhow::Result<Waits> {
+        self.time_to(&["free"], name).await
+    }
+
+    /// As [`time`](Self::time), with messages to each of `providers` in turn.
+    pub(crate) async fn time_to(&self, providers: &[&str], name: &str) -> anyhow::Result<Waits> {
         let mut waits = Waits::default();
         for run in 0..self.runs {
             let name = format!("{name}{run}-");
-            let quiet = p99_to_free(&self.quiet, &name).await?;
-            let troubled = p99_to_free(&self.troubled, &name).await?;
+            let quiet = p99(&self.quiet, providers, &name).await?;
+            let troubled = p99(&self.troubled, providers, &name).await?;
             println!("  {name} p99 {troubled:.1} ms, {quiet:.1} without trouble");
             waits.troubled.push(troubled);
             waits.quiet.push(quiet);
@@ -232,9 +237,10 @@ impl Pair {
     }
 }
 
-/// The p99 of `SAMPLE_SIZE` messages of the second tenant to `free.example`, in milliseconds.
-async fn p99_to_free(cluster: &Cluster, name: &str) -> anyhow::Result<f64> {
-    let requests = (0..SAMPLE_SIZE).map(|number| news(&format!("{name}{number}@free.example")));
+/// The p99 of `SAMPLE_SIZE` messages of the second tenant to `providers`, in milliseconds.
+async fn p99(cluster: &Cluster, providers: &[&str], name: &str) -> anyhow::Result<f64> {
+    let requests = (0..SAMPLE_SIZE).zip(providers.iter().cycle());
+    let requests = requests.map(|(number, to)| news(&format!("{name}{number}@{to}.example")));
     let transits = transits(cluster, 1, requests.collect(), name, GAP).await?;
     let mut took: Vec<f64> = transits.iter().map(Transit::took).collect();
     Ok(quantile(&mut took, 0.99))

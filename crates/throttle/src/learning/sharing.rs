@@ -16,7 +16,7 @@ use super::{Seconds, seconds};
 use crate::gate::Gate;
 use crate::link::Unavailable;
 use crate::path_use::PathUse;
-use crate::slot_table::SlotId;
+use crate::slot::OwnedSlot;
 use crate::throttle::{Inner, Throttle};
 use crate::{Limits, Scope};
 
@@ -84,19 +84,21 @@ impl Inner {
 
     /// Learns from a connection that the provider has refused as one too many, and frees its slot. Returns how many
     /// others are open.
-    pub(crate) async fn record_refused_connection(
-        &self,
-        gate: &Gate,
-        id: SlotId,
-        reply: &Reply,
-    ) -> u32 {
+    pub(crate) async fn record_refused_connection(&self, slot: &OwnedSlot, reply: &Reply) -> u32 {
+        let (gate, id) = (&slot.gate, slot.id());
         gate.slot_table().release(id);
         let mut open = Err(Unavailable);
         if let Some(connection) = self.link.connection() {
-            let script = self.scripts.refused(&gate.slots_key, &self.member(id));
+            let aside_key = gate.aside_key(&slot.address);
+            let script = self
+                .scripts
+                .refused(&gate.slots_key, &aside_key, &self.member(id));
             open = self.link.run_script(&connection, &script).await;
         }
-        let own = || gate.slot_table().len() as u32 * self.workers();
+        let own = || {
+            let slot_table = gate.slot_table();
+            (slot_table.len() + slot_table.aside.at(&slot.address)) as u32 * self.workers()
+        };
         let open = open.unwrap_or_else(|Unavailable| own());
         if open > 0 {
             let mut tracker = gate.tracker();

@@ -1,6 +1,7 @@
 //! Whose mail a limit applies to.
 
 use std::fmt;
+use std::sync::Arc;
 
 use model::{Domain, MessageId, Path, Provider, Tenant};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,27 @@ pub enum Scope {
         /// The domain of the envelope sender.
         domain: Domain,
     },
+}
+
+/// Tells the exchangers of a provider apart. It is only compared, and is part of a key in Redis.
+pub type Address = Arc<str>;
+
+/// Where a connection leads.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Target {
+    /// The path whose limits apply.
+    pub path: Path,
+    /// The exchanger. Empty if the path has only one, as a relay does.
+    pub address: Address,
+}
+
+impl From<&Path> for Target {
+    fn from(path: &Path) -> Self {
+        Self {
+            path: path.clone(),
+            address: Address::default(),
+        }
+    }
 }
 
 impl Scope {

@@ -1,10 +1,10 @@
 -- Grants a slot and tokens of one path: both or neither.
 --
--- KEYS  epoch, rate, slots
+-- KEYS  epoch, rate, slots, the slots that are set aside at the exchanger
 -- ARGV   1 remembered epoch
 --        2 proposed epoch, which is also the worker's name
 --        3 slot_ttl (us)
---        4 slot ('' requests only tokens)
+--        4 slot ('' requests only tokens). One that is set aside is taken back.
 --        5 connection limit
 --        6 interval between tokens (ns; 0 requests no tokens)
 --        7 capacity of the bucket (tokens)
@@ -18,8 +18,9 @@
 --       12 class of the mail
 --       13 transactional tokens per bulk token, while both classes wait
 --       14 the last user count that this worker received ('' if it is still recent)
+--       15 the waiter within the worker
 -- Reply  1 verdict: 0 granted, 1 rate limited, 2 connections in use, 3 the slot is granted and the
---          worker takes tokens from its local share
+--          worker takes tokens from its local share, 4 all connections of the exchanger are set aside
 --        2 tokens granted
 --        3 wait (us); with verdict 3, how long to use the local share
 --        4 epoch
@@ -75,19 +76,37 @@ local function refuse(reason, wait)
   return answer(reason, 0, math.max(wait, 1))
 end
 
+-- Counts the other slots that are set aside at the exchanger. They count for no other exchanger (ADR 65).
+--
+-- They are not preempted. Instead, one waiter that they keep out reserves the next that becomes free. For the other
+-- waiters, this reservation counts as a slot.
+local waiter, reservation_key, reserved_by = worker .. ':' .. ARGV[15], preemption_key(KEYS[4])
+local function count_aside()
+  redis.call('ZREMRANGEBYSCORE', KEYS[4], '-inf', int(now))
+  reserved_by = redis.call('GET', reservation_key)
+  local own = redis.call('ZSCORE', KEYS[4], slot) and 1 or 0
+  local reserved = reserved_by and reserved_by ~= waiter and 1 or 0
+  return redis.call('ZCARD', KEYS[4]) - own + reserved
+end
+
 local is_preemptor
 if slot ~= '' then
   redis.call('ZREMRANGEBYSCORE', KEYS[3], '-inf', int(now))
   connections = math.min(connections, tonumber(redis.call('GET', KEYS[3] .. '|refused')) or connections)
-  local preemptor = redis.call('GET', preemption_key(KEYS[3]))
+  local aside, preemptor = count_aside(), redis.call('GET', preemption_key(KEYS[3]))
   is_preemptor = preemptor == slot_owner(slot)
-  if is_preemptor then
+  if is_preemptor and aside == 0 then
     redis.call('PEXPIRE', preemption_key(KEYS[3]), 3000)
   end
-  local set_aside = preemptor and not is_preemptor and 1 or 0
-  if redis.call('ZCARD', KEYS[3]) >= connections - set_aside then
-    if not preemptor and ARGV[11] == '1' then
+  local reserved = preemptor and not is_preemptor and 1 or 0
+  if redis.call('ZCARD', KEYS[3]) + aside >= connections - reserved then
+    if aside > 0 and (reserved_by or waiter) == waiter then
+      redis.call('SET', reservation_key, waiter, 'PX', 3000)
+    elseif aside == 0 and not preemptor and ARGV[11] == '1' then
       redis.call('SET', preemption_key(KEYS[3]), slot_owner(slot), 'PX', 3000)
+    end
+    if aside > 0 and aside >= connections then
+      return refuse(4, slot_ttl)
     end
     -- Expiries beyond a whole slot_ttl were written before the clock went back.
     for _, member in ipairs(redis.call('ZRANGEBYSCORE', KEYS[3], int(now + slot_ttl + 1000000), '+inf')) do
@@ -211,8 +230,12 @@ end
 if slot ~= '' then
   redis.call('ZADD', KEYS[3], int(now + slot_ttl), slot)
   redis.call('PEXPIRE', KEYS[3], int(math.ceil(slot_ttl / 1000) + 1000))
+  redis.call('ZREM', KEYS[4], slot)
   if is_preemptor then
     redis.call('DEL', preemption_key(KEYS[3]))
+  end
+  if reserved_by == waiter then
+    redis.call('DEL', reservation_key)
   end
 end
 if interval > 0 and not shared then

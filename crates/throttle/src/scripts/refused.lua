@@ -4,10 +4,11 @@
 --
 -- The count is the limit until all workers have learned it (<slots>|refused; see admit.lua).
 --
--- KEYS  slots
+-- KEYS  slots, the slots that are set aside at the exchanger
 -- ARGV  the slot
 -- Reply the number of other slots
 redis.call('ZREM', KEYS[1], ARGV[1])
-local others = redis.call('ZCARD', KEYS[1])
+redis.call('ZREM', KEYS[2], ARGV[1])
+local others = redis.call('ZCARD', KEYS[1]) + redis.call('ZCARD', KEYS[2])
 redis.call('SET', KEYS[1] .. '|refused', math.max(others, 1), 'PX', 3000)
 return others

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use crate::Address;
 use crate::gate::Gate;
 use crate::slot::OwnedSlot;
 use crate::slot_table::SlotWaiterId;
@@ -16,6 +17,7 @@ use crate::waiter::Waiter;
 pub(crate) struct SlotTicket {
     throttle: Throttle,
     gate: Arc<Gate>,
+    address: Address,
     id: SlotWaiterId,
     wakeup: Arc<Notify>,
 }
@@ -25,13 +27,15 @@ impl SlotTicket {
     pub(crate) fn join(
         throttle: &Throttle,
         gate: &Arc<Gate>,
+        address: &Address,
         waiter: &Arc<dyn Waiter>,
     ) -> Option<Self> {
-        let (id, wakeup) = gate.slot_table().add_waiter(waiter)?;
+        let (id, wakeup) = gate.slot_table().add_waiter(address, waiter)?;
         gate.slot_wanted.notify_waiters();
         Some(Self {
             throttle: throttle.clone(),
             gate: Arc::clone(gate),
+            address: address.clone(),
             id,
             wakeup,
         })
@@ -42,7 +46,7 @@ impl SlotTicket {
         loop {
             let assigned = self.gate.slot_table().take_assigned(self.id);
             if let Some(id) = assigned {
-                return OwnedSlot::of(&self.throttle, Arc::clone(&self.gate), id);
+                return OwnedSlot::of(&self.throttle, Arc::clone(&self.gate), &self.address, id);
             }
             self.wakeup.notified().await;
         }
@@ -53,7 +57,12 @@ impl Drop for SlotTicket {
     fn drop(&mut self) {
         let left = self.gate.slot_table().remove_waiter(self.id);
         if let Some(id) = left {
-            drop(OwnedSlot::of(&self.throttle, Arc::clone(&self.gate), id));
+            drop(OwnedSlot::of(
+                &self.throttle,
+                Arc::clone(&self.gate),
+                &self.address,
+                id,
+            ));
         }
     }
 }

@@ -108,9 +108,19 @@ impl Hosts {
         }
     }
 
+    /// The exchangers of `route` in the order for one attempt.
+    pub(crate) fn attempt_order<'a>(&self, route: &'a Route) -> Vec<&'a Exchanger> {
+        self.in_order(route.attempt_order(&mut rand::rng()))
+    }
+
+    /// Whether `host` has just failed, and another exchanger has not.
+    pub(crate) fn is_outranked(&self, route: &Route, host: &str) -> bool {
+        !self.state(host).is_past_cooldown(Instant::now()) && self.has_other(route, host)
+    }
+
     /// Sorts failed exchangers to the end, the oldest failure first. If any exchanger works, those
     /// past their cooldown keep their original position.
-    pub(crate) fn in_order<'a>(&self, mut exchangers: Vec<&'a Exchanger>) -> Vec<&'a Exchanger> {
+    fn in_order<'a>(&self, mut exchangers: Vec<&'a Exchanger>) -> Vec<&'a Exchanger> {
         let now = Instant::now();
         let one_works = exchangers.iter().any(|one| self.state(&one.host).works);
         exchangers.sort_by_cached_key(|exchanger| {

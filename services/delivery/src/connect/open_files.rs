@@ -8,10 +8,14 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use super::admission::Standing;
+
 /// Files reserved for the queue, Redis and the rest of the process.
 const RESERVED_FILES: usize = 128;
 /// This many connections are allowed however low the limit is.
 const MIN_CONNECTIONS: usize = 16;
+/// One connection in this many is kept for exchangers that answer promptly.
+const PROMPT_SHARE: usize = 4;
 /// How long a connection waits before a warning is logged.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
@@ -19,13 +23,15 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 pub(crate) struct Files {
     free: Arc<Semaphore>,
+    /// The part of `free` that exchangers may take before they have proven prompt.
+    free_for_unproven: Arc<Semaphore>,
     max_connections: usize,
 }
 
 /// The permit for one connection. Dropping it releases it.
 #[derive(Debug, Default)]
 pub(crate) struct FilePermit {
-    _permit: Option<OwnedSemaphorePermit>,
+    _permits: [Option<OwnedSemaphorePermit>; 2],
 }
 
 impl Files {
@@ -35,16 +41,28 @@ impl Files {
             .clamp(MIN_CONNECTIONS, Semaphore::MAX_PERMITS);
         Self {
             free: Arc::new(Semaphore::new(max_connections)),
+            free_for_unproven: Arc::new(Semaphore::new(
+                max_connections - max_connections / PROMPT_SHARE,
+            )),
             max_connections,
         }
     }
 
-    /// Waits for a permit for one connection.
-    pub(crate) async fn open(&self) -> FilePermit {
-        let opening = Arc::clone(&self.free).acquire_owned();
+    /// Waits for a permit for one connection to an exchanger with this `standing`.
+    pub(crate) async fn open(&self, standing: Standing) -> FilePermit {
+        let opening = async {
+            let share = match standing {
+                Standing::Prompt => None,
+                Standing::Unknown | Standing::Slow => Arc::clone(&self.free_for_unproven)
+                    .acquire_owned()
+                    .await
+                    .ok(),
+            };
+            [share, Arc::clone(&self.free).acquire_owned().await.ok()]
+        };
         tokio::pin!(opening);
-        let permit = match timeout(WARN_AFTER, &mut opening).await {
-            Ok(permit) => permit,
+        let permits = match timeout(WARN_AFTER, &mut opening).await {
+            Ok(permits) => permits,
             Err(_) => {
                 tracing::warn!(
                     connections = self.max_connections,
@@ -54,9 +72,7 @@ impl Files {
                 opening.await
             }
         };
-        FilePermit {
-            _permit: permit.ok(),
-        }
+        FilePermit { _permits: permits }
     }
 }
 
@@ -68,11 +84,17 @@ mod tests {
     async fn connections_wait_at_the_open_file_limit() {
         let files = Files::within(RESERVED_FILES + 2 * 20);
         let mut open = Vec::new();
-        for _ in 0..20 {
-            open.push(files.open().await);
+        for (standing, expected) in [(Standing::Unknown, 15), (Standing::Prompt, 20)] {
+            while let Ok(file) = timeout(WARN_AFTER * 2, files.open(standing)).await {
+                open.push(file);
+            }
+            assert_eq!(open.len(), expected);
         }
-        assert!(timeout(WARN_AFTER * 2, files.open()).await.is_err());
         open.pop();
-        assert!(timeout(WARN_AFTER, files.open()).await.is_ok());
+        assert!(
+            timeout(WARN_AFTER, files.open(Standing::Prompt))
+                .await
+                .is_ok()
+        );
     }
 }

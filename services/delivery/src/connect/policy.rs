@@ -155,7 +155,7 @@ impl Connector {
     /// The hop of an attempt that ends before it connects. `host` may be empty.
     pub(crate) fn hop_without_address(&self, route: &Route, host: &str) -> Hop {
         Hop {
-            provider: route.provider().clone(),
+            provider: route.provider_of(host).clone(),
             mx_host: host.to_owned(),
             address: String::new(),
             source: self.source.clone(),

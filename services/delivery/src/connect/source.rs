@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{BounceClass, Path, Provider, RelayTls, SourceRecord, Way};
-use routing::Route;
+use routing::{Exchanger, Route};
 use signing::Sealer;
 use smtp::client::{Credentials, Framing, TlsMode};
 
+use super::admission::{Admission, Standing, Unlimited};
 use super::dial::SourceFault;
 use super::policy::HostPolicy;
 use super::proxy::Proxy;
@@ -95,14 +96,30 @@ impl Connector {
         }
     }
 
-    /// Connects to `route` from this source, or to the source's relay.
+    /// As [`connect_within`](Self::connect_within), outside of all limits.
     pub(crate) async fn connect(
         &self,
         route: &Route,
         transport: Transport,
     ) -> Result<Connection, NotConnected> {
+        let exchangers = self.hosts.attempt_order(route);
+        self.connect_within(route, &exchangers, transport, &mut Unlimited)
+            .await
+    }
+
+    /// Connects to one of the `exchangers` of `route` from this source, or to the source's relay.
+    pub(crate) async fn connect_within(
+        &self,
+        route: &Route,
+        exchangers: &[&Exchanger],
+        transport: Transport,
+        admission: &mut impl Admission,
+    ) -> Result<Connection, NotConnected> {
         match &self.via {
-            Via::Direct | Via::Proxy(_) => self.connect_to_exchanger(route, transport).await,
+            Via::Direct | Via::Proxy(_) => {
+                self.connect_to_exchanger(route, exchangers, transport, admission)
+                    .await
+            }
             Via::Relay(relay) => self.connect_to_relay(relay, transport).await,
             Via::Unusable(fault) => Err(fault.clone().into()),
         }
@@ -133,7 +150,7 @@ impl Connector {
         relay: &Route,
         transport: Transport,
     ) -> Result<Connection, NotConnected> {
-        let file = self.files.open().await;
+        let file = self.files.open(Standing::Prompt).await;
         let host = relay.site().as_str();
         let addresses = self.relay_addresses(host).await?;
         let hop = |address| self.hop(relay, host, address);

@@ -6,24 +6,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use throttle::{Reason, SlotGuard, Waiter};
+use throttle::{Wait, Waiter};
 use tokio::time::sleep;
 
 use super::sender::Sender;
+use super::target::{Peer, Permit, limits};
 use crate::site::Site;
-use crate::site::claim::Claim;
+use crate::site::claim::{Claim, SiteSource};
 
 /// The longest that a session sleeps before it checks whether it is still needed, or has another choice.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits for a source and a slot. The slot includes the first message's token, unless another session handed it over.
-/// `None` at shutdown, if no job waits or no source works, or if all slots are in use and the site has other sessions.
-pub(super) async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
+/// Waits for a source and a slot for `host`. The slot includes the first message's token, unless another session handed it
+/// over. `None` at shutdown, if no job waits or no source works, if all slots are in use and the site has other sessions,
+/// or if another host should go first.
+pub(super) async fn admit(
+    sender: &Sender,
+    site: &Arc<Site>,
+    host: &str,
+) -> Option<(Claim, Permit)> {
     let admitting = async {
+        let peer = &Peer::find(site, host).await;
         if site.sources.len() == 1 {
-            return wait_for_any(sender, site).await;
+            return wait_for_any(sender, site, peer).await;
         }
-        if let Some(admitted) = first_free(sender, site).await {
+        if let Some(admitted) = first_free(sender, site, peer).await {
             return Some(admitted);
         }
         // Waiting costs a request to Redis for each source, so only one session does it.
@@ -31,17 +38,24 @@ pub(super) async fn admit(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, S
             sleep(RECHECK_INTERVAL).await;
             return None;
         };
-        wait_for_any(sender, site).await
+        wait_for_any(sender, site, peer).await
+    };
+    let outranked = async {
+        sleep(RECHECK_INTERVAL).await;
+        while !sender.hosts.is_outranked(&site.route, host) {
+            sleep(RECHECK_INTERVAL).await;
+        }
     };
     tokio::select! {
         biased;
         () = sender.shutdown().requested() => None,
         admitted = admitting => admitted,
+        () = outranked => None,
     }
 }
 
 /// Asks for each source in turn, without waiting. Those in warm-up go first, or they might never use their caps.
-async fn first_free(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
+async fn first_free(sender: &Sender, site: &Arc<Site>, peer: &Peer<'_>) -> Option<(Claim, Permit)> {
     let waiter: Arc<dyn Waiter> = site.clone();
     let mut asked = Vec::new();
     while site.has_waiting() {
@@ -49,19 +63,20 @@ async fn first_free(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGua
         let warming = site.claim(|number| is_new(number) && site.sources[number].is_warming_up());
         let claim = warming.or_else(|| site.claim(is_new))?;
         asked.push(claim.number);
-        let (path, limits) = (&claim.source().path, claim.source().limits());
+        let target = peer.target(claim.source());
+        let limits = limits(sender, claim.source(), &target.path);
         // Do not overtake sessions that wait for a token.
         if claim.is_full()
             || sender
                 .throttle
-                .bottleneck(path)
+                .bottleneck(&target.path)
                 .is_some_and(|limit| limit.is_rate())
         {
             continue;
         }
-        match sender.throttle.open(path, &limits, &waiter).await {
-            Ok(slot) => return Some((claim, slot)),
-            Err(wait) if wait.reason == Reason::ConnectionsInUse => claim.record_full(),
+        match sender.throttle.open(target.clone(), &limits, &waiter).await {
+            Ok(slot) => return Some((claim, Permit { slot, target })),
+            Err(wait) if wait.reason.is_about_connections() => claim.record_full(),
             Err(_) => {}
         }
     }
@@ -69,11 +84,22 @@ async fn first_free(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGua
 }
 
 /// Waits on all sources at once. Gives up if they change, so that the next session sees the new ones.
-async fn wait_for_any(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotGuard)> {
+async fn wait_for_any(
+    sender: &Sender,
+    site: &Arc<Site>,
+    peer: &Peer<'_>,
+) -> Option<(Claim, Permit)> {
     let numbers = site.candidates();
-    let waits = numbers
-        .iter()
-        .map(|number| Box::pin(wait_for_slot(sender, site, *number)));
+    let is_needless = |wait: Wait| wait.reason.is_about_connections() && site.has_other_sessions();
+    let waits = numbers.iter().map(|number| {
+        Box::pin(wait_for_slot(
+            sender,
+            site,
+            &site.sources[*number],
+            peer,
+            is_needless,
+        ))
+    });
     let waits: Vec<_> = waits.collect();
     if waits.is_empty() {
         // A session that ends is replaced at once.
@@ -97,16 +123,23 @@ async fn wait_for_any(sender: &Sender, site: &Arc<Site>) -> Option<(Claim, SlotG
     Some((site.claim(|number| number == numbers[first])?, slot))
 }
 
-async fn wait_for_slot(sender: &Sender, site: &Arc<Site>, number: usize) -> Option<SlotGuard> {
-    let (source, waiter): (_, Arc<dyn Waiter>) = (&site.sources[number], site.clone());
+/// Waits for a slot from `source` to `peer`, while jobs wait and unless it `gives_up` after a refusal.
+pub(super) async fn wait_for_slot(
+    sender: &Sender,
+    site: &Arc<Site>,
+    source: &SiteSource,
+    peer: &Peer<'_>,
+    gives_up: impl Fn(Wait) -> bool,
+) -> Option<Permit> {
+    let (target, waiter): (_, Arc<dyn Waiter>) = (peer.target(source), site.clone());
     while site.has_waiting() {
-        let limits = source.limits();
-        let wait = match sender.throttle.slot(&source.path, &limits, &waiter).await {
-            Ok(slot) => return Some(slot),
+        let limits = limits(sender, source, &target.path);
+        let wait = match sender.throttle.slot(target.clone(), &limits, &waiter).await {
+            Ok(slot) => return Some(Permit { slot, target }),
             Err(wait) => wait,
         };
         sleep(wait.retry_after.min(RECHECK_INTERVAL)).await;
-        if wait.reason == Reason::ConnectionsInUse && site.has_other_sessions() {
+        if gives_up(wait) {
             return None;
         }
     }

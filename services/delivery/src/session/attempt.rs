@@ -8,10 +8,10 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use model::{BounceClass, Sabotage, Source};
 use smtp::client::{self, Content, Envelope, Party, SessionError, Transaction, Verb};
-use throttle::SlotGuard;
 
 use super::outgoing::{Outgoing, panicked, unsigned};
 use super::sender::Sender;
+use super::target::Permit;
 use super::{pace, reroute};
 use crate::connect::Connection;
 use crate::connect::handshake::error_chain;
@@ -30,14 +30,14 @@ type TransactionResult = Result<client::Outcome, SessionError>;
 pub(crate) async fn attempt(
     sender: &Sender,
     site: &Site,
-    slot: &SlotGuard,
+    permit: &Permit,
     connection: &mut Connection,
     outgoing: &Outgoing,
     next: Option<&Envelope>,
     is_first: IsFirst,
 ) -> Disposition {
     let sending = AssertUnwindSafe(send(
-        sender, site, slot, connection, outgoing, next, is_first,
+        sender, site, permit, connection, outgoing, next, is_first,
     ));
     let disposition = sending.catch_unwind().await;
     disposition.unwrap_or_else(|_| panicked(sender, &outgoing.active))
@@ -55,7 +55,7 @@ pub(crate) enum IsFirst {
 async fn send(
     sender: &Sender,
     site: &Site,
-    slot: &SlotGuard,
+    permit: &Permit,
     connection: &mut Connection,
     outgoing: &Outgoing,
     next: Option<&Envelope>,
@@ -65,17 +65,25 @@ async fn send(
         Ok(signatures) => signatures,
         Err(disposition) => {
             // The envelope may have been pipelined behind the previous message.
-            connection.session.withdraw().await;
+            let withdrawing = connection.session.withdraw();
+            sender
+                .standings
+                .watch(&permit.target, &permit.slot, withdrawing)
+                .await;
             return disposition;
         }
     };
     let was_ahead = connection.session.is_ahead();
-    let result = transact(sender, connection, outgoing, &signatures, next).await;
-    update_host(sender, connection, &result);
+    let transacting = transact(sender, connection, outgoing, &signatures, next);
+    let result = sender
+        .standings
+        .watch(&permit.target, &permit.slot, transacting)
+        .await;
+    update_host(sender, permit, connection, &result);
     connection.has_answered_ahead |= was_ahead && result.is_ok();
     let is_paced = match &result {
         Ok(outcome) => {
-            pace::record_outcome(sender, site, slot, connection, &outgoing.active, outcome).await
+            pace::record_outcome(sender, site, permit, connection, &outgoing.active, outcome).await
         }
         Err(_) => false,
     };
@@ -122,11 +130,19 @@ async fn check_sendable(
 }
 
 /// Records what a transaction shows about the mail exchanger.
-fn update_host(sender: &Sender, connection: &mut Connection, result: &TransactionResult) {
+fn update_host(
+    sender: &Sender,
+    permit: &Permit,
+    connection: &mut Connection,
+    result: &TransactionResult,
+) {
     let (hosts, host) = (&sender.hosts, &connection.hop.mx_host);
     if matches!(result, Ok(client::Outcome::Delivered(_))) {
         connection.delivered += 1;
         hosts.succeeded(host);
+        if connection.delivered == 1 {
+            sender.standings.record_delivery(&permit.target);
+        }
     } else if loses_commands(connection, result) {
         hosts.lost_commands(host);
         tracing::info!(

@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
-use throttle::SlotGuard;
+use tokio::time::timeout;
 
-use super::admit::admit;
+use super::admit::{admit, wait_for_slot};
 use super::pace;
 use super::sender::Sender;
+use super::target::{Peer, Permit};
+use crate::connect::admission::{Admission, Standing};
 use crate::connect::dial::SourceFault;
 use crate::connect::{Blame, Connection, NotConnected};
 use crate::job::ActiveJob;
 use crate::judge::{AttemptResult, Judgement};
 use crate::site::Site;
-use crate::site::claim::Claim;
+use crate::site::claim::{Claim, SiteSource};
 use crate::site::session_count::SessionState;
 
 /// If connecting takes longer than this, the site may start other sessions.
@@ -23,7 +25,7 @@ const SLOW_CONNECT: Duration = Duration::from_secs(5);
 /// An open connection, its source and its slot.
 pub(crate) struct AdmittedConnection {
     pub(crate) claim: Claim,
-    pub(crate) slot: SlotGuard,
+    pub(crate) permit: Permit,
     pub(crate) connection: Connection,
     /// When connecting began and ended.
     pub(crate) connecting: (Timestamp, Timestamp),
@@ -32,22 +34,34 @@ pub(crate) struct AdmittedConnection {
 /// Opens a connection to `site`. `None` if it is no longer needed, if connecting fails, or at
 /// shutdown.
 pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedConnection> {
-    let (mut claim, slot) = admit(sender, site).await?;
+    let exchangers = sender.hosts.attempt_order(&site.route);
+    let host = &exchangers.first()?.host;
+    let (mut claim, permit) = admit(sender, site, host).await?;
     let begun = sender.clock.now();
     let connector = &claim.source().outlet.connector;
-    sender.settler.tally.expect_mail_on(&claim.source().path);
-    let connecting = connector.connect(&site.route, site.transport);
+    sender.settler.tally.expect_mail_on(&permit.target.path);
+    let mut permits = Permits {
+        sender,
+        site,
+        source: claim.source(),
+        host: host.clone(),
+        current: Some(permit),
+    };
+    let connecting =
+        connector.connect_within(&site.route, &exchangers, site.transport, &mut permits);
     let connected = tokio::select! {
         connected = track_slow_connect(site, connecting) => connected,
         // `Sites` returns the waiting jobs to the queue.
         () = sender.shutdown().requested() => return None,
     };
+    let permit = permits.current;
     match connected {
         Ok(connection) => {
+            let permit = permit?;
             claim.record_connect();
             Some(AdmittedConnection {
                 claim,
-                slot,
+                permit,
                 connection,
                 connecting: (begun, sender.clock.now()),
             })
@@ -64,12 +78,66 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
                     .refusal_warnings
                     .warn(&path.provider, failure.class, reply);
             }
-            if !pace::record_failure(sender, site, &slot, &failure, begun).await
-                && !is_about_source(sender, site, &claim, &failure).await
-            {
+            if let Some(permit) = &permit {
+                if failure.reply.is_none() {
+                    permit.slot.pass_token_on();
+                } else if pace::record_failure(sender, site, permit, &failure, begun).await {
+                    return None;
+                }
+            }
+            if !is_about_source(sender, site, &claim, &failure).await {
                 give_up(sender, site, &failure);
             }
             None
+        }
+    }
+}
+
+/// Has the slot for the exchanger that an attempt is trying, and gets another for the next one.
+struct Permits<'a> {
+    sender: &'a Sender,
+    site: &'a Arc<Site>,
+    source: &'a SiteSource,
+    /// The exchanger of `current`.
+    host: String,
+    current: Option<Permit>,
+}
+
+impl Admission for Permits<'_> {
+    async fn admit(&mut self, host: &str) -> Option<Standing> {
+        let Self {
+            sender,
+            site,
+            source,
+            ..
+        } = *self;
+        if host != self.host {
+            let peer = self.watch(Peer::find(site, host)).await;
+            if let Some(earlier) = self
+                .current
+                .take_if(|permit| permit.target != peer.target(source))
+            {
+                earlier.slot.pass_token_on();
+            }
+            if self.current.is_none() {
+                // A pause or a cap can last for hours. The next attempt waits for it, or tries the first host again.
+                let waiting = wait_for_slot(sender, site, source, &peer, |_| false);
+                self.current = timeout(source.outlet.connector.timeouts.connect, waiting)
+                    .await
+                    .ok()
+                    .flatten();
+            }
+            host.clone_into(&mut self.host);
+        }
+        Some(sender.standings.of(&self.current.as_ref()?.target))
+    }
+
+    async fn watch<F: Future + Send>(&self, connecting: F) -> F::Output {
+        match &self.current {
+            Some(Permit { slot, target }) => {
+                self.sender.standings.watch(target, slot, connecting).await
+            }
+            None => connecting.await,
         }
     }
 }
@@ -137,7 +205,8 @@ pub(super) fn judge_failure(
         detail: failure.detail.clone(),
     };
     let (hop, now) = (failure.hop.clone(), sender.clock.now());
-    sender
-        .judge
-        .judge(&active.job, site.provider(), result, hop, now)
+    let provider = site
+        .route
+        .provider_of(hop.as_ref().map_or("", |hop| &hop.mx_host));
+    sender.judge.judge(&active.job, provider, result, hop, now)
 }

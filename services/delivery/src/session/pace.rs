@@ -9,6 +9,7 @@ use smtp::client::{Outcome, Party};
 use throttle::{Answer, Limits, SlotGuard};
 
 use super::sender::Sender;
+use super::target::Permit;
 use crate::connect::{Connection, NotConnected};
 use crate::job::ActiveJob;
 use crate::judge::stage;
@@ -19,7 +20,7 @@ use crate::site::{Site, Turn};
 pub(super) async fn record_outcome(
     sender: &Sender,
     site: &Site,
-    slot: &SlotGuard,
+    Permit { slot, target }: &Permit,
     connection: &mut Connection,
     active: &ActiveJob,
     outcome: &Outcome,
@@ -31,7 +32,7 @@ pub(super) async fn record_outcome(
     };
     let refusal = match outcome {
         Outcome::Refused(refusal) if refusal.by == Party::Us => return false,
-        Outcome::Refused(_) if !speaks_for(&connection.hop.mx_host, &connection.hop.provider) => {
+        Outcome::Refused(_) if !sender.standings.speaks_for_provider(target) => {
             return false;
         }
         Outcome::Refused(refusal) => {
@@ -48,10 +49,11 @@ pub(super) async fn record_outcome(
         Outcome::Delivered(_) => None,
     };
     let domains = &sender.limiter.domains;
+    let provider = site.route.provider_of(&connection.hop.mx_host);
     match refusal {
         None | Some((Limited::Mailbox, _)) => {
             slot.record(Answer::Passed, began).await;
-            if let Some(scope) = domains.watched(site.provider(), &active.job) {
+            if let Some(scope) = domains.watched(provider, &active.job) {
                 sender
                     .throttle
                     .record(scope, &Limits::of_domain(), Answer::Passed, began)
@@ -72,7 +74,7 @@ pub(super) async fn record_outcome(
             record_too_many_connections(slot, reply, began).await;
         }
         Some((Limited::SendingDomain, reply)) => {
-            let Some(scope) = scope_of(site.provider(), &active.job) else {
+            let Some(scope) = scope_of(provider, &active.job) else {
                 return false;
             };
             domains.watch(scope.clone());
@@ -91,17 +93,18 @@ pub(super) async fn record_outcome(
 pub(super) async fn record_failure(
     sender: &Sender,
     site: &Site,
-    slot: &SlotGuard,
+    Permit { slot, target }: &Permit,
     failure: &NotConnected,
     began: Timestamp,
 ) -> bool {
     let refusal = failure.refused_at.zip(failure.reply.as_ref());
     let hop = failure.hop.as_ref();
-    let is_provider = hop.is_none_or(|hop| speaks_for(&hop.mx_host, &hop.provider));
+    let is_provider = hop.is_none_or(|hop| hop.provider == target.path.provider)
+        && sender.standings.speaks_for_provider(target);
     let Some((stage, reply)) = refusal.filter(|_| slot.is_learning() && is_provider) else {
         return false;
     };
-    match limited(sender, site.provider(), stage, reply) {
+    match limited(sender, &target.path.provider, stage, reply) {
         Some(Limited::Connections) => {
             if record_too_many_connections(slot, reply, began).await > 0 {
                 return true;
@@ -138,15 +141,6 @@ fn limited(
     sender.judge.classifier.limited(&refusal)
 }
 
-/// Whether the refusals of `host` may limit `provider`. Unrelated mail exchangers are named after one of them, so
-/// anybody can list their own server beside another's, and get that name.
-fn speaks_for(host: &str, provider: &Provider) -> bool {
-    let (host, name) = (Provider::new(host), provider.as_str());
-    let labels = host.as_str().strip_suffix(name);
-    // A name without a dot is given only if all hosts are that provider's.
-    !name.contains('.') || labels.is_some_and(|labels| labels.is_empty() || labels.ends_with('.'))
-}
-
 /// `reply` without those parts of `addresses` that can be read as several words.
 fn without<'a>(addresses: impl Iterator<Item = &'a Address>, reply: &Reply) -> Reply {
     let mut text = reply.text().to_owned();
@@ -181,20 +175,6 @@ mod tests {
             let address = Address::accept(address).unwrap();
             let reply = without([&address].into_iter(), &Reply::new(450, None, said));
             assert_eq!(reply.text(), left);
-        }
-    }
-
-    #[test]
-    fn only_a_providers_own_hosts_speak_for_it() {
-        for (host, provider, expected) in [
-            ("aspmx.l.google.com", "google", true),
-            ("mx.example.net", "mx.example.net", true),
-            ("mx2.example.net", "example.net", true),
-            ("mx.stranger.test", "mx.example.net", false),
-            ("notexample.net", "example.net", false),
-        ] {
-            let speaks = speaks_for(host, &Provider::new(provider));
-            assert_eq!(speaks, expected, "{host} for {provider}");
         }
     }
 }

@@ -12,6 +12,7 @@ use verp::Keys;
 
 use super::outgoing::Hook;
 use super::refusal_warnings::RefusalWarnings;
+use super::standings::Standings;
 use crate::connect::hosts::Hosts;
 use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
@@ -27,6 +28,7 @@ use crate::settle::{CompletionSignal, Settler};
 /// The shared parts that sessions need to send mail. One per worker.
 pub(crate) struct Sender {
     pub(crate) hosts: Hosts,
+    pub(crate) standings: Standings,
     pub(crate) waits: Arc<Waits>,
     pub(crate) throttle: Throttle,
     pub(crate) limiter: Arc<Limiter>,

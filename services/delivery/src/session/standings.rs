@@ -1,0 +1,194 @@
+//! Remembers which exchangers have earned their provider's connections, and takes these from the others (ADR 65).
+//!
+//! Anybody's DNS can name hosts of a provider that take no mail. So a connection that waits for its exchanger has its
+//! slot set aside. It is never cut off. This is kept only in memory: a new worker learns it again.
+
+use std::time::Duration;
+
+use moka::sync::Cache;
+use throttle::{SlotGuard, Target};
+use tokio::time::{Instant, timeout_at};
+
+use crate::connect::admission::Standing;
+
+/// An exchanger is slow if it takes longer than this to open a session, or to answer a message.
+pub(super) const SLOW_AFTER: Duration = Duration::from_secs(3);
+/// No mail depends on the reply to QUIT, so a slot waits less for it.
+const QUIT_PATIENCE: Duration = Duration::from_millis(500);
+/// How many exchangers are remembered, and for how long.
+const MAX_EXCHANGERS: u64 = 100_000;
+const TTL: Duration = Duration::from_secs(3600);
+
+/// The standing of each exchanger on each path. One per worker.
+pub(crate) struct Standings {
+    standings: Cache<Target, Standing>,
+    /// The exchangers that have accepted mail, and their paths without an address.
+    accepting: Cache<Target, ()>,
+}
+
+impl Default for Standings {
+    fn default() -> Self {
+        Self {
+            standings: cache(),
+            accepting: cache(),
+        }
+    }
+}
+
+impl Standings {
+    pub(super) fn of(&self, target: &Target) -> Standing {
+        self.standings.get(target).unwrap_or(Standing::Unknown)
+    }
+
+    /// Records that `target` has opened a session and answered its first message, each within [`SLOW_AFTER`].
+    pub(super) fn record_prompt(&self, target: &Target) {
+        self.standings.insert(target.clone(), Standing::Prompt);
+    }
+
+    pub(super) fn record_delivery(&self, target: &Target) {
+        self.accepting.insert(target.clone(), ());
+        self.accepting.insert(Target::from(&target.path), ());
+    }
+
+    /// Whether the refusals of `target` may limit its provider. They may not if it takes no mail while others do.
+    pub(super) fn speaks_for_provider(&self, target: &Target) -> bool {
+        self.accepting.contains_key(target)
+            || !self.accepting.contains_key(&Target::from(&target.path))
+    }
+
+    /// Runs a `step` that waits for `target`, and sets `slot` aside if that takes long.
+    pub(super) async fn watch<F: Future>(
+        &self,
+        target: &Target,
+        slot: &SlotGuard,
+        step: F,
+    ) -> F::Output {
+        let (mut step, began) = (std::pin::pin!(step), Instant::now());
+        let patience = match self.of(target) {
+            Standing::Prompt => SLOW_AFTER,
+            Standing::Slow if !self.accepting.contains_key(target) => Duration::ZERO,
+            Standing::Slow | Standing::Unknown => shortened(SLOW_AFTER, slot),
+        };
+        if let Ok(output) = timeout_at(began + patience, &mut step).await {
+            return output;
+        }
+        slot.set_aside();
+        if let Ok(output) = timeout_at(began + SLOW_AFTER, &mut step).await {
+            return output;
+        }
+        self.standings.insert(target.clone(), Standing::Slow);
+        step.await
+    }
+}
+
+fn cache<V: Clone + Send + Sync + 'static>() -> Cache<Target, V> {
+    Cache::builder()
+        .max_capacity(MAX_EXCHANGERS)
+        .time_to_live(TTL)
+        .build()
+}
+
+/// Runs `quitting`, and sets `slot` aside if that takes long.
+pub(super) async fn watch_quit(slot: &SlotGuard, quitting: impl Future<Output = ()>) {
+    let mut quitting = std::pin::pin!(quitting);
+    let deadline = Instant::now() + shortened(QUIT_PATIENCE, slot);
+    if timeout_at(deadline, &mut quitting).await.is_err() {
+        slot.set_aside();
+        quitting.await;
+    }
+}
+
+/// Divides `patience` by the connections of the path that wait already. So the time for which dead exchangers hold
+/// slots grows only with the logarithm of their number: a thousand take as long as ten would at full patience.
+fn shortened(patience: Duration, slot: &SlotGuard) -> Duration {
+    patience / u32::try_from(slot.slots_aside() + 1).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+
+    use futures_util::future::join_all;
+    use model::{Class, Path, Provider};
+    use throttle::{Limits, Settings, Throttle, Waiter};
+
+    use super::*;
+
+    struct Bulk;
+
+    impl Waiter for Bulk {
+        fn next_class(&self) -> Option<Class> {
+            Some(Class::Bulk)
+        }
+    }
+
+    fn target(provider: &str, address: &str) -> Target {
+        let (provider, source) = (Provider::new(provider), "mta-1".parse().unwrap());
+        Target {
+            path: Path { provider, source },
+            address: address.into(),
+        }
+    }
+
+    /// How long a new exchanger waits for one of 5 slots, behind `dead` others that never answer.
+    async fn wait_behind(standings: &Standings, dead: usize) -> Duration {
+        let settings = Settings {
+            assumed_workers: 1,
+            ..Settings::for_worker("test", "one")
+        };
+        let (throttle, _) = Throttle::connect("redis://127.0.0.1:1", settings).unwrap();
+        let slot = async |target: &Target| {
+            let waiter: Arc<dyn Waiter> = Arc::new(Bulk);
+            throttle
+                .slot(target.clone(), &Limits::new(None, 5), &waiter)
+                .await
+                .unwrap()
+        };
+        let hanging = (0..dead).map(async |number| {
+            let target = target("google", &number.to_string());
+            standings
+                .watch(&target, &slot(&target).await, pending::<()>())
+                .await;
+        });
+        let working = async {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            let began = Instant::now();
+            slot(&target("google", "working")).await;
+            let waited = began.elapsed();
+            tokio::time::sleep(SLOW_AFTER).await;
+            waited
+        };
+        tokio::select! {
+            _ = join_all(hanging) => unreachable!("they never answer"),
+            waited = working => waited,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thousand_dead_exchangers_hold_their_providers_slots_for_seconds_and_only_once() {
+        let standings = Standings::default();
+        let first = wait_behind(&standings, 1000).await;
+        assert!((SLOW_AFTER..3 * SLOW_AFTER).contains(&first), "{first:?}");
+        let second = wait_behind(&standings, 1000).await;
+        assert!(second < Duration::from_millis(500), "{second:?}");
+    }
+
+    #[test]
+    fn an_exchanger_that_takes_no_mail_does_not_speak_for_those_that_do() {
+        let targets = [
+            target("google", "192.0.2.1"),
+            target("google", "192.0.2.2"),
+            target("gmx", "192.0.2.2"),
+        ];
+        let standings = Standings::default();
+        let speaking = || {
+            targets
+                .each_ref()
+                .map(|one| standings.speaks_for_provider(one))
+        };
+        assert_eq!(speaking(), [true, true, true]);
+        standings.record_delivery(&targets[0]);
+        assert_eq!(speaking(), [true, false, true]);
+    }
+}
