@@ -65,6 +65,7 @@ pub fn hide_erased(
         is_dead_address: whole.is_dead_address,
         report_id: whole.report_id,
         at_submission: whole.at_submission,
+        suspended_by: whole.suspended_by,
         from_domain: whole.from_domain,
         engagement: whole.engagement.map(|engagement| v1::Engagement {
             machine: engagement.machine,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::{
-    Event, EventKind, Hop, JobId, Labels, MessageId, MessageSummary, Provider, RecipientKey,
+    Event, EventKind, Holder, Hop, JobId, Labels, MessageId, MessageSummary, Provider, RecipientKey,
 };
 use prost::Message as _;
 
@@ -126,6 +126,7 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
         is_erased: false,
         is_dead_address: event.is_dead_address,
         at_submission: event.at_submission,
+        suspended_by: event.suspended_by.map_or("", Holder::as_str).to_owned(),
         recipient_key: RecipientKey::of(&event.recipient)
             .to_bytes()
             .to_vec()
@@ -176,6 +177,9 @@ pub fn event_from_wire(wire: v1::Event) -> Result<Event, DecodeError> {
         bounce_class: bounce_class_from_wire(wire.bounce_class),
         is_dead_address: wire.is_dead_address,
         at_submission: wire.at_submission,
+        suspended_by: Holder::ALL
+            .into_iter()
+            .find(|holder| holder.as_str() == wire.suspended_by),
         detail: wire.detail,
         hop: wire.hop.map(hop_from_wire).transpose()?,
         sender: match wire.sender.as_str() {
@@ -264,6 +268,7 @@ mod tests {
             bounce_class: Some(BounceClass::Greylisted),
             is_dead_address: true,
             at_submission: true,
+            suspended_by: Some(Holder::Guard),
             detail: "x".into(),
             hop: Some(Hop {
                 provider: Provider::new("google"),

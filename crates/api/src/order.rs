@@ -1,7 +1,7 @@
 //! Converts operators' orders between the model and the wire.
 
 use bytes::Bytes;
-use model::{Action, Issuer, Order, Selection};
+use model::{Action, Cohort, Cohorts, Hold, Issuer, JobId, Order, Selection};
 use prost::Message as _;
 
 use crate::convert::{class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire};
@@ -16,6 +16,7 @@ pub fn encode_order(order: &Order) -> Vec<u8> {
     let action = match order.action {
         Action::Suspend => internal::OrderAction::Suspend,
         Action::Cancel => internal::OrderAction::Cancel,
+        Action::Release => internal::OrderAction::Release,
     };
     let wire = internal::OrderRecord {
         // An older build would ignore the class, and hold back or cancel the other class too.
@@ -30,6 +31,7 @@ pub fn encode_order(order: &Order) -> Vec<u8> {
         by: order.by.clone(),
         reason: order.reason.clone(),
         by_tenant: order.issuer == Issuer::Tenant,
+        hold: order.hold.as_ref().map(hold_to_wire),
     };
     wire.encode_to_vec()
 }
@@ -52,6 +54,7 @@ fn decode(bytes: Bytes) -> Result<Order, DecodeError> {
     let action = match internal::OrderAction::try_from(wire.action) {
         Ok(internal::OrderAction::Suspend) => Action::Suspend,
         Ok(internal::OrderAction::Cancel) => Action::Cancel,
+        Ok(internal::OrderAction::Release) => Action::Release,
         Ok(internal::OrderAction::Unspecified) | Err(_) => return Err(Field("action")),
     };
     let time = |time: &Option<prost_types::Timestamp>| time.as_ref().and_then(timestamp_from_wire);
@@ -66,6 +69,37 @@ fn decode(bytes: Bytes) -> Result<Order, DecodeError> {
         },
         by: wire.by,
         reason: wire.reason,
+        hold: wire
+            .hold
+            .map(|wire| hold(wire).ok_or(Field("hold")))
+            .transpose()?,
+    })
+}
+
+fn hold_to_wire(hold: &Hold) -> internal::Hold {
+    let (Cohorts::Only(cohorts) | Cohorts::Except(cohorts)) = &hold.cohorts;
+    internal::Hold {
+        after: Some(timestamp_to_wire(hold.after)),
+        last: Some(timestamp_to_wire(hold.last)),
+        cohorts: cohorts.iter().map(|cohort| cohort.0).collect(),
+        holds_others: matches!(hold.cohorts, Cohorts::Except(_)),
+        spared: hold.spared.iter().flat_map(|job| *job.as_bytes()).collect(),
+        sample_one_in: hold.sample_one_in,
+    }
+}
+
+fn hold(wire: internal::Hold) -> Option<Hold> {
+    let cohorts = wire.cohorts.into_iter().map(Cohort).collect();
+    let (spared, _) = wire.spared.as_chunks::<16>();
+    Some(Hold {
+        after: timestamp_from_wire(&wire.after?)?,
+        last: timestamp_from_wire(&wire.last?)?,
+        cohorts: match wire.holds_others {
+            true => Cohorts::Except(cohorts),
+            false => Cohorts::Only(cohorts),
+        },
+        spared: spared.iter().copied().map(JobId::from_bytes).collect(),
+        sample_one_in: wire.sample_one_in,
     })
 }
 
@@ -133,6 +167,13 @@ mod tests {
             issuer: Issuer::Tenant,
             by: "ann".into(),
             reason: "TSS04".into(),
+            hold: Some(Hold {
+                after: "2025-12-31T23:59:00.5Z".parse().unwrap(),
+                last: "2025-12-31T23:59:30Z".parse().unwrap(),
+                cohorts: Cohorts::Except([Cohort::of("", "gmail.com")].into()),
+                spared: [JobId::fresh(), JobId::fresh()].into(),
+                sample_one_in: 20,
+            }),
         };
         let read = read_order("", &encode_order(&order).into());
         assert_eq!(read.as_ref(), Ok(&order));

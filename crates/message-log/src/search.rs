@@ -143,6 +143,33 @@ impl MessageLog {
         .await
     }
 
+    /// The queued jobs that were accepted after `after` and up to `last`, for people who took mail of `tenant` before.
+    pub async fn jobs_for_readers(
+        &self,
+        tenant: &Tenant,
+        after: Timestamp,
+        last: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<JobId>, LogError> {
+        let query = format!(
+            "SELECT job FROM mail queued
+             WHERE tenant = $1 AND recipient <> '' AND accepted_at BETWEEN $2 AND $3
+               AND class = 'transactional' AND state = 'queued'
+               AND EXISTS (SELECT FROM mail WHERE recipient_key = queued.recipient_key AND accepted_at <= $2
+                                              AND tenant = $1 AND state = 'delivered')
+             LIMIT {limit}"
+        );
+        let (name, after, last) = (tenant.as_str(), storable(after), storable(last));
+        self.read(Some(tenant), async |client| {
+            let rows = client.query(&query, &[&name, &after, &last]).await?;
+            let jobs = rows
+                .iter()
+                .map(|row| Ok(JobId::from_bytes(row.try_get::<_, Uuid>(0)?.into_bytes())));
+            jobs.collect()
+        })
+        .await
+    }
+
     /// The payloads of the events of `mail`, by job, in no order. The event `accepted` has none.
     pub async fn events(
         &self,

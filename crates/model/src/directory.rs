@@ -2,6 +2,7 @@
 
 pub(crate) mod api_key;
 pub(crate) mod erasure;
+pub(crate) mod hold;
 pub(crate) mod limit;
 pub(crate) mod order;
 pub(crate) mod pool;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 
 use crate::{
-    Address, BounceClass, Class, Domain, Job, JobId, Labels, MessageId, Provider, Reply, Source,
-    Tenant,
+    Address, BounceClass, Class, Domain, Holder, Job, JobId, Labels, MessageId, Provider, Reply,
+    Source, Tenant,
 };
 
 /// The kind of an event.
@@ -166,6 +166,8 @@ pub struct Event {
     /// For [`EventKind::Suppressed`]: whether the job was never queued. A repeated call may still
     /// queue it.
     pub at_submission: bool,
+    /// For [`EventKind::Expired`]: who held the job back when its lifetime ended.
+    pub suspended_by: Option<Holder>,
     /// A description of a failure without a reply. Can be empty.
     pub detail: String,
     /// The connection of the attempt.
@@ -199,6 +201,7 @@ impl Event {
             bounce_class: None,
             is_dead_address: false,
             at_submission: false,
+            suspended_by: None,
             detail: String::new(),
             hop: None,
             sender: job.sender.clone().filter(|_| job.wants_bounce_mail),

@@ -26,10 +26,11 @@ pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
 pub use directory::api_key::{ApiKey, EscalationError, KeyName, Scope, ScopeError, parse_network};
 pub use directory::erasure::Erasure;
+pub use directory::hold::{Cohort, Cohorts, Hold};
 pub use directory::limit::{
     ALL_PROVIDERS, LIMITS_PREFIX, LimitSettings, Rates, RatesError, limits_key,
 };
-pub use directory::order::{Action, Issuer, Order, Selectable, Selection, order_key};
+pub use directory::order::{Action, Holder, Issuer, Order, Selectable, Selection, order_key};
 pub use directory::pool::{
     DEFAULT_NAME, Fallback, Pool, PoolMember, PoolName, PoolRule, SOURCES_KEY, SourcePlan,
 };

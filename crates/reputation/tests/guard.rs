@@ -196,6 +196,28 @@ fn transactional_mail_has_a_line_twice_as_high() {
 }
 
 #[test]
+fn transactional_mail_is_paused_only_by_choice() {
+    for (campaign, outcome) in [("", DeadAddress), ("welcome", DeadAddress), ("", Complaint)] {
+        for (action, is_pause) in [(Policy::default().action, false), (Action::Pause, true)] {
+            let (mut sender, mail) = (Sender::new(), (Transactional, campaign));
+            (sender.policy.action, sender.policy.first_portion) = (action, 200);
+            let sent_at = sender.send(mail, 600, 0).now;
+            sender.report(mail, sent_at, outcome, 5000);
+            sender.found();
+            let before = sender.results.findings(&sender.tenant);
+            assert_eq!(before[0].1.is_pause, is_pause, "{campaign} {outcome:?}");
+            sender.found();
+            assert_eq!(
+                sender.results.findings(&sender.tenant),
+                before,
+                "it is told once"
+            );
+            assert_eq!(sender.policy.portion(Transactional).is_some(), is_pause);
+        }
+    }
+}
+
+#[test]
 fn a_good_past_does_not_hide_a_bad_list() {
     let mut sender = Sender::new();
     for _ in 0..9 {

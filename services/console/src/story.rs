@@ -41,6 +41,9 @@ pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
         EventKind::Deferred => "The attempt failed for now. Postrider tries again.",
         EventKind::Delivered => "The recipient's mail server accepted the message.",
         EventKind::Bounced => "The message cannot be delivered.",
+        EventKind::Expired if !event.suspended_by.is_empty() => {
+            "The message was held back until its lifetime ended. This is no bounce."
+        }
         EventKind::Expired => "No attempt succeeded within the message's lifetime.",
         EventKind::Quarantined => {
             "The message was damaged, or it crashed workers. It was not sent."

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use classify::{Classifier, Reason, Refusal, SmtpStage};
 use model::{
-    BounceClass, Event, EventKind, Hop, Job, Permanence, Provider, Reply, Timestamp, Verdict,
+    BounceClass, Event, EventKind, Holder, Hop, Job, Order, Permanence, Provider, Reply, Timestamp,
+    Verdict,
 };
 use smtp::client::{Party, Verb};
 use suppression::Suppressed;
@@ -271,11 +272,17 @@ impl Judge {
         self.backoff.next(step, now, job.expires_at)
     }
 
-    /// Ends a job that expired before its next attempt.
-    pub(crate) fn expired(job: &Job, now: Timestamp) -> Judgement {
-        let detail = "the lifetime ended before an attempt succeeded".to_owned();
+    /// Ends a job that expired before its next attempt, perhaps under a `suspension`. The tenant reads the event, so it
+    /// has neither the name nor the reason that the administrator has given.
+    pub(crate) fn expired(job: &Job, suspension: Option<&Order>, now: Timestamp) -> Judgement {
+        let when = match suspension.map(|order| (order.holder(), &order.reason)) {
+            None => "before an attempt succeeded".to_owned(),
+            Some((Holder::Guard, reason)) => format!("while the guard held the message: {reason}"),
+            Some((holder, _)) => format!("while the {} had suspended the message", holder.as_str()),
+        };
         let event = Event {
-            detail,
+            detail: format!("the lifetime ended {when}"),
+            suspended_by: suspension.map(Order::holder),
             ..Event::of(job, EventKind::Expired, job.attempt, now)
         };
         Judgement::of(event)

@@ -7,6 +7,7 @@
 //! Invariant: each batch of events counts once, wherever a process is killed. A tenant's record has the cursor that its
 //! counts reach to, and is replaced only at the revision that was read. The position is stored after all of them.
 
+mod hold;
 mod outcome;
 mod pause;
 mod tally;
@@ -18,15 +19,17 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use message_log::MessageLog;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant, Timestamp};
 use queue::{ChangeError, Cursor, Directory, EventReader, Queue, RecordedBatch, Since};
 use reputation::guard::{
-    GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Repeats,
+    Backlogs, GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
+    Readers, Repeats,
 };
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::outcome::Counted;
+use self::outcome::{Counted, is_released, step};
 use self::pause::Pauses;
 use self::tally::Tally;
 
@@ -45,6 +48,7 @@ const CONCURRENCY: usize = 16;
 pub(crate) fn start(
     queue: &Queue,
     directory: &Directory<DirectoryRecord>,
+    log: Option<MessageLog>,
     clock: &Arc<dyn Clock>,
     tasks: &Tasks,
 ) {
@@ -62,7 +66,12 @@ pub(crate) fn start(
         records,
         directory: directory.clone(),
         reader: queue.event_reader(),
-        pauses: Pauses { orders, events },
+        pauses: Pauses {
+            orders,
+            events,
+            log,
+        },
+        readers: Readers::default(),
         clock: Arc::clone(clock),
         own_revision: None,
     };
@@ -74,6 +83,7 @@ struct Guard {
     directory: Directory<DirectoryRecord>,
     reader: EventReader,
     pauses: Pauses,
+    readers: Readers,
     clock: Arc<dyn Clock>,
     /// The revision of the position that this process has stored last, or has begun from.
     own_revision: Option<u64>,
@@ -87,6 +97,8 @@ struct Lead {
     /// The tenants that have a finding, or have had mail since the last store.
     tallies: HashMap<String, Tally>,
     repeats: Repeats,
+    /// The tenants with recent transactional mail.
+    backlogs: HashMap<String, Backlogs>,
 }
 
 impl Guard {
@@ -181,23 +193,34 @@ impl Guard {
             reached,
             tallies: HashMap::new(),
             repeats: Repeats::default(),
+            backlogs: HashMap::new(),
         };
         self.store(&mut lead).await?;
         Ok(lead)
     }
 
-    fn count(&self, lead: &mut Lead, batch: RecordedBatch) {
+    fn count(&mut self, lead: &mut Lead, batch: RecordedBatch) {
         let (now, (plan, _)) = (
             self.clock.now(),
             self.directory.source_plan().unwrap_or_default(),
         );
         lead.reached = batch.cursor;
+        let releases = self.pauses.releases(now);
         // Ingest logs a batch that cannot be read.
         for event in &api::decode_batch(batch.payload).unwrap_or_default() {
+            let is_released = releases.iter().any(|release| is_released(event, release));
+            if let Some(step) = step(event, &self.readers).filter(|_| !is_released) {
+                let backlogs = lead.backlogs.entry(event.tenant.clone()).or_default();
+                backlogs.count(&step);
+            }
             let Some(mut counted) = Counted::of(event, now) else {
                 continue;
             };
             let Counted { mail, counts, .. } = &mut counted;
+            mail.class.take_if(|_| is_released);
+            if counts.delivered > 0 {
+                self.readers.add(&event.tenant, &event.recipient_key);
+            }
             lead.repeats
                 .excuse(&event.tenant, &event.recipient_key, mail, counts, now);
             if let Some(hop) = &event.hop {
@@ -248,6 +271,13 @@ impl Guard {
             tally.mark_carried_out();
             tally.store(&self.records, lead.reached).await?;
         }
+        for (name, backlogs) in &mut lead.backlogs {
+            let now = self.clock.now();
+            for ruling in backlogs.review(&policies.of(name), now) {
+                self.pauses.rule(name.parse()?, ruling, now).await?;
+            }
+        }
+        lead.backlogs.retain(|_, backlogs| !backlogs.is_empty());
         Ok(())
     }
 

@@ -277,6 +277,7 @@ fn event(
         hop: delivery.and_then(|delivery| delivery.hop.clone()),
         delivered_at: delivery.and_then(|delivery| delivery.occurred_at),
         at_submission: false,
+        suspended_by: String::new(),
         message: None,
         is_dead_address: found.is_dead_address,
         recipient_key: found.token.recipient().to_bytes().to_vec().into(),

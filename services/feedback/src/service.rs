@@ -128,7 +128,13 @@ impl Feedback {
             return Ok(());
         };
         if config.guard {
-            guard::start(&deps.queue, tenants.directory(), &deps.clock, &background);
+            guard::start(
+                &deps.queue,
+                tenants.directory(),
+                deps.log.clone(),
+                &deps.clock,
+                &background,
+            );
         }
         let addressees = Arc::new(addressees(&config, &deps, Arc::clone(&tenants)));
         let inbox = Arc::new(Inbox {

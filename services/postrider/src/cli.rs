@@ -184,7 +184,7 @@ enum Client {
     /// Release suspended mail.
     Resume(suspend::ResumeArgs),
     /// Retry deferred mail now. The limits still apply. Scheduled and suspended mail stays as it is.
-    Retry(suspend::ResumeArgs),
+    Retry(suspend::MailArgs),
     /// Show and change how fast mail goes to each provider.
     Limit(Box<limit::LimitArgs>),
     /// Exempt recipients' domains from their own DANE records and MTA-STS policies.

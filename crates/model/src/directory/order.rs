@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::{Class, Domain, Event, Job, MessageId, Provider, Tenant};
+use crate::{Class, Cohort, Domain, Event, Hold, Job, JobId, MessageId, Provider, Tenant};
 
 /// Selects mail. Mail must match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -27,6 +27,8 @@ pub struct Selectable<'a> {
     domain: &'a Domain,
     provider: Option<&'a Provider>,
     class: Class,
+    /// The job and when it was accepted, if it was not attempted yet and has no `send_at`.
+    in_line: Option<(JobId, Timestamp)>,
 }
 
 impl<'a> Selectable<'a> {
@@ -38,6 +40,8 @@ impl<'a> Selectable<'a> {
             domain: job.destination(),
             provider,
             class: job.class,
+            in_line: (job.attempt == 0 && job.send_at.is_none())
+                .then_some((job.id, job.accepted_at)),
         }
     }
 
@@ -49,6 +53,8 @@ impl<'a> Selectable<'a> {
             domain: event.recipient.domain(),
             provider,
             class: event.class,
+            in_line: (event.attempt == 0 && event.next_attempt_at.is_none())
+                .then_some((event.job_id, event.accepted_at)),
         }
     }
 }
@@ -102,6 +108,8 @@ pub enum Action {
     Suspend,
     /// Mail that was accepted before the order is not sent.
     Cancel,
+    /// The guard does not judge the mail: all of a campaign, or else what was accepted before the order.
+    Release,
 }
 
 /// The kind of key that issued an order.
@@ -111,6 +119,31 @@ pub enum Issuer {
     Administrator,
     /// An API key of the tenant whose mail the order selects.
     Tenant,
+}
+
+/// The author of a suspension, as a tenant may know it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holder {
+    /// The guard.
+    Guard,
+    /// Somebody with the admin key.
+    Administrator,
+    /// Somebody with a key of the tenant.
+    Tenant,
+}
+
+impl Holder {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Guard, Self::Administrator, Self::Tenant];
+
+    /// The name in events.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Guard => "guard",
+            Self::Administrator => "administrator",
+            Self::Tenant => "tenant",
+        }
+    }
 }
 
 /// An operator's order.
@@ -130,6 +163,8 @@ pub struct Order {
     pub by: String,
     /// The reason for the order.
     pub reason: String,
+    /// Limits a suspension by the guard to a backlog.
+    pub hold: Option<Hold>,
 }
 
 impl Order {
@@ -139,6 +174,25 @@ impl Order {
     /// Whether it is a pause by the guard. A tenant may give any name, so the issuer counts too.
     pub fn is_by_guard(&self) -> bool {
         self.issuer == Issuer::Administrator && self.by == Self::GUARD
+    }
+
+    /// Its author.
+    pub fn holder(&self) -> Holder {
+        match self.issuer {
+            Issuer::Administrator if self.is_by_guard() => Holder::Guard,
+            Issuer::Administrator => Holder::Administrator,
+            Issuer::Tenant => Holder::Tenant,
+        }
+    }
+
+    /// Whether it selects `mail`, and its hold does not leave that out.
+    pub fn selects(&self, mail: &Selectable<'_>) -> bool {
+        let holds = |hold: &Hold| {
+            let cohort = Cohort::of(mail.campaign, mail.domain.as_str());
+            mail.in_line
+                .is_some_and(|(job, accepted_at)| hold.holds(job, accepted_at, cohort))
+        };
+        self.selection.selects(mail) && self.hold.as_ref().is_none_or(holds)
     }
 
     /// Whether the order applies at `now`.
@@ -158,7 +212,7 @@ impl Order {
     pub fn replacing(&self, earlier: &Self) -> Option<Self> {
         match (self.action, earlier.binds(self.issuer, self.at)) {
             (_, false) => Some(self.clone()),
-            (Action::Suspend, true) => None,
+            (Action::Suspend | Action::Release, true) => None,
             (Action::Cancel, true) => Some(Self {
                 at: self.at.max(earlier.at),
                 until: self.until.max(earlier.until),
@@ -167,17 +221,26 @@ impl Order {
         }
     }
 
-    /// Its key in the store. A later order for the same mail replaces it.
+    /// Its key in the store. A later order for the same mail replaces it, but each hold has a key of its own.
     pub fn key(&self) -> String {
-        order_key(self.action, &self.selection)
+        let key = order_key(self.action, &self.selection);
+        match &self.hold {
+            Some(hold) => format!(
+                "{key}.{}-{}",
+                self.at.as_millisecond(),
+                hold.last.as_nanosecond()
+            ),
+            None => key,
+        }
     }
 }
 
-/// The key of an order about that mail.
+/// The key of an order about that mail, and the beginning of the keys of its holds.
 pub fn order_key(action: Action, selection: &Selection) -> String {
     let action = match action {
         Action::Suspend => "suspend",
         Action::Cancel => "cancel",
+        Action::Release => "release",
     };
     format!("{action}.{}", selection.id())
 }
@@ -196,6 +259,7 @@ mod tests {
             domain: &domain,
             provider,
             class: Class::Bulk,
+            in_line: None,
         };
         let own = Selection {
             tenant: Some(acme.clone()),
@@ -237,6 +301,7 @@ mod tests {
             issuer,
             by: format!("{issuer:?}"),
             reason: String::new(),
+            hold: None,
         };
         let suspended = order(Suspend, Administrator, 10, 100);
         for until in [21, 100, 500] {

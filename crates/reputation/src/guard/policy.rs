@@ -13,7 +13,9 @@ use super::{Counts, GuardRecord, POLICY_PREFIX, Share};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Suspends it.
+    /// Suspends bulk mail, and warns of transactional mail. Of that, it holds only [a bad backlog](super::Backlogs).
+    PauseBulk,
+    /// Suspends it, whatever its class.
     Pause,
     /// Only tells of it.
     Warn,
@@ -24,7 +26,7 @@ pub enum Action {
 /// What an operator has set for a tenant, or as the default. See [`Policy`] for the fields.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Default: pause.
+    /// Default: pause bulk mail.
     pub action: Option<Action>,
     /// From 0.01 to 100. Default: 5.
     pub dead_address_percent: Option<f64>,
@@ -101,7 +103,7 @@ pub struct Policy {
 impl Default for Policy {
     fn default() -> Self {
         Self {
-            action: Action::Pause,
+            action: Action::PauseBulk,
             dead_address_percent: 5.0,
             complaint_percent: 0.3,
             first_portion: 0,
@@ -111,21 +113,41 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// Whether mail of `class` is paused if it is above a line.
+    pub fn pauses(&self, class: Class) -> bool {
+        match self.action {
+            Action::PauseBulk => class == Class::Bulk,
+            Action::Pause => true,
+            Action::Warn | Action::Off => false,
+        }
+    }
+
     /// The size of the first portion, if there is one. Waiting is of no use unless the results can pause the rest.
-    pub fn portion(&self) -> Option<u32> {
-        (self.action == Action::Pause && self.first_portion > 0).then_some(self.first_portion)
+    pub fn portion(&self, class: Class) -> Option<u32> {
+        (self.pauses(class) && self.first_portion > 0).then_some(self.first_portion)
+    }
+
+    /// The line for dead addresses, in per cent.
+    pub(super) fn dead_address_line(&self, class: Class) -> f64 {
+        self.dead_address_percent * factor(class)
     }
 
     /// Each share of `counts`, with its line in per cent.
     pub(super) fn shares(&self, class: Class, counts: &Counts) -> [(Share, f64); 2] {
-        let factor = match class {
-            Class::Bulk => 1.0,
-            Class::Transactional => 2.0,
-        };
         [
-            (counts.dead_share(), self.dead_address_percent * factor),
-            (counts.complaint_share(), self.complaint_percent * factor),
+            (counts.dead_share(), self.dead_address_line(class)),
+            (
+                counts.complaint_share(),
+                self.complaint_percent * factor(class),
+            ),
         ]
+    }
+}
+
+fn factor(class: Class) -> f64 {
+    match class {
+        Class::Bulk => 1.0,
+        Class::Transactional => 2.0,
     }
 }
 

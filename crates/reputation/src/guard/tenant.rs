@@ -12,7 +12,7 @@ use super::window::{admit, count_in};
 use super::{Action, Counts, Policy, Window};
 use crate::{Line, Standing};
 
-/// Fewer messages are not judged. Somebody who tries a few dead addresses must not lose the password resets.
+/// Fewer messages are not judged. Somebody who tries a few dead addresses must not cause a finding.
 const MIN_MESSAGES: u64 = 100;
 /// How many campaigns of a class can take the blame. Otherwise each new name would buy another try.
 const MAX_BLAMED: usize = 2;
@@ -25,7 +25,8 @@ const MAX_DOMAINS: usize = 100;
 pub struct Mail<'a> {
     /// When it was sent.
     pub sent_at: Timestamp,
-    /// `None` if its history has expired, or if the result is a [repeat](super::Repeats). It then counts only in the totals.
+    /// `None` if its history has expired, if the result is a [repeat](super::Repeats), or if the mail is released. It
+    /// then counts only in the totals.
     pub class: Option<Class>,
     /// Can be empty.
     pub campaign: &'a str,
@@ -77,6 +78,12 @@ struct Terms<'a> {
     policy: &'a Policy,
     class: Class,
     now: Timestamp,
+}
+
+impl Terms<'_> {
+    fn only_warns(self) -> bool {
+        self.policy.action != Action::Off && !self.policy.pauses(self.class)
+    }
 }
 
 impl TenantResults {
@@ -256,7 +263,7 @@ impl Judged {
         Some(Finding {
             at: now,
             reason: format!("{share}; the line is {line} %"),
-            is_pause: policy.action == Action::Pause,
+            is_pause: policy.pauses(class),
             is_carried_out: false,
         })
     }
@@ -276,7 +283,7 @@ impl Judged {
                 return None;
             }
             self.window = Window::since(terms.now);
-        } else if terms.policy.action == Action::Warn && !self.is_below(terms) {
+        } else if terms.only_warns() && !self.is_below(terms) {
             return None;
         }
         self.finding.take()

@@ -307,6 +307,7 @@ pub(super) fn resume_button(visit: &Visit, selection: &Selection) -> Html {
 pub(crate) async fn resume(visit: Visit) -> Outcome {
     let request = ResumeRequest {
         selection: selection(&visit)?,
+        for_good: false,
     };
     let answer = visit.api.operations().resume(request).await?.into_inner();
     let about = if answer.estimated { "about " } else { "" };
@@ -314,8 +315,12 @@ pub(crate) async fn resume(visit: Visit) -> Outcome {
         0 => String::new(),
         rest => format!(" Another suspension still holds {}.", number(rest)),
     };
+    let again = match answer.guard_pauses_again {
+        true => " The guard pauses this mail again if its results stay bad.",
+        false => "",
+    };
     let text = format!(
-        "The suspension has ended for {about}{}.{rest}",
+        "The suspension has ended for {about}{}.{rest}{again}",
         count(answer.due, "message")
     );
     done(visit.came_from(), text)

@@ -151,6 +151,7 @@ pub(super) fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
     let notices = findings.iter().map(|finding| {
         let selection = finding.selection.clone().unwrap_or_default();
         let (tone, verb) = match finding.is_paused {
+            true if finding.accepted_until.is_some() => (Tone::Bad, "holds a backlog of"),
             true => (Tone::Bad, "has paused"),
             false => (Tone::Warning, "warns of"),
         };

@@ -62,7 +62,7 @@ impl FirstPortions {
             return None;
         }
         let policy = self.policies.get().of(job.tenant.as_str());
-        let portion = policy.portion()?;
+        let portion = policy.portion(job.class)?;
         let share = portion / self.workers.borrow().len().max(1) as u32;
         // A campaign may reach only this worker, and the guard must still be able to judge it.
         let share = share.max(MIN_SHARE);
@@ -84,7 +84,9 @@ impl FirstPortions {
             *campaign = begin();
         }
         let delay = campaign.admit(share, policy.first_portion_wait, now)?;
-        Some(delay.min(job.expires_at.duration_since(now).try_into().ok()?))
+        // Mail that would expire during the wait does not wait.
+        let lifetime: Duration = job.expires_at.duration_since(now).try_into().ok()?;
+        (delay < lifetime).then_some(delay)
     }
 
     /// How many messages of the job's campaign the guard has counted.

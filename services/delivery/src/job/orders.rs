@@ -47,7 +47,11 @@ impl Orders {
 impl CurrentOrders {
     pub(crate) fn is_empty(&self) -> bool {
         let ByAction { suspend, cancel } = &*self.index;
-        let mut all = suspend.orders.values().chain(cancel.orders.values());
+        let mut all = suspend
+            .orders
+            .values()
+            .chain(cancel.orders.values())
+            .flatten();
         !all.any(|order| order.is_in_force(self.now))
     }
 
@@ -66,6 +70,21 @@ impl CurrentOrders {
         let left = until.max()?.duration_since(self.now);
         Duration::try_from(left).ok().filter(|left| !left.is_zero())
     }
+
+    /// The suspension that held `job` back when its lifetime ended. Of several, the one that ends last.
+    pub(crate) fn at_expiry(&self, job: &Job, provider: Option<&Provider>) -> Option<&Order> {
+        let mail = Selectable::job(job, provider);
+        let suspending = self.index.suspend.matching(&mail);
+        let in_force =
+            suspending.filter(|order| (order.at..=order.until).contains(&job.expires_at));
+        in_force.max_by_key(|order| order.until).map(Arc::as_ref)
+    }
+
+    /// Whether any suspension selects by provider.
+    pub(crate) fn suspends_a_provider(&self) -> bool {
+        let mut kinds = self.index.suspend.kinds.iter();
+        kinds.any(|kind| kind.provider.is_some())
+    }
 }
 
 /// All orders, by action.
@@ -76,6 +95,7 @@ struct ByAction {
 
 impl ByAction {
     fn new(orders: impl Iterator<Item = Arc<Order>>) -> Self {
+        let orders = orders.filter(|order| order.action != Action::Release);
         let (suspend, cancel) = orders.partition(|order| order.action == Action::Suspend);
         Self {
             suspend: BySelection::new(suspend),
@@ -84,9 +104,9 @@ impl ByAction {
     }
 }
 
-/// Orders by their selection. A selection has at most one order.
+/// Orders by their selection. A selection has at most one order, besides the guard's holds.
 struct BySelection {
-    orders: HashMap<Selection, Arc<Order>>,
+    orders: HashMap<Selection, Vec<Arc<Order>>>,
     /// One example of each kind of selection in use: by tenant and campaign, by provider, and so
     /// on.
     kinds: Vec<Selection>,
@@ -113,19 +133,24 @@ impl BySelection {
         };
         let kinds = orders.iter().map(|order| &order.selection);
         let kinds: HashMap<_, _> = kinds.map(|one| (parts(one), one.clone())).collect();
-        let orders = orders.into_iter();
+        let mut index: HashMap<_, Vec<_>> = HashMap::new();
+        for order in orders {
+            index
+                .entry(order.selection.clone())
+                .or_default()
+                .push(order);
+        }
         Self {
             kinds: kinds.into_values().collect(),
-            orders: orders
-                .map(|order| (order.selection.clone(), order))
-                .collect(),
+            orders: index,
         }
     }
 
     /// The orders that select `mail`.
     fn matching(&self, mail: &Selectable<'_>) -> impl Iterator<Item = &Arc<Order>> {
         let kinds = self.kinds.iter();
-        kinds.filter_map(|kind| self.orders.get(&kind.same_parts_of(mail)?))
+        let found = kinds.filter_map(|kind| self.orders.get(&kind.same_parts_of(mail)?));
+        found.flatten().filter(|order| order.selects(mail))
     }
 }
 
@@ -146,6 +171,7 @@ mod tests {
             issuer: model::Issuer::Tenant,
             by: "ann".into(),
             reason: "wrong price".into(),
+            hold: None,
         })
     }
 
@@ -190,6 +216,42 @@ mod tests {
         own.labels.campaign = "campaign 1000".into();
         assert!(!is_suspended(&own, &elsewhere), "no order selects it");
         assert!(!at(&index, now).cancels(&own));
+    }
+
+    #[test]
+    fn a_hold_takes_only_untried_jobs_of_its_backlog() {
+        let (job, anywhere) = (job(), Provider::new("anywhere"));
+        let all = Selection {
+            tenant: Some(job.tenant.clone()),
+            ..Selection::default()
+        };
+        let hold = Order {
+            hold: Some(model::Hold {
+                after: job.accepted_at - Duration::from_secs(1),
+                last: job.accepted_at,
+                cohorts: model::Cohorts::Except([].into()),
+                spared: [].into(),
+                sample_one_in: u32::MAX,
+            }),
+            ..Order::clone(&order(Action::Suspend, all.clone(), Timestamp::MAX))
+        };
+        let orders = [Arc::new(hold), order(Action::Release, all, Timestamp::MAX)];
+        let orders = at(
+            &Arc::new(ByAction::new(orders.into_iter())),
+            job.accepted_at,
+        );
+        let is_held = |change: fn(&mut Job)| {
+            let mut job = Job {
+                attempt: 0,
+                ..job.clone()
+            };
+            change(&mut job);
+            orders.suspended_for(&job, &anywhere).is_some()
+        };
+        assert!(is_held(|_| {}) && !orders.cancels(&job));
+        assert!(!is_held(|job| job.accepted_at += Duration::from_nanos(1)));
+        assert!(!is_held(|job| job.attempt = 1));
+        assert!(!is_held(|job| job.send_at = Some(job.accepted_at)));
     }
 
     #[test]

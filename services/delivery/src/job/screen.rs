@@ -30,7 +30,9 @@ impl Screen {
             return Some(Box::new(Judge::cancelled(job, now)));
         }
         if now >= job.expires_at {
-            return Some(Box::new(Judge::expired(job, now)));
+            let orders = self.orders.current();
+            let suspension = orders.at_expiry(job, None);
+            return Some(Box::new(Judge::expired(job, suspension, now)));
         }
         if Sabotage::SuppressedMail.is_on() {
             return None;

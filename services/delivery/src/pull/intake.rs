@@ -13,7 +13,7 @@ use bytes::Bytes;
 use classify::SmtpStage;
 use futures_util::FutureExt as _;
 use history::History;
-use model::{Clock, EnhancedCode, Job, Provider, Reply, Timestamp, Verdict};
+use model::{Clock, EnhancedCode, EventKind, Job, Provider, Reply, Timestamp, Verdict};
 use queue::{Blobs, Publisher, Pulled, QueueError, ScheduledBatch};
 use routing::{RouteError, Routing};
 use smtp::client::Party;
@@ -132,7 +132,11 @@ impl Intake {
             return Next::Ended(event);
         }
         if let Some(judgement) = self.screen.screen(&active.job) {
-            return Next::Settle(judgement);
+            let suspended = match judgement.event.kind {
+                EventKind::Expired => Box::pin(self.expired_by_provider(&active.job)).await,
+                _ => None,
+            };
+            return Next::Settle(suspended.unwrap_or(judgement));
         }
         if let Some(early) = early(&active.job, self.clock.now()) {
             // A cancellation made the job due, and has not reached this worker yet.
@@ -158,6 +162,18 @@ impl Intake {
             }
             Err(NotPlaced::UnknownPool) => Next::Postpone(UNKNOWN_POOL_DELAY),
         }
+    }
+
+    /// The judgement of an expired job if a suspension held it back. Unlike the screen, this finds the job's provider.
+    async fn expired_by_provider(&self, job: &Job) -> Option<Box<Judgement>> {
+        let (orders, now) = (self.screen.orders.current(), self.clock.now());
+        if !orders.suspends_a_provider() {
+            return None;
+        }
+        let pools = self.sources.pools();
+        let placement = pools.place(job, &self.routing, now).await.ok()?;
+        let suspension = orders.at_expiry(job, Some(placement.route.provider()))?;
+        Some(Box::new(Judge::expired(job, Some(suspension), now)))
     }
 
     /// Applies the TLS policies of the job's domain.

@@ -52,13 +52,18 @@ fn wants(webhook: &StoredWebhook, event: &Event) -> bool {
             event.kind(),
             EventKind::Bounced | EventKind::Expired | EventKind::Complained
         );
-        is_bounce && !event.recipient.is_empty()
+        is_bounce && !event.recipient.is_empty() && !is_untried(event)
     };
     // The mail of a removed tenant with the same name can still cause events.
     let is_own = || time(event.accepted_at.or(event.occurred_at)) > webhook.tenant_removed_at;
     is_chosen
         && (webhook.shown.format() != WebhookFormat::Listmonk || is_for_listmonk())
         && is_own()
+}
+
+/// Whether the mail expired while it was held back, or before any attempt. That is no bounce of its reader.
+fn is_untried(event: &Event) -> bool {
+    event.kind() == EventKind::Expired && (event.attempt == 0 || !event.suspended_by.is_empty())
 }
 
 /// One request, with the first of `events` and as many more as fit.
@@ -112,4 +117,20 @@ fn listmonk_bounce(event: &Event) -> Value {
         bounce["campaign_uuid"] = uuid.to_string().into();
     }
     bounce
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_mail_that_expired_after_an_attempt_is_a_bounce() {
+        let events = [(0, "guard"), (2, "tenant"), (0, ""), (2, "")].map(|(attempt, by)| Event {
+            kind: EventKind::Expired.into(),
+            attempt,
+            suspended_by: by.into(),
+            ..Event::default()
+        });
+        assert_eq!(events.each_ref().map(is_untried), [true, true, true, false]);
+    }
 }

@@ -89,7 +89,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
         traceparent, at_submission, from_domain, message, webhook,
         audit, is_erased,
         engagement,
-        delivered_at,
+        delivered_at, suspended_by,
     } = event;
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
@@ -104,7 +104,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     object.object("message", message.as_ref(), write_message);
     object.object("reply", reply.as_ref(), write_reply);
     object.object("hop", hop.as_ref(), write_hop);
-    fields!(object: is_erased);
+    fields!(object: is_erased, suspended_by);
     object.object("audit", audit.as_ref(), write_audit);
     object.object("engagement", engagement.as_ref(), write_engagement);
 }

@@ -1,8 +1,8 @@
 //! Reads what an event says about the recipients of its sender. Has no I/O.
 
-use api::v1::{Event, EventKind};
-use model::Timestamp;
-use reputation::guard::{Counts, Mail, Outcome};
+use api::v1::{BounceClass, Class, Event, EventKind};
+use model::{Cohort, Order, Selection, Timestamp};
+use reputation::guard::{Counts, Mail, Outcome, Progress, Readers, Step};
 
 /// An event as the guard counts it.
 pub(super) struct Counted<'a> {
@@ -40,6 +40,62 @@ impl<'a> Counted<'a> {
             began_at: accepted_at.unwrap_or(occurred_at),
         })
     }
+}
+
+/// Whether `release` exempts the mail of `event` from the guard.
+pub(super) fn is_released(event: &Event, release: &Order) -> bool {
+    let Selection {
+        tenant,
+        campaign,
+        class,
+        ..
+    } = &release.selection;
+    let accepted_at = || api::timestamp_from_wire(event.accepted_at.as_ref()?);
+    tenant
+        .as_ref()
+        .is_some_and(|own| own.as_str() == event.tenant)
+        && (class.is_none() || *class == api::class_from_wire(event.class))
+        && match campaign {
+            Some(own) => *own == event.campaign,
+            None => accepted_at().is_some_and(|at| at <= release.at),
+        }
+}
+
+/// What `event` means for the backlog of its tenant. `None` unless it is about a transactional job, up to its first attempt.
+pub(super) fn step(event: &Event, readers: &Readers) -> Option<Step> {
+    if event.class() != Class::Transactional || event.attempt > 1 || event.at_submission {
+        return None;
+    }
+    let is_outage = matches!(
+        event.bounce_class(),
+        BounceClass::Connect
+            | BounceClass::Dns
+            | BounceClass::Timeout
+            | BounceClass::Tls
+            | BounceClass::RemoteSystem
+    );
+    let progress = match (event.kind(), outcome(event)) {
+        (EventKind::Accepted, _) if event.next_attempt_at.is_some() => return None,
+        (EventKind::Accepted, _) => match readers.knows(&event.tenant, &event.recipient_key) {
+            true => Progress::Spared,
+            false => Progress::Accepted,
+        },
+        (EventKind::Deferred, outcome) if is_outage || outcome.is_none() => Progress::Unreachable,
+        (_, Some(Outcome::Complaint)) => return None,
+        (_, Some(Outcome::DeadAddress)) => Progress::DeadAddress,
+        (_, Some(Outcome::LateDeadAddress)) => Progress::LateDeadAddress,
+        (_, Some(_)) => Progress::Answered,
+        (_, None) if api::ends_job(event) => Progress::Ended,
+        (_, None) => return None,
+    };
+    let domain = event.recipient.rsplit('@').next().unwrap_or_default();
+    Some(Step {
+        job: event.job_id.parse().ok()?,
+        accepted_at: api::timestamp_from_wire(event.accepted_at.as_ref()?)?,
+        cohort: Cohort::of(&event.campaign, domain),
+        at: api::timestamp_from_wire(event.occurred_at.as_ref()?)?,
+        progress,
+    })
 }
 
 /// A failure without a reply says nothing. No provider learns of a domain that does not exist, and such jobs fail at

@@ -1,9 +1,11 @@
 //! Carries out a finding: suspends its mail, and records an event. Both are safe to repeat.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{Event, EventKind};
+use message_log::MessageLog;
 use model::{Action, Issuer, Order, Selection, Timestamp, order_key};
 use prost::Message as _;
 use queue::{Directory, EventRecorder};
@@ -15,6 +17,7 @@ const PAUSE: Duration = Duration::from_secs(30 * 24 * 3600);
 pub(super) struct Pauses {
     pub(super) orders: Directory<Order>,
     pub(super) events: EventRecorder,
+    pub(super) log: Option<MessageLog>,
 }
 
 impl Pauses {
@@ -23,6 +26,13 @@ impl Pauses {
         let record = self.orders.get(&order_key(Action::Suspend, mail));
         let order = record.and_then(|record| record.value.ok());
         order.is_some_and(|order| order.is_in_force(now))
+    }
+
+    /// The orders in force that exempt mail from the guard.
+    pub(super) fn releases(&self, now: Timestamp) -> Vec<Arc<Order>> {
+        let records = self.orders.list("release.").into_iter();
+        let orders = records.filter_map(|(_, record)| record.value.ok());
+        orders.filter(|order| order.is_in_force(now)).collect()
     }
 
     pub(super) async fn carry_out(
@@ -38,6 +48,11 @@ impl Pauses {
                 .await;
             stored.context("suspend mail")?;
         }
+        self.announce(mail, finding).await
+    }
+
+    /// Records the event of a finding, and logs it.
+    pub(super) async fn announce(&self, mail: &Selection, finding: &Finding) -> anyhow::Result<()> {
         let event = event(mail, finding);
         let recorded = self.events.record(event.encode_to_vec()).await?;
         recorded.await.context("record an event")?;
@@ -62,7 +77,7 @@ impl Pauses {
     }
 }
 
-fn order(mail: &Selection, finding: &Finding) -> Order {
+pub(super) fn order(mail: &Selection, finding: &Finding) -> Order {
     Order {
         action: Action::Suspend,
         selection: mail.clone(),
@@ -71,6 +86,7 @@ fn order(mail: &Selection, finding: &Finding) -> Order {
         issuer: Issuer::Administrator,
         by: Order::GUARD.to_owned(),
         reason: finding.reason.clone(),
+        hold: None,
     }
 }
 

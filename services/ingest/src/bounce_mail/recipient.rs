@@ -70,6 +70,9 @@ impl<'a> FailedRecipient<'a> {
     /// Explains what happened and what to do.
     fn explanation(&self) -> &'static str {
         match self.event.kind {
+            EventKind::Expired if self.event.suspended_by.is_some() => {
+                "The message was held back here until it expired. Nothing is known to be wrong with this address. Ask your mail administrator."
+            }
             EventKind::Expired => {
                 "Delivery kept failing until the message expired. Send it again later."
             }

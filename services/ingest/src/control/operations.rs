@@ -9,6 +9,7 @@ mod jobs;
 mod orders;
 mod paused;
 mod problems;
+mod resume;
 mod retry;
 mod selection;
 mod snapshots;
@@ -128,6 +129,7 @@ impl Operations for OperationsService {
             issuer: caller.issuer(),
             by: requested.by,
             reason: requested.reason,
+            hold: None,
         };
         // The snapshot is optional: the order is carried out without it.
         let found = self.snapshots.current().await.ok();
@@ -157,37 +159,8 @@ impl Operations for OperationsService {
         request: Request<ResumeRequest>,
     ) -> Result<Response<ResumeResponse>, Status> {
         let caller = Caller::of(&request);
-        let selected = request.into_inner().selection.unwrap_or_default();
-        let selection = selection(&caller, selected)?;
-        let selection = self.orders.with_suspended_class(selection)?;
-        let found = self.snapshots.next().await;
-        let found = found.map_err(|error| not_counted(&error))?;
-        let (plan, _) = self
-            .jobs
-            .tenants
-            .directory
-            .source_plan()
-            .unwrap_or_default();
-        let providers = found.providers().without_relays(&plan, &selection);
-        let resumed = self
-            .orders
-            .resume(&selection, caller.issuer(), providers)
-            .await?;
-        let Some(order) = resumed else {
-            let problem = "selection: there is no suspension of exactly this mail; `postrider suspend list` shows all \
-                 suspensions";
-            return Err(status(Code::NotFound, "NOT_SUSPENDED", problem));
-        };
-        let mut others = self.orders.suspensions();
-        others.retain(|other| other.selection != order.selection);
-        let (due, still_suspended) = found.released(&order, &others);
-        tracing::info!(by = order.by, selection = ?order.selection, due, "suspended mail resumed");
-        Ok(Response::new(ResumeResponse {
-            suspension: visible(order, &caller).map(|order| suspension(&order)),
-            due,
-            still_suspended,
-            estimated: found.count.is_estimated,
-        }))
+        let resumed = self.end_suspension(&caller, request.into_inner()).await?;
+        Ok(Response::new(resumed))
     }
 
     async fn retry(
@@ -232,6 +205,7 @@ impl Operations for OperationsService {
             issuer: caller.issuer(),
             by: request.by,
             reason: request.reason,
+            hold: None,
         };
         let cancelling = self.orders.cancel(&order).await?;
         tracing::info!(by = order.by, selection = ?order.selection, cancelling, "mail cancelled");

@@ -143,9 +143,10 @@ fn describe(finding: &GuardFinding, page: &mut Page) {
     } else {
         "above a line"
     };
+    let part = finding.accepted_until.map_or("", |_| "a backlog of ");
     page.toned(
         Tone::Bad,
-        &format!("{} is {state} since {since}", words(&mail)),
+        &format!("{part}{} is {state} since {since}", words(&mail)),
     );
     page.text(&finding.reason);
     if finding.is_paused {

@@ -49,6 +49,7 @@ fn restore_accepted(events: &mut Vec<v1::Event>) {
         reply: None,
         bounce_class: None,
         is_dead_address: false,
+        suspended_by: None,
         detail: String::new(),
         hop: None,
         ..later

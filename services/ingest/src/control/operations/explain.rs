@@ -9,7 +9,7 @@ use api::internal::{HeldJob, ProviderTraffic};
 use api::v1::{Cause, Explanation, JobState, JobStatus, Limit, TopRow};
 use classify::{Classifier, Diagnosis, Fault, Refusal};
 use model::{
-    BounceClass, Class, Event, EventKind, Issuer, Order, Rate, Selection, Timestamp,
+    BounceClass, Class, Event, EventKind, Holder, Issuer, Order, Rate, Selection, Timestamp,
     is_connect_timeout, shell_flag,
 };
 
@@ -401,7 +401,14 @@ impl Case<'_> {
         match self.status.state() {
             JobState::Delivered => "it was delivered",
             JobState::Bounced => "it was refused permanently",
-            JobState::Expired => "it has expired",
+            JobState::Expired => match self.last.suspended_by {
+                Some(Holder::Guard) => "it has expired while the guard held it",
+                Some(Holder::Administrator) => {
+                    "it has expired while the administrator had suspended it"
+                }
+                Some(Holder::Tenant) => "it has expired while the tenant had suspended it",
+                None => "it has expired",
+            },
             JobState::Quarantined => {
                 "it was quarantined, because it was damaged or crashed workers"
             }

@@ -34,7 +34,7 @@ impl Forecast {
             (mail.tenant.as_str(), mail.class) == (job.tenant.as_str(), job.class)
                 // Workers do not report the campaigns of the jobs that they hold.
                 && (mail.campaign == campaign || mail.campaign.is_empty())
-                && *state != State::Scheduled
+                && !matches!(state, State::Scheduled | State::Held)
                 && domains.contains(mail.domain.as_str())
         };
         let waiting = snapshot.count.waiting.iter().filter(waits_with_job);

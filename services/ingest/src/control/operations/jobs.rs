@@ -146,9 +146,7 @@ impl Jobs {
         let provider = provider(&last, reports);
         let mail = Selectable::of_event(&last, provider.as_ref());
         // Suspensions are sorted by their end, and the job waits for the last one.
-        let suspension = suspensions
-            .iter()
-            .rfind(|order| order.selection.selects(&mail));
+        let suspension = suspensions.iter().rfind(|order| order.selects(&mail));
         let held = reports
             .jobs
             .iter()

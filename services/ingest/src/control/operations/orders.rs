@@ -75,11 +75,20 @@ impl Orders {
         matches!(found, Ok(Ok(false)))
     }
 
-    /// Whether exactly this mail has a suspension in force.
+    /// The suspensions in force of exactly this mail: at most one of all of it, and then the guard's holds, the oldest first.
+    pub(crate) fn suspensions_of(&self, selection: &Selection) -> Vec<Arc<Order>> {
+        let records = self.known.list(&order_key(Action::Suspend, selection));
+        let orders = records
+            .into_iter()
+            .filter_map(|(_, record)| record.value.ok());
+        orders
+            .filter(|order| order.is_in_force(self.clock.now()))
+            .collect()
+    }
+
+    /// Whether exactly this mail, or a backlog of it, has a suspension in force.
     pub(crate) fn is_suspended(&self, selection: &Selection) -> bool {
-        let record = self.known.get(&order_key(Action::Suspend, selection));
-        let order = record.and_then(|record| record.value.ok());
-        order.is_some_and(|order| order.is_in_force(self.clock.now()))
+        !self.suspensions_of(selection).is_empty()
     }
 
     /// Adds the class to a selection that is suspended only for one class, as the guard does it.
@@ -102,27 +111,39 @@ impl Orders {
         Ok(first.or(second).unwrap_or(selection))
     }
 
-    /// Ends a suspension. Returns it, or `None` if there is no such suspension.
+    /// Ends the suspension of exactly this mail, or else all holds on its backlogs. Returns those that have ended.
     pub(super) async fn resume(
         &self,
         selection: &Selection,
         caller: Issuer,
         providers: Providers,
-    ) -> Result<Option<Arc<Order>>, Status> {
-        let key = order_key(Action::Suspend, selection);
-        let record = self.known.get(&key);
-        let Some((revision, Ok(order))) = record.map(|record| (record.revision, record.value))
-        else {
-            return Ok(None);
-        };
-        if order.binds(caller, self.clock.now()) {
-            return Err(suspended_by_administrator(&order));
+    ) -> Result<Vec<Arc<Order>>, Status> {
+        let mut ended = Vec::new();
+        for (key, Record { revision, value }) in
+            self.known.list(&order_key(Action::Suspend, selection))
+        {
+            let Some(order) = value
+                .ok()
+                .filter(|order| order.is_in_force(self.clock.now()))
+            else {
+                continue;
+            };
+            if order.binds(caller, self.clock.now()) {
+                return Err(suspended_by_administrator(&order));
+            }
+            let removed = self.known.remove(&key, revision).await;
+            removed.map_err(|error| not_changed(&error))?;
+            let is_whole = order.hold.is_none();
+            ended.push(order);
+            if is_whole {
+                break;
+            }
         }
-        let removed = self.known.remove(&key, revision).await;
-        removed.map_err(|error| not_changed(&error))?;
-        let filter = JobFilter::all(selection, providers);
-        self.hasten(filter, self.soon()).await?;
-        Ok(Some(order))
+        if !ended.is_empty() {
+            self.hasten(JobFilter::all(selection, providers), self.soon())
+                .await?;
+        }
+        Ok(ended)
     }
 
     /// Cancels mail that was accepted before `order`, and returns the number of messages. One that
@@ -158,6 +179,7 @@ impl Orders {
             issuer: Issuer::Administrator,
             by: String::new(),
             reason: "the tenant was removed".to_owned(),
+            hold: None,
         };
         self.cancel(&cancellation).await?;
         let kept = cancellation.key();
@@ -203,7 +225,7 @@ impl Orders {
     }
 
     /// Stores an order. A tenant's is refused if the earlier order for the same mail has changed since it was checked.
-    async fn put(&self, order: &Order) -> Result<(), Status> {
+    pub(super) async fn put(&self, order: &Order) -> Result<(), Status> {
         self.remove_expired().await;
         let key = order.key();
         if order.issuer == Issuer::Administrator {
@@ -342,7 +364,7 @@ fn suspended_by_administrator(order: &Order) -> Status {
     )
 }
 
-fn not_changed(error: &ChangeError) -> Status {
+pub(super) fn not_changed(error: &ChangeError) -> Status {
     match error {
         ChangeError::Outdated => status(
             Code::Aborted,
@@ -379,6 +401,7 @@ mod tests {
             issuer,
             by: "ann".into(),
             reason: "wrong price".into(),
+            hold: None,
         };
         let many = |order: &Order, count| std::iter::repeat_n(Arc::new(order.clone()), count);
         let (own, imposed) = (

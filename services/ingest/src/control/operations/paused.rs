@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{Class, Order, Selection, Timestamp};
 
-use super::waiting::Waiting;
+use super::waiting::{State, Waiting};
 use crate::metrics::PauseSeries;
 
 /// The waiting mail of one pause.
@@ -21,16 +21,21 @@ pub(super) fn paused(
     suspensions: &[Arc<Order>],
     waiting: &[Waiting],
 ) -> HashMap<Selection, Paused> {
-    let mut pauses: HashMap<(&str, Class, &str), (&Selection, Paused)> = HashMap::new();
+    let mut pauses: HashMap<(&str, Class, &str), (&Order, Paused)> = HashMap::new();
     for order in suspensions.iter().filter(|order| order.is_by_guard()) {
         let of = &order.selection;
         if let (Some(tenant), Some(class)) = (&of.tenant, of.class) {
             let campaign = of.campaign.as_deref().unwrap_or_default();
-            pauses.insert((tenant.as_str(), class, campaign), (of, Paused::default()));
+            let pause = pauses.entry((tenant.as_str(), class, campaign));
+            let (widest, _) = pause.or_insert((order, Paused::default()));
+            if order.hold.is_none() {
+                *widest = order;
+            }
         }
     }
     for Waiting {
         mail,
+        state,
         jobs,
         expires_at,
         ..
@@ -38,7 +43,9 @@ pub(super) fn paused(
     {
         let own = Some(mail.campaign.as_str()).filter(|name| !name.is_empty());
         for campaign in own.into_iter().chain([""]) {
-            if let Some((_, paused)) = pauses.get_mut(&(mail.tenant.as_str(), mail.class, campaign))
+            if let Some((order, paused)) =
+                pauses.get_mut(&(mail.tenant.as_str(), mail.class, campaign))
+                && (order.hold.is_none() || *state == State::Held)
             {
                 paused.jobs += jobs;
                 let expires_at = Some(*expires_at).filter(|time| *time != Timestamp::MAX);
@@ -48,7 +55,7 @@ pub(super) fn paused(
     }
     pauses
         .into_values()
-        .map(|(of, paused)| (of.clone(), paused))
+        .map(|(order, paused)| (order.selection.clone(), paused))
         .collect()
 }
 

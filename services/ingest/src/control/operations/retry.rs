@@ -71,7 +71,7 @@ fn is_retried(
     let provider = providers.0.get(job.destination());
     let suspends = |order: &Arc<Order>| {
         let provider = provider.or(order.selection.provider.as_ref());
-        order.selection.selects(&Selectable::job(job, provider))
+        order.selects(&Selectable::job(job, provider))
     };
     selection.selects(&Selectable::job(job, provider))
         && job.send_at.is_none_or(|send_at| send_at <= now)

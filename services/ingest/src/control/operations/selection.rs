@@ -14,7 +14,7 @@ use crate::access::caller::Caller;
 use crate::refusal::violations::Violations;
 
 /// The longest suspension.
-const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(super) const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The maximum bytes of each text of an order: its author, its reason and its campaign.
 const MAX_TEXT_BYTES: usize = 500;
 
@@ -180,6 +180,10 @@ pub(super) fn suspension(order: &Order) -> Suspension {
         reason: order.reason.clone(),
         warning: String::new(),
         by_tenant: order.issuer == Issuer::Tenant,
+        accepted_until: order
+            .hold
+            .as_ref()
+            .map(|hold| api::timestamp_to_wire(hold.last)),
     }
 }
 

@@ -238,7 +238,7 @@ impl Collector {
         let began = Instant::now();
         self.census.count(self.scope).await?;
         let as_of = self.orders.clock.now();
-        let mut count = Count::of(&self.census, as_of);
+        let mut count = Count::of(&self.census, &self.orders.suspensions(), as_of);
         let question = WorkerQuestion {
             traffic: true,
             domains: most_waited_for(&count.waiting),

@@ -120,7 +120,7 @@ impl TopQuery {
         let traffic = traffic.map(|row| (&*row.tenant, &*row.domain, Sum::of_traffic(row)));
         let waiting = snapshot.count.waiting.iter().map(|waiting| {
             let mail = &waiting.mail;
-            let suspension = suspensions.of(mail, provider_of(&mail.domain));
+            let suspension = suspensions.of(waiting, provider_of(&mail.domain));
             (
                 &*mail.tenant,
                 &*mail.domain,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::internal::{Job, Traffic};
 use bytes::Bytes;
-use model::{Class, Order, Timestamp};
+use model::{Class, Cohort, Order, Timestamp};
 use prost::Message as _;
 use queue::{Census, Place};
 
@@ -51,6 +51,8 @@ pub(super) enum State {
     Deferred,
     /// Its first attempt: in a lane, in a worker, or postponed because the provider cannot take it yet.
     InLine,
+    /// The end of the guard's hold on its backlog. Includes the few jobs that the hold spares, until they are sent.
+    Held,
 }
 
 /// Jobs of one NATS message that are alike.
@@ -100,7 +102,7 @@ impl Group {
     }
 
     /// Its state, and since when it waits.
-    fn state(&self, now: Timestamp) -> (State, Timestamp) {
+    fn state(&self, suspensions: &Suspensions<'_>, now: Timestamp) -> (State, Timestamp) {
         let since = self
             .send_at
             .unwrap_or(self.accepted_at)
@@ -109,6 +111,8 @@ impl Group {
             (State::Scheduled, self.accepted_at)
         } else if self.was_attempted {
             (State::Deferred, since)
+        } else if self.send_at.is_none() && suspensions.holds(&self.mail, self.accepted_at) {
+            (State::Held, since)
         } else {
             (State::InLine, since)
         }
@@ -117,11 +121,15 @@ impl Group {
 
 impl Count {
     /// The jobs in `census`.
-    pub(super) fn of(census: &Census<Group>, now: Timestamp) -> Self {
+    pub(super) fn of(census: &Census<Group>, suspensions: &[Arc<Order>], now: Timestamp) -> Self {
+        let suspensions = Suspensions::new(suspensions);
         let mut sums: HashMap<(&Mail, State), (f64, Timestamp, Timestamp)> = HashMap::new();
         let (mut runnable, mut is_estimated) = (0.0, census.is_estimated());
         for (group, place, weight) in census.groups() {
-            let (jobs, (state, since)) = (f64::from(group.jobs) * weight, group.state(now));
+            let (jobs, (state, since)) = (
+                f64::from(group.jobs) * weight,
+                group.state(&suspensions, now),
+            );
             let new = (0.0, since, group.expires_at);
             let (sum, oldest, expires_at) = sums.entry((&group.mail, state)).or_insert(new);
             *expires_at = group.expires_at.min(*expires_at);
@@ -175,11 +183,16 @@ impl Count {
 /// Suspensions by tenant, campaign, domain, provider and class. An empty part selects all mail.
 ///
 /// Each tenant may have a thousand, so mail is looked up and not compared with each.
-pub(super) struct Suspensions<'a>(HashMap<[&'a str; 5], &'a Arc<Order>>);
+pub(super) struct Suspensions<'a> {
+    by_parts: HashMap<[&'a str; 5], &'a Arc<Order>>,
+    /// The guard's holds, by tenant.
+    holds: HashMap<&'a str, Vec<&'a Arc<Order>>>,
+}
 
 impl<'a> Suspensions<'a> {
     pub(super) fn new(orders: &'a [Arc<Order>]) -> Self {
-        let index = orders.iter().map(|order| {
+        let (mut by_parts, mut holds) = (HashMap::new(), HashMap::<_, Vec<_>>::new());
+        for order in orders {
             let of = &order.selection;
             let parts = [
                 of.tenant.as_ref().map(|tenant| tenant.as_str()),
@@ -188,13 +201,27 @@ impl<'a> Suspensions<'a> {
                 of.provider.as_ref().map(|provider| provider.as_str()),
                 of.class.map(Class::as_str),
             ];
-            (parts.map(Option::unwrap_or_default), order)
-        });
-        Self(index.collect())
+            let parts = parts.map(Option::unwrap_or_default);
+            if order.hold.is_some() {
+                holds.entry(parts[0]).or_default().push(order);
+            } else {
+                by_parts.insert(parts, order);
+            }
+        }
+        Self { by_parts, holds }
     }
 
-    /// The suspension that holds `mail` back longest. `provider` is empty if it is not known.
-    pub(super) fn of(&self, mail: &'a Mail, provider: &'a str) -> Option<&'a Arc<Order>> {
+    /// Whether a hold has such `mail`, if that was accepted at this time.
+    fn holds(&self, mail: &Mail, accepted_at: Timestamp) -> bool {
+        let orders = self.holds.get(&*mail.tenant).into_iter().flatten();
+        let orders = orders.filter(|order| order.selection.class == Some(mail.class));
+        let mut holds = orders.filter_map(|order| order.hold.as_ref());
+        holds.any(|hold| hold.spans(accepted_at, Cohort::of(&mail.campaign, &mail.domain)))
+    }
+
+    /// The suspension that holds `waiting` back longest. `provider` is empty if it is not known.
+    pub(super) fn of(&self, waiting: &'a Waiting, provider: &'a str) -> Option<&'a Arc<Order>> {
+        let mail = &waiting.mail;
         let parts = [
             &*mail.tenant,
             &*mail.campaign,
@@ -211,8 +238,14 @@ impl<'a> Suspensions<'a> {
                 }
             })
         });
-        let selecting = subsets.filter_map(|parts: [&str; 5]| self.0.get(&parts).copied());
-        selecting.max_by_key(|order| order.until)
+        let selecting = subsets.filter_map(|parts: [&str; 5]| self.by_parts.get(&parts).copied());
+        let holds = self
+            .holds
+            .get(parts[0])
+            .filter(|_| waiting.state == State::Held);
+        selecting
+            .chain(holds.into_iter().flatten().copied())
+            .max_by_key(|order| order.until)
     }
 }
 

@@ -19,7 +19,8 @@ pub(super) fn check(wire: Option<GuardPolicy>) -> Result<(Option<Tenant>, Settin
         "" => None,
         name => violations.check("policy.tenant", name.parse::<Tenant>()),
     };
-    let action = GuardAction::try_from(wire.action).map_err(|_| "must be pause, warn or off");
+    let action =
+        GuardAction::try_from(wire.action).map_err(|_| "must be pause_bulk, pause, warn or off");
     let wait = wire.first_portion_wait;
     let settings = Settings {
         action: match violations
@@ -27,6 +28,7 @@ pub(super) fn check(wire: Option<GuardPolicy>) -> Result<(Option<Tenant>, Settin
             .unwrap_or_default()
         {
             GuardAction::Unspecified => None,
+            GuardAction::PauseBulk => Some(Action::PauseBulk),
             GuardAction::Pause => Some(Action::Pause),
             GuardAction::Warn => Some(Action::Warn),
             GuardAction::Off => Some(Action::Off),
@@ -47,6 +49,7 @@ pub(super) fn check(wire: Option<GuardPolicy>) -> Result<(Option<Tenant>, Settin
 pub(super) fn as_set(tenant: &str, settings: &Settings) -> GuardPolicy {
     let action = match settings.action {
         None => GuardAction::Unspecified,
+        Some(Action::PauseBulk) => GuardAction::PauseBulk,
         Some(Action::Pause) => GuardAction::Pause,
         Some(Action::Warn) => GuardAction::Warn,
         Some(Action::Off) => GuardAction::Off,

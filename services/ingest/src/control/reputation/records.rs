@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Event, Tenant, Timestamp};
+use model::{Class, Event, Selection, Tenant, Timestamp};
 use queue::{Directory, Queue};
 use reputation::guard::{
     GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Settings,
@@ -62,11 +62,19 @@ impl GuardRecords {
         let sent = results.map_or(0, |results| results.messages_of(last.class, campaign, now));
         let wait = due_at.duration_since(now).unsigned_abs();
         policy
-            .portion()
+            .portion(last.class)
             .is_some_and(|portion| sent <= portion.into())
             && last.attempt == 0
             && !campaign.is_empty()
             && wait <= policy.first_portion_wait + SCHEDULE_PRECISION
+    }
+
+    /// Whether the policy pauses the selected mail if that is above a line.
+    pub(crate) fn may_pause(&self, mail: &Selection) -> bool {
+        let policy = self
+            .policies()
+            .of(mail.tenant.as_ref().map_or("", Tenant::as_str));
+        policy.pauses(mail.class.unwrap_or(Class::Bulk))
     }
 
     /// Removes the policy and the results of a tenant.

@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use api::v1::{
     BlocklistStatus, DomainReputation, GetReputationRequest, GuardFinding, TenantReputation,
 };
-use model::{Domain, Selection, SendingDomain, Tenant, Timestamp, tenant_key, tenant_prefix};
+use model::{
+    Class, Domain, Selection, SendingDomain, Tenant, Timestamp, tenant_key, tenant_prefix,
+};
 use reputation::guard::{Counts, GuardRecord, Policies, TenantResults};
 use tonic::Status;
 
@@ -65,7 +67,8 @@ impl ReputationService {
         let findings =
             findings.filter(|(mail, finding)| !finding.is_pause || self.orders.is_suspended(mail));
         let findings = findings.map(|(mail, finding)| {
-            let paused = paused.get(&mail).copied().unwrap_or_default();
+            let paused = paused.get(&mail).filter(|_| finding.is_pause);
+            let paused = paused.copied().unwrap_or_default();
             GuardFinding {
                 selection: Some(api::selection_to_wire(&mail)),
                 is_paused: finding.is_pause,
@@ -73,6 +76,7 @@ impl ReputationService {
                 reason: finding.reason,
                 waiting: paused.jobs,
                 expires_at: paused.expires_at.map(api::timestamp_to_wire),
+                accepted_until: None,
             }
         });
         TenantReputation {
@@ -81,8 +85,32 @@ impl ReputationService {
             checks: checks::of_results(&total).into(),
             domains: domains.collect(),
             policy: Some(policy::in_force(name.as_str(), policies)),
-            findings: findings.collect(),
+            findings: findings.chain(self.held(name, paused)).collect(),
         }
+    }
+
+    /// One finding for all backlogs of the tenant that the guard holds.
+    fn held(&self, name: &Tenant, paused: &HashMap<Selection, Paused>) -> Option<GuardFinding> {
+        let mail = Selection {
+            tenant: Some(name.clone()),
+            class: Some(Class::Transactional),
+            ..Selection::default()
+        };
+        let orders = self.orders.suspensions_of(&mail);
+        let first = orders.iter().find(|order| order.hold.is_some())?;
+        let ends = orders
+            .iter()
+            .filter_map(|order| Some(order.hold.as_ref()?.last));
+        let paused = paused.get(&mail).copied().unwrap_or_default();
+        Some(GuardFinding {
+            selection: Some(api::selection_to_wire(&mail)),
+            is_paused: true,
+            since: Some(api::timestamp_to_wire(first.at)),
+            reason: first.reason.clone(),
+            waiting: paused.jobs,
+            expires_at: paused.expires_at.map(api::timestamp_to_wire),
+            accepted_until: ends.max().map(api::timestamp_to_wire),
+        })
     }
 
     fn domain(

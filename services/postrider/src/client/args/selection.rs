@@ -66,7 +66,8 @@ pub(crate) fn words(selection: &Selection) -> String {
 pub(crate) fn suspension_line(suspension: &Suspension, zone: &TimeZone) -> String {
     let selection = suspension.selection.clone().unwrap_or_default();
     let until = time_in(suspension.until.as_ref(), zone).unwrap_or_default();
-    let line = format!("{} suspended until {until}", words(&selection));
+    let part = suspension.accepted_until.map_or("", |_| "a backlog of ");
+    let line = format!("{part}{} suspended until {until}", words(&selection));
     let (by, reason) = (&suspension.by, &suspension.reason);
     escape_line(&match (suspension.by_tenant, by.is_empty()) {
         // Anybody can give any name.

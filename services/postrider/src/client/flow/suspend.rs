@@ -55,9 +55,20 @@ enum List {
     List,
 }
 
-/// Flags of `resume` and `retry`.
+/// Flags of `resume`.
 #[derive(Debug, Args)]
 pub struct ResumeArgs {
+    #[command(flatten)]
+    mail: MailArgs,
+
+    /// Send all of it: the guard does not pause this campaign again. Needs the admin key.
+    #[arg(long)]
+    for_good: bool,
+}
+
+/// Flags that `resume` and `retry` share.
+#[derive(Debug, Args)]
+pub struct MailArgs {
     #[command(flatten)]
     server: ServerArgs,
 
@@ -126,9 +137,11 @@ async fn list(client: &ApiClient, args: &SuspendArgs) -> anyhow::Result<ExitCode
 
 /// Releases suspended mail. Exit codes: 0 done, 2 refused or not suspended, 75 try again later.
 pub async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
+    let (for_good, args) = (args.for_good, &args.mail);
     let client = ApiClient::new(&args.server)?;
     let request = ResumeRequest {
         selection: Some(args.selection.selection(&args.provider)),
+        for_good,
     };
     let resumed = match client.operations().resume(request).await {
         Ok(resumed) => resumed.into_inner(),
@@ -138,6 +151,15 @@ pub async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
         Output::Json => to_json(&resumed)?.to_string(),
         Output::Text => resumed_line(&resumed),
     })?;
+    let ended = resumed.suspension.unwrap_or_default();
+    let was_guard = !ended.by_tenant && ended.by == model::Order::GUARD;
+    if args.output == Output::Text && resumed.guard_pauses_again {
+        print(
+            "The guard pauses this mail again if its results stay bad. To send all of it, add --for-good.",
+        )?;
+    } else if args.output == Output::Text && (was_guard || for_good) {
+        print("The guard will not pause this mail again.")?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -152,7 +174,7 @@ fn resumed_line(resumed: &ResumeResponse) -> String {
 }
 
 /// Makes deferred mail due. Exit codes: 0 done, 2 refused, 75 try again later.
-pub async fn retry(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
+pub async fn retry(args: &MailArgs) -> anyhow::Result<ExitCode> {
     let client = ApiClient::new(&args.server)?;
     let request = RetryRequest {
         selection: Some(args.selection.selection(&args.provider)),

@@ -74,7 +74,10 @@ struct SetArgs {
 #[derive(Debug, Clone, Copy, ValueEnum, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(in crate::client) enum ActionArg {
-    /// Suspend it until an administrator resumes it.
+    /// Pause bulk mail, and warn of transactional mail. Of that, hold only a large backlog with bad results.
+    #[value(name = "pause_bulk", alias = "pause-bulk")]
+    PauseBulk,
+    /// Pause transactional mail too, until an administrator resumes it. For tenants that you do not trust.
     Pause,
     /// Only record an event, and raise an alert.
     Warn,
@@ -85,6 +88,7 @@ pub(in crate::client) enum ActionArg {
 impl From<ActionArg> for i32 {
     fn from(action: ActionArg) -> Self {
         Self::from(match action {
+            ActionArg::PauseBulk => GuardAction::PauseBulk,
             ActionArg::Pause => GuardAction::Pause,
             ActionArg::Warn => GuardAction::Warn,
             ActionArg::Off => GuardAction::Off,

@@ -36,6 +36,7 @@ fn last(reply: Option<&str>, next: Option<i64>) -> Event {
         hop: None,
         is_dead_address: false,
         at_submission: false,
+        suspended_by: None,
         sender: None,
         traceparent: String::new(),
     }
@@ -256,6 +257,7 @@ fn the_explanation_says_how_to_end_a_suspension() {
     };
     let order = Arc::new(Order {
         action: Action::Suspend,
+        hold: None,
         selection: of_google,
         at: at(0),
         until: at(60),

@@ -34,11 +34,11 @@ impl Snapshot {
                 .copied()
                 .unwrap_or_default();
             let provider = self.reports.providers.get(name);
-            let reason = match (waiting.state, suspensions.of(&waiting.mail, name)) {
+            let reason = match (waiting.state, suspensions.of(waiting, name)) {
                 (State::Scheduled, _) => reason(Limit::Time),
                 (_, Some(_)) => reason(Limit::Suspended),
                 (State::Deferred, None) => "deferred".to_owned(),
-                (State::InLine, None) => {
+                (State::InLine | State::Held, None) => {
                     let mut sum = attempts.get(name).copied().unwrap_or_default();
                     sum.add(&Sum::of_waiting(waiting, None));
                     let (limit, _) = limit(self, &sum, provider);
@@ -65,20 +65,20 @@ impl Snapshot {
         series
     }
 
-    /// How many jobs the end of the suspension `ended` releases, and how many of its jobs `others` still hold back.
+    /// How many jobs the end of the suspensions `ended` releases, and how many of their jobs `others` still hold back.
     pub(in crate::control::operations) fn released(
         &self,
-        ended: &Arc<Order>,
+        ended: &[Arc<Order>],
         others: &[Arc<Order>],
     ) -> (u64, u64) {
-        let ended = Suspensions::new(std::slice::from_ref(ended));
+        let ended = Suspensions::new(ended);
         let (providers, others) = (self.provider_names(), Suspensions::new(others));
         let (mut released, mut suspended) = (0, 0);
         for waiting in &self.count.waiting {
             let mail = &waiting.mail;
             let provider = providers.get(&*mail.domain).copied().unwrap_or_default();
-            if waiting.state != State::Scheduled && ended.of(mail, provider).is_some() {
-                match others.of(mail, provider) {
+            if waiting.state != State::Scheduled && ended.of(waiting, provider).is_some() {
+                match others.of(waiting, provider) {
                     Some(_) => suspended += waiting.jobs,
                     None => released += waiting.jobs,
                 }

@@ -41,6 +41,7 @@ fn suspension(selection: Selection) -> Arc<Order> {
         issuer: model::Issuer::Administrator,
         by: "ann".into(),
         reason: "TSS04".into(),
+        hold: None,
     })
 }
 
@@ -237,6 +238,7 @@ fn each_job_has_one_reason_in_the_metrics() {
 #[test]
 fn resuming_releases_only_mail_that_nothing_else_holds_back() {
     let spring = of_campaign("acme", "spring");
+    let spring = [spring];
     assert_eq!(snapshot().released(&spring, &[]), (887, 0));
     assert_eq!(snapshot().released(&spring, &[of_google()]), (7, 880));
 }

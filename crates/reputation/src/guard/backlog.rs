@@ -1,0 +1,237 @@
+//! Finds the backlogs of transactional mail whose own results are bad (ADR 63).
+//!
+//! Each cohort is judged by its own first attempts. A bad one is held on [`Trial`].
+//! Only dead addresses count: complaints come when no backlog is left.
+//!
+//! Invariant: the first hold of a backlog fixes its end. Later mail belongs to another backlog, with other results.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::{Class, Cohort, Cohorts, Hold, JobId, Timestamp};
+
+use super::cohort::{CohortResults, Progress, elapsed};
+use super::trial::{Ruling, Stage, Trial};
+use super::{Action, Policy};
+use crate::{Line, Standing};
+
+/// The most holds of a tenant.
+pub const MAX_HOLDS: usize = 100;
+/// The most jobs that a hold spares. A backlog with more is no bought list.
+pub const MAX_SPARED: usize = 5000;
+
+/// Up to this many waiting jobs are never held.
+const SMALL_BACKLOG: u64 = 1000;
+/// The results that are needed for a trial, the size of its sample, and the jobs of a cohort that is judged alone.
+const SAMPLE: u64 = 100;
+/// The most cohorts of a backlog that are counted apart.
+const MAX_COHORTS: usize = 32;
+/// A backlog that is still small after this time is a trickle, and a new one begins.
+const TRICKLE_TIME: Duration = Duration::from_secs(60);
+/// A backlog takes new mail for this long at most, and is forgotten so long after its last.
+const MAX_AGE: Duration = Duration::from_secs(600);
+/// How much later than those of newer mail the events of some mail may come.
+const DISORDER: Duration = Duration::from_secs(5);
+
+/// An event of a transactional job.
+#[derive(Debug, Clone, Copy)]
+pub struct Step {
+    /// The job.
+    pub job: JobId,
+    /// When it was accepted.
+    pub accepted_at: Timestamp,
+    /// Its cohort.
+    pub cohort: Cohort,
+    /// When the event occurred.
+    pub at: Timestamp,
+    /// What happened.
+    pub progress: Progress,
+}
+
+/// The recent backlogs of one tenant, the oldest first.
+#[derive(Debug, Default)]
+pub struct Backlogs(Vec<Backlog>);
+
+/// The mail that was accepted after `after`, up to `last`.
+#[derive(Debug, Default)]
+struct Backlog {
+    after: Timestamp,
+    last: Timestamp,
+    whole: CohortResults,
+    cohorts: BTreeMap<Cohort, CohortResults>,
+    /// All cohorts that are not counted apart.
+    others: CohortResults,
+    spared: BTreeSet<JobId>,
+    /// The jobs that have waited when a trial began.
+    held: u64,
+    trials: Vec<Trial>,
+}
+
+impl Backlogs {
+    /// Counts an event.
+    pub fn count(&mut self, step: &Step) {
+        if matches!(step.progress, Progress::Accepted | Progress::Spared) {
+            self.extend_to(step.accepted_at);
+        }
+        let mut backlogs = self.0.iter_mut();
+        if let Some(backlog) = backlogs.rfind(|it| it.spans(step.accepted_at)) {
+            backlog.count(step);
+        }
+        // Mail that waits behind older mail is in no outage.
+        if step.progress.is_answer() {
+            for backlog in &mut self.0 {
+                backlog.whole.note_answer(step.at);
+                backlog.results_of(step.cohort).note_answer(step.at);
+            }
+        }
+    }
+
+    /// Begins and ends trials.
+    pub fn review(&mut self, policy: &Policy, now: Timestamp) -> Vec<Ruling> {
+        self.0.retain(|it| elapsed(it.last, now) < MAX_AGE);
+        let line = policy.dead_address_line(Class::Transactional);
+        let mut rulings = Vec::new();
+        for backlog in &mut self.0 {
+            backlog.trials.retain_mut(|trial| {
+                let ruling = trial.review(&backlog.spared, now);
+                let goes_on = ruling.as_ref().is_none_or(|it| it.stage == Stage::Renewed);
+                rulings.extend(ruling);
+                goes_on
+            });
+            if policy.action == Action::PauseBulk
+                && let Some(trial) = backlog.begin_trial(line, now)
+            {
+                rulings.push(trial.ruling(Stage::Begun, &backlog.spared));
+                backlog.trials.push(trial);
+            }
+        }
+        rulings
+    }
+
+    /// Whether the tenant has sent no transactional mail recently.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Makes sure that a backlog ends no earlier than `accepted_at`.
+    fn extend_to(&mut self, accepted_at: Timestamp) {
+        let mut after = accepted_at.saturating_sub(DISORDER).unwrap_or_default();
+        if let Some(newest) = self.0.last_mut() {
+            if accepted_at <= newest.last || newest.takes(accepted_at) {
+                newest.last = newest.last.max(accepted_at);
+                return;
+            }
+            after = after.max(newest.last);
+        }
+        self.0.pop_if(|newest| newest.held == 0);
+        if self.0.len() < MAX_HOLDS {
+            self.0.push(Backlog {
+                after,
+                last: accepted_at,
+                ..Backlog::default()
+            });
+        }
+    }
+}
+
+impl Backlog {
+    fn spans(&self, accepted_at: Timestamp) -> bool {
+        self.after < accepted_at && accepted_at <= self.last
+    }
+
+    /// Whether mail that comes at `time` joins it.
+    fn takes(&self, time: Timestamp) -> bool {
+        let max_age = match self.whole.waiting() {
+            0 => return false,
+            1..=SMALL_BACKLOG => TRICKLE_TIME,
+            _ => MAX_AGE,
+        };
+        self.held == 0 && elapsed(self.after, time) < max_age
+    }
+
+    fn count(&mut self, step: &Step) {
+        if step.progress == Progress::Spared && self.spared.len() <= MAX_SPARED {
+            self.spared.insert(step.job);
+        }
+        if self.spared.contains(&step.job) {
+            return;
+        }
+        if step.progress == Progress::Accepted && self.held == 0 {
+            self.count_apart(step.cohort);
+        }
+        self.whole.count(step.progress, step.at);
+        self.results_of(step.cohort).count(step.progress, step.at);
+        for trial in &mut self.trials {
+            if trial.samples(step.job, step.accepted_at, step.cohort) {
+                trial.sample.count(step.progress, step.at);
+            }
+        }
+    }
+
+    fn results_of(&mut self, cohort: Cohort) -> &mut CohortResults {
+        self.cohorts.get_mut(&cohort).unwrap_or(&mut self.others)
+    }
+
+    /// Gives `cohort` results of its own, if necessary in place of the smallest.
+    fn count_apart(&mut self, cohort: Cohort) {
+        if self.cohorts.len() >= MAX_COHORTS && !self.cohorts.contains_key(&cohort) {
+            let smallest = self.cohorts.iter().min_by_key(|(_, it)| it.accepted());
+            let smallest = smallest.map(|(smallest, _)| *smallest);
+            if let Some(results) = smallest.and_then(|it| self.cohorts.remove(&it)) {
+                self.others.add(&results);
+            }
+        }
+        self.cohorts.entry(cohort).or_default();
+    }
+
+    /// Holds the cohorts that are above the `line`, in per cent, if enough of their mail waits.
+    fn begin_trial(&mut self, line: f64, now: Timestamp) -> Option<Trial> {
+        let may_hold = self.held + self.whole.waiting() > SMALL_BACKLOG
+            && self.whole.dead_share().messages >= SAMPLE
+            && self.whole.is_moving(now)
+            && self.spared.len() <= MAX_SPARED;
+        if !may_hold {
+            return None;
+        }
+        let is_bad = |it: &CohortResults| {
+            !it.is_held && it.dead_share().against(Line::percent(line)) == Standing::Above
+        };
+        let (mut others, mut bad) = (self.others, CohortResults::default());
+        let (mut held, mut free) = (BTreeSet::new(), BTreeSet::new());
+        for (cohort, results) in &self.cohorts {
+            if results.accepted() < SAMPLE {
+                others.add(results);
+            } else if is_bad(results) && results.is_moving(now) {
+                bad.add(results);
+                held.insert(*cohort);
+            } else {
+                free.insert(*cohort);
+            }
+        }
+        let holds_others = is_bad(&others);
+        if holds_others {
+            others.is_held = true;
+            bad.add(&others);
+        }
+        let waiting = bad.waiting();
+        if self.held + waiting <= SMALL_BACKLOG || waiting < 2 * SAMPLE {
+            return None;
+        }
+        (self.others, self.held) = (others, self.held + waiting);
+        self.cohorts.retain(|cohort, results| {
+            results.is_held |= held.contains(cohort);
+            results.is_held || free.contains(cohort)
+        });
+        let hold = Hold {
+            after: self.after,
+            last: self.last,
+            cohorts: match holds_others {
+                true => Cohorts::Except(free),
+                false => Cohorts::Only(held),
+            },
+            spared: BTreeSet::new(),
+            sample_one_in: (waiting / SAMPLE).try_into().unwrap_or(u32::MAX),
+        };
+        Some(Trial::begin(hold, &bad, line, now))
+    }
+}
