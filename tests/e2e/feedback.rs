@@ -9,5 +9,6 @@ mod a_suppressed_recipient_is_dropped;
 pub(crate) mod bounces_and_complaints_become_events;
 mod dmarc_reports_are_summed_up;
 mod listings_are_noticed;
+mod only_a_bad_backlog_is_held;
 mod senders_learn_of_failures;
 mod stored_failures_are_not_lost;

@@ -54,7 +54,7 @@ async fn a_bad_list_is_paused() -> anyhow::Result<()> {
     policies_are_set(&cluster).await?;
     a_campaign_stops_after_its_first_portion(&cluster).await?;
     other_mail_goes_on(&cluster).await?;
-    mail_without_labels_is_paused(&mut cluster).await?;
+    mail_without_labels_is_paused_by_choice(&mut cluster).await?;
     resumed_mail_is_counted_anew(&cluster).await?;
     the_figures_are_those_of_the_ledger(&cluster).await?;
     a_tenant_sees_only_its_own(&cluster).await?;
@@ -62,6 +62,7 @@ async fn a_bad_list_is_paused() -> anyhow::Result<()> {
     let tried = offered(&cluster, "+spring-")?.len();
     println!("campaign: {tried} of {} were tried", list_size());
     assert!(tried <= portion(), "{tried}");
+    a_campaign_is_released_for_good(&cluster).await?;
     cluster.finish().await
 }
 
@@ -179,11 +180,9 @@ async fn other_mail_goes_on(cluster: &Cluster) -> anyhow::Result<()> {
     .await
 }
 
-async fn mail_without_labels_is_paused(cluster: &mut Cluster) -> anyhow::Result<()> {
+/// By default the guard only warns of such mail.
+async fn mail_without_labels_is_paused_by_choice(cluster: &mut Cluster) -> anyhow::Result<()> {
     let api = cluster.api(GLOBEX)?;
-    cluster
-        .administer("guard set --tenant globex --action warn")
-        .await?;
     let mut list = bad_list("plain").map(|to| mail(GLOBEX, &to));
     submit_all(&api, list.by_ref().take(200), drop).await?;
     let warning = eventually("a warning", PATIENCE, async || {
@@ -209,7 +208,9 @@ async fn mail_without_labels_is_paused(cluster: &mut Cluster) -> anyhow::Result<
         ..Service::new("feedback-3", "feedback")
     })?;
     cluster.logged("feedback-3", "guard leading").await?;
-    cluster.administer("guard remove --tenant globex").await?;
+    cluster
+        .administer("guard set --tenant globex --action pause")
+        .await?;
     submit_all(&api, list, drop).await?;
     let finding = eventually("the rest of the list is paused", PATIENCE, async || {
         let rest = (list_size() - offered(cluster, "+plain-")?.len()) as u64;
@@ -246,7 +247,8 @@ async fn resumed_mail_is_counted_anew(cluster: &Cluster) -> anyhow::Result<()> {
         .await?;
     assert_eq!(offered(cluster, "+held")?.len(), 0);
 
-    cluster.administer("resume --tenant globex").await?;
+    let resumed = cluster.administer("resume --tenant globex").await?;
+    assert!(resumed.contains("pauses this mail again"), "{resumed}");
     api.has_event(&held, EventKind::Delivered).await
 }
 
@@ -330,6 +332,39 @@ async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
         refused.map(|status| status.code()),
         Some(Code::PermissionDenied)
     );
+    Ok(())
+}
+
+async fn a_campaign_is_released_for_good(cluster: &Cluster) -> anyhow::Result<()> {
+    let api = cluster.api(ACME)?;
+    let brief = SubmitRequest {
+        lifetime_seconds: 3,
+        ..campaign(ACME, "spring", "ann+brief@gmail.example")
+    };
+    let brief = api.submit(brief).await?.message_id;
+    api.has_event(&brief, EventKind::Expired).await?;
+    let expired = api.get(&brief).await?.jobs.remove(0).events.pop();
+    assert_eq!(expired.unwrap_or_default().suspended_by, "guard");
+
+    let resume = "resume --tenant acme --campaign spring --for-good";
+    let by_tenant = cluster
+        .verbs()?
+        .run(&Vec::from_iter(resume.split(' ')))
+        .await?;
+    assert!(
+        by_tenant.err.contains("only the admin key"),
+        "{by_tenant:?}"
+    );
+    let resumed = cluster.administer(resume).await?;
+    assert!(resumed.contains("will not pause"), "{resumed}");
+    eventually("all of it is sent and counted", PATIENCE, async || {
+        let tenant = reputation(&api).await?.tenants.remove(0);
+        let dead = tenant.results.unwrap_or_default().dead_addresses as usize;
+        let is_sent = offered(cluster, "+spring-")?.len() == list_size();
+        Ok((is_sent && dead == list_size() * 3 / 10).then_some(()))
+    })
+    .await?;
+    assert_eq!(findings(&api).await?, []);
     Ok(())
 }
 

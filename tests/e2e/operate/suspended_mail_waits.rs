@@ -38,6 +38,7 @@ async fn suspended_mail_waits() -> anyhow::Result<()> {
     api.has_event(&others.message_id, EventKind::Delivered)
         .await?;
     assert_eq!(cause(&admin, &message).await?, "suspended");
+    expired_mail_names_its_suspension(&cluster).await?;
     assert_eq!(to_gmail(&cluster)?, sent);
 
     let resumed = admin.run(&["resume", "--provider", PROVIDER]).await?;
@@ -49,6 +50,24 @@ async fn suspended_mail_waits() -> anyhow::Result<()> {
 
     a_campaign_is_cancelled(&cluster, &admin).await?;
     cluster.finish().await
+}
+
+async fn expired_mail_names_its_suspension(cluster: &Cluster) -> anyhow::Result<()> {
+    let api = cluster.api(0)?;
+    let brief = SubmitRequest {
+        lifetime_seconds: 2,
+        ..letter("brief@gmail.example")
+    };
+    let brief = api.submit(brief).await?.message_id;
+    api.has_event(&brief, EventKind::Expired).await?;
+    let expired = api.get(&brief).await?.jobs.remove(0).events.pop();
+    let expired = expired.unwrap_or_default();
+    let detail = "the lifetime ended while the administrator had suspended the message";
+    assert_eq!(
+        (&*expired.suspended_by, &*expired.detail),
+        ("administrator", detail)
+    );
+    Ok(())
 }
 
 /// How many messages were offered to the provider.
