@@ -41,7 +41,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// report is this old.
 const MAX_HISTORY_LAG: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a report waits for the message log.
+/// How long a report, an open or a click waits for the message log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Turns stored reports into events.
@@ -185,21 +185,10 @@ impl Reader {
                 return known;
             }
             if waited.unsigned_abs() >= MAX_HISTORY_LAG {
-                let logged = timeout(LOG_TIMEOUT, self.logged_delivery(tenant, job)).await;
-                return logged.ok().flatten().or(known);
+                return or_logged(known, self.log.as_ref(), tenant, job).await;
             }
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    /// The event of the job's delivery from the message log, if that answers.
-    async fn logged_delivery(&self, tenant: &Tenant, job: JobId) -> Option<v1::Event> {
-        let (log, id) = (self.log.as_ref()?, MessageId::from_bytes(*job.as_bytes()));
-        let mail = log.mail(tenant, id).await.ok()?;
-        let rests = log.events(tenant, &mail).await.ok()?.remove(&job)?;
-        let details = &mail.iter().find(|mail| mail.job == job)?.details;
-        let whole = |rest: &Vec<u8>| api::logged_event(tenant, job, details, Some(rest));
-        rests.iter().map(whole).find(is_delivery)
     }
     async fn keep(&self, report: internal::Report, why: &'static str) -> Result<(), QueueError> {
         let (id, client) = (report.id.clone(), report.client.parse().ok());
@@ -234,6 +223,34 @@ pub(crate) async fn earlier_event(
     let events = timeline.chain(completion.filter(|event| !event.is_empty()));
     let events = events.filter_map(|event| v1::Event::decode(event).ok());
     Ok(events.min_by_key(|event| !is_delivery(event)))
+}
+
+/// `known` if it is a delivery. Otherwise the job's delivery or acceptance from the message log, if that answers in time.
+pub(crate) async fn or_logged(
+    known: Option<v1::Event>,
+    log: Option<&MessageLog>,
+    tenant: &Tenant,
+    job: JobId,
+) -> Option<v1::Event> {
+    if known.as_ref().is_some_and(is_delivery) {
+        return known;
+    }
+    let logged = async {
+        let mail = log?
+            .mail(tenant, MessageId::from_bytes(*job.as_bytes()))
+            .await
+            .ok()?;
+        let details = &mail.iter().find(|mail| mail.job == job)?.details;
+        let rests = log?.events(tenant, &mail).await.ok()?.remove(&job);
+        let whole = |rest| api::logged_event(tenant, job, details, rest);
+        let mut events = rests.iter().flatten().map(|rest| whole(Some(rest)));
+        events
+            .find(is_delivery)
+            .or_else(|| known.clone())
+            .or_else(|| Some(whole(None)))
+    };
+    let logged = timeout(LOG_TIMEOUT, logged).await;
+    logged.ok().flatten().or(known)
 }
 
 pub(crate) fn is_delivery(event: &v1::Event) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1;
 use history::History;
+use message_log::MessageLog;
 use model::{Clock, DirectoryRecord, EventKind, JobId, MessageId, Timestamp};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -22,7 +23,7 @@ use verp::{Keys, Purpose, TenantTag, Token};
 
 use crate::config::Config;
 use crate::metrics::TRACKING_EVENTS;
-use crate::reader::{earlier_event, is_delivery};
+use crate::reader::{earlier_event, is_delivery, or_logged};
 use crate::service::Deps;
 
 /// The most jobs whose requests are recorded at once, and the most requests of each.
@@ -59,6 +60,7 @@ pub(crate) struct Recorder {
     directory: Directory<DirectoryRecord>,
     opt_outs: OptOuts,
     history: History,
+    log: Option<MessageLog>,
     events: EventRecorder,
     clock: Arc<dyn Clock>,
     outcomes: Counter,
@@ -90,6 +92,7 @@ impl Recorder {
             directory,
             opt_outs: deps.queue.opt_outs(),
             history: deps.history.clone(),
+            log: deps.log.clone(),
             events,
             clock: Arc::clone(&deps.clock),
             outcomes,
@@ -159,6 +162,7 @@ impl Recorder {
         let (job, kind, mail) = (token.job(), request.kind(), &request.link.mail);
         let links_clicked = self.links_clicked(job, &request.link, at).await?;
         let known = earlier_event(&self.history, &mail.tenant, job).await?;
+        let known = or_logged(known, self.log.as_ref(), &mail.tenant, job).await;
         let delivered_at = known.as_ref().filter(|known| is_delivery(known));
         let delivered_at =
             delivered_at.and_then(|known| api::timestamp_from_wire(&known.occurred_at?));
@@ -262,7 +266,7 @@ fn elapsed(earlier: Timestamp, later: Timestamp) -> Duration {
     later.duration_since(earlier).try_into().unwrap_or_default()
 }
 
-/// The fields that describe the job. `known` is an earlier event of it, or empty if its history has expired.
+/// The fields that describe the job. `known` is an earlier event of it, or empty if neither Redis nor the log has one.
 fn about_job(token: &Token, mail: &Mail, known: v1::Event) -> v1::Event {
     v1::Event {
         tenant: mail.tenant.to_string(),
