@@ -3,6 +3,7 @@
 mod any_events_are_counted_once;
 mod the_log_equals_the_ledger;
 mod the_log_is_optional;
+mod the_log_stays_within_its_limit;
 
 use anyhow::Context as _;
 use api::v1::{Counts, LogEntry, SearchRequest, StatisticsRequest, StatisticsResponse};

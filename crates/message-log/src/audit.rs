@@ -6,7 +6,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use crate::text::{clean, storable};
-use crate::{LogError, MessageLog, Writer};
+use crate::{LogError, MessageLog, Refusal, Writer};
 
 const INSERT: &str = "
     INSERT INTO audit (at, id, tenant, is_admin, key_name, method, event)
@@ -18,6 +18,10 @@ const SELECT: &str = "
       AND ($4 = '' OR lower($4) IN (lower(method), lower(split_part(method, '.', 1))))
       AND at >= $5 AND (at, id) < ($6, $7)
     ORDER BY at DESC, id DESC LIMIT $8";
+const REMOVED_UNTIL: &str = "
+    SELECT max(removed_until) FROM tenant_bytes
+    WHERE store = 'audit' AND ($1 = '' OR tenant = $1 OR ($2 AND tenant = '(admin)'))
+      AND removed_until > greatest($3, now() - interval '400 days')";
 /// A year, and time for the audit that follows it.
 const EXPIRE: &str = "DELETE FROM audit WHERE at < $1::timestamptz - interval '400 days'";
 
@@ -59,9 +63,18 @@ pub struct AuditSearch {
     pub limit: u16,
 }
 
+/// The result of a search.
+#[derive(Debug)]
+pub struct AuditPage {
+    /// The newest first.
+    pub records: Vec<AuditRecord>,
+    /// Set if earlier entries were removed to stay within the size limit.
+    pub removed_until: Option<Timestamp>,
+}
+
 impl MessageLog {
-    /// The entries that `search` selects, the newest first.
-    pub async fn audit(&self, search: &AuditSearch) -> Result<Vec<AuditRecord>, LogError> {
+    /// The entries that `search` selects.
+    pub async fn audit(&self, search: &AuditSearch) -> Result<AuditPage, LogError> {
         let tenant = search.tenant.as_ref();
         let values: &[&(dyn ToSql + Sync)] = &[
             &tenant.map_or("", Tenant::as_str),
@@ -74,20 +87,41 @@ impl MessageLog {
             &i64::from(search.limit),
         ];
         self.read(tenant, |client| async move {
-            client
-                .query(SELECT, values)
-                .await?
-                .iter()
-                .map(read)
-                .collect()
+            let rows = client.query(SELECT, values).await?;
+            let removed = client
+                .query_one(REMOVED_UNTIL, &[values[0], values[1], values[4]])
+                .await?;
+            Ok(AuditPage {
+                records: rows.iter().map(read).collect::<Result<_, _>>()?,
+                removed_until: removed.try_get(0)?,
+            })
         })
         .await
     }
 }
 
 impl Writer {
-    /// Stores entries. Storing one again changes nothing.
-    pub async fn write_audit(&self, records: &[AuditRecord]) -> Result<(), LogError> {
+    /// Stores entries, except those that the database refuses. Storing one again changes nothing.
+    pub async fn write_audit(&self, records: &[AuditRecord]) -> Result<Vec<Refusal>, LogError> {
+        let mut refusals = Vec::new();
+        match self.insert_audit(records).await {
+            Err(LogError::Refused(_)) => {}
+            other => return other.map(|()| refusals),
+        }
+        for one in records.chunks(1) {
+            match self.insert_audit(one).await {
+                Err(error @ LogError::Refused(_)) => {
+                    self.note_refusal(storable(one[0].at)).await?;
+                    let id = one[0].id.clone();
+                    refusals.push(Refusal { id, error });
+                }
+                other => other?,
+            }
+        }
+        Ok(refusals)
+    }
+
+    async fn insert_audit(&self, records: &[AuditRecord]) -> Result<(), LogError> {
         if records.is_empty() {
             return Ok(());
         }

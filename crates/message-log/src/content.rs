@@ -5,6 +5,7 @@ use model::{MessageId, RecipientKey, Tenant};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
+use crate::text::storable;
 use crate::{LogError, MessageLog};
 
 /// An array of arrays must be rectangular, so the keys of a message travel as one literal.
@@ -14,6 +15,9 @@ const INSERT: &str = "
     FROM unnest($2::uuid[], $3::timestamptz[], $4::timestamptz[], $5::bigint[], $6::text[], $7::bytea[])
       AS new (id, accepted_at, kept_from, size, keys, raw)
     ON CONFLICT DO NOTHING";
+/// Content waits while the log is full, and while much of it has come since the writer last checked the size.
+const HAS_ROOM: &str = "
+    SELECT bytes < $1 AND NOT EXISTS (SELECT FROM table_bytes WHERE name = 'content' AND added > $1 / 32) FROM progress";
 const SELECT: &str = "
     SELECT message_id, accepted_at, kept_from, size_bytes, recipient_keys, raw FROM content
     WHERE tenant = $1 AND kept_from > $3
@@ -42,18 +46,27 @@ pub struct Content {
 }
 
 impl MessageLog {
-    /// Stores messages of `tenant`. A message that is already stored stays as it is.
+    /// Stores messages of `tenant`. A message that is already stored stays as it is. [`LogError::Busy`]: there is no
+    /// room yet.
     pub async fn keep_content(&self, tenant: &Tenant, all: &[Content]) -> Result<(), LogError> {
         fn column<'a, T>(all: &'a [Content], value: impl Fn(&'a Content) -> T) -> Vec<T> {
             all.iter().map(value).collect()
         }
         let ids = column(all, |one| Uuid::from_bytes(*one.message.as_bytes()));
-        let accepted = column(all, |one| one.accepted_at);
-        let kept_from = column(all, |one| one.kept_from);
+        let accepted = column(all, |one| storable(one.accepted_at));
+        let kept_from = column(all, |one| storable(one.kept_from));
         let sizes = column(all, |one| i64::from(one.size));
         let keys = column(all, |one| array_literal(&one.recipients));
         let raw = column(all, |one| one.raw.as_slice());
         let (client, tenant) = (self.client().await?, tenant.as_str());
+        let limit = self.settings.limit();
+        if !client
+            .query_one(HAS_ROOM, &[&limit])
+            .await?
+            .try_get::<_, bool>(0)?
+        {
+            return Err(LogError::Busy);
+        }
         client
             .execute(
                 INSERT,

@@ -1,6 +1,7 @@
 //! Which events the log has, and which it has missed.
 
 use jiff::Timestamp;
+use model::Tenant;
 use tokio_postgres::GenericClient;
 
 use crate::mail::Columns;
@@ -15,12 +16,18 @@ pub struct Coverage {
     /// Set if earlier events had expired when the log was switched on.
     pub began_at: Option<Timestamp>,
     /// Earlier mail was dropped, and is counted by day.
-    pub details_since: Timestamp,
+    pub retained_since: Timestamp,
+    /// Set if the content of earlier mail was removed to stay within the size limit.
+    pub content_removed_until: Option<Timestamp>,
+    /// The same for the mail and its events.
+    pub details_removed_until: Option<Timestamp>,
+    /// The same for its counts.
+    pub counts_removed_until: Option<Timestamp>,
     /// The gaps that can affect the answer, oldest first. At most the latest 100.
     pub gaps: Vec<Gap>,
 }
 
-/// A time whose events expired before they were written.
+/// A time whose events expired before they were written, or in which the database refused one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
     /// Its start.
@@ -39,10 +46,12 @@ impl MessageLog {
         .await
     }
 
-    /// The coverage of mail that was accepted from `since` to `until`. Its events can come for as long as it is kept.
+    /// The coverage of the mail of `tenant`, or of all, that was accepted from `since` to `until`. Its events can come
+    /// for as long as it is kept.
     pub(crate) async fn coverage(
         &self,
         client: &impl GenericClient,
+        tenant: Option<&Tenant>,
         since: Option<Timestamp>,
         until: Option<Timestamp>,
     ) -> Result<Coverage, LogError> {
@@ -50,19 +59,32 @@ impl MessageLog {
             WITH found AS (
               SELECT * FROM gap WHERE until >= $1 AND since < $2::timestamptz + make_interval(days => $3)
               ORDER BY since DESC LIMIT 100
+            ), removed AS (
+              SELECT store, removed_until AS until FROM tenant_bytes
+              WHERE ($4::text IS NULL OR tenant = $4) AND removed_until > $1
             )
             SELECT written_until, began_at, first_day::timestamptz,
+                   (SELECT max(until) FROM removed WHERE store = 'content' AND until > now() - make_interval(days => $5)),
+                   (SELECT max(until) FROM removed WHERE store = 'details' AND until > first_day),
+                   (SELECT max(until) FROM removed WHERE store = 'counts'),
                    ARRAY(SELECT since FROM found ORDER BY since), ARRAY(SELECT until FROM found ORDER BY since)
             FROM progress";
         let since = storable(since.unwrap_or_default());
         let until = storable(until.unwrap_or(Timestamp::MAX));
         let days = self.settings.retention_days.cast_signed();
-        let row = client.query_one(query, &[&since, &until, &days]).await?;
+        let content_days = self.settings.content_days.cast_signed();
+        let tenant = tenant.map(Tenant::as_str);
+        let row = client
+            .query_one(query, &[&since, &until, &days, &tenant, &content_days])
+            .await?;
         let mut columns = Columns::of(&row);
         Ok(Coverage {
             written_until: columns.take()?,
             began_at: columns.take()?,
-            details_since: columns.take()?,
+            retained_since: columns.take()?,
+            content_removed_until: columns.take()?,
+            details_removed_until: columns.take()?,
+            counts_removed_until: columns.take()?,
             gaps: std::iter::zip(columns.take::<Vec<_>>()?, columns.take::<Vec<_>>()?)
                 .map(|(since, until)| Gap { since, until })
                 .collect(),
@@ -71,6 +93,15 @@ impl MessageLog {
 }
 
 impl Writer {
+    /// Records that an event of the minute around `at` is missing.
+    pub(crate) async fn note_refusal(&self, at: Timestamp) -> Result<(), LogError> {
+        let note = "
+            INSERT INTO gap SELECT minute, minute + interval '1 minute' FROM date_trunc('minute', $1::timestamptz) minute
+            ON CONFLICT DO NOTHING";
+        self.client.execute(note, &[&at]).await?;
+        Ok(())
+    }
+
     /// Continues at `position`, because the stream has lost the events before it. Records and returns the gap, unless
     /// the log has those events already, or is new.
     pub async fn skip_to(&mut self, position: &Position) -> Result<Option<Gap>, LogError> {

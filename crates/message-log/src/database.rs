@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool_postgres::{Client, Hook, HookError, Manager, Pool, Runtime};
-use model::Tenant;
+use model::{ByteSize, Tenant};
 use parking_lot::Mutex;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
@@ -116,6 +116,15 @@ pub struct Settings {
     pub statistics_days: u32,
     /// For how many days the content of messages is kept.
     pub content_days: u32,
+    /// The limit of the tables and their indexes.
+    pub max_bytes: ByteSize,
+}
+
+impl Settings {
+    /// The limit as PostgreSQL counts, and so low that no multiple of it overflows.
+    pub(crate) fn limit(&self) -> i64 {
+        self.max_bytes.0.min(1 << 55).cast_signed()
+    }
 }
 
 /// The message log; cheap to clone.

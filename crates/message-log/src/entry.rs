@@ -55,6 +55,12 @@ pub enum Reaction {
 }
 
 impl Entry {
+    /// Whether its job has no earlier event.
+    pub(crate) fn is_first(&self) -> bool {
+        let has_message = |details: &JobDetails| details.message.is_some();
+        self.state == State::Anonymous || self.details.as_ref().is_some_and(has_message)
+    }
+
     /// Makes every field storable, and equal to what is read back.
     pub(crate) fn make_storable(&mut self) {
         self.at = storable(self.at);

@@ -117,6 +117,9 @@ impl Writer {
             .await?
             > 0
         {}
+        let forget =
+            "UPDATE tenant_bytes SET removed_until = NULL WHERE tenant = $1 AND store <> 'audit'";
+        self.client.execute(forget, &[&name]).await?;
         self.client.execute(FINISH_REMOVAL, &[&name, &at]).await?;
         Ok(())
     }

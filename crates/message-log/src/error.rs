@@ -11,10 +11,13 @@ pub enum LogError {
     /// The database cannot be reached, or has failed.
     #[error("{0}")]
     Unavailable(String),
+    /// The database refuses the data itself, and would do so again.
+    #[error("PostgreSQL refuses it with SQLSTATE {0}")]
+    Refused(String),
     /// A query was stopped at its time limit.
     #[error("the query took too long")]
     TooSlow,
-    /// All connections that the caller may use are busy.
+    /// All connections that the caller may use are busy, or the writer has to make room first.
     #[error("too many queries are in progress")]
     Busy,
 }
@@ -24,6 +27,7 @@ impl From<tokio_postgres::Error> for LogError {
         // The details of a server's error can quote a row.
         match (error.as_db_error(), error.source()) {
             (Some(db), _) if *db.code() == SqlState::QUERY_CANCELED => Self::TooSlow,
+            (Some(db), _) if is_about_data(db.code()) => Self::Refused(db.code().code().to_owned()),
             (Some(db), _) => Self::Unavailable(format!(
                 "PostgreSQL says: {}{}",
                 db.message(),
@@ -36,6 +40,12 @@ impl From<tokio_postgres::Error> for LogError {
             (None, None) => Self::Unavailable(error.to_string()),
         }
     }
+}
+
+/// The classes of cardinality, values, constraints, the server's fixed limits, and triggers.
+fn is_about_data(code: &SqlState) -> bool {
+    let classes = ["21", "22", "23", "27", "54", "P0"];
+    classes.iter().any(|class| code.code().starts_with(class))
 }
 
 /// What to change, for the errors that come from how the server is set up.

@@ -4,7 +4,7 @@
 //! [search](MessageLog::search) and read [statistics](MessageLog::statistics). It does not look into events' payloads.
 //!
 //! Invariants: the counts are the sum over the rows, so an event that is written again changes nothing. Every query for
-//! mail names its tenant. No text stops the writer.
+//! mail names its tenant. No input stops a writer. The tables stay within a limit in bytes (ADR 67).
 
 mod audit;
 mod content;
@@ -24,7 +24,7 @@ mod statistics;
 mod text;
 mod write;
 
-pub use audit::{AuditRecord, AuditSearch};
+pub use audit::{AuditPage, AuditRecord, AuditSearch};
 pub use content::Content;
 pub use coverage::{Coverage, Gap};
 pub use database::{Database, MessageLog, Settings};
@@ -35,4 +35,4 @@ pub use mail::Mail;
 pub use outcome::{Outcome, State};
 pub use search::{Found, Place, Recipient, Search, Status};
 pub use statistics::{Counts, Dimension, Group, Interval, Statistics, Table};
-pub use write::{Position, Writer};
+pub use write::{Position, Refusal, Removed, Size, Writer};

@@ -4,6 +4,7 @@ use jiff::civil::Date;
 use tokio_postgres::Client;
 
 use crate::LogError;
+use crate::schema::Lock;
 
 fn name(table: &str, day: Date) -> String {
     format!("{table}_{}", day.strftime("%Y%m%d"))
@@ -31,8 +32,16 @@ pub(crate) async fn drop_before(client: &Client, table: &str, day: Date) -> Resu
     for row in client.query(old, &[&table, &name(table, day)]).await? {
         let name: &str = row.try_get(0)?;
         let seconds = if name < yesterday.as_str() { 12 } else { 1 };
-        // Statements that are sent together are one transaction.
-        let drop = format!("SET LOCAL lock_timeout = '{seconds}s'; DROP TABLE \"{name}\"");
+        let lock = Lock::Mail.statement("pg_advisory_xact_lock");
+        // Statements that are sent together are one transaction. Dropping fires no trigger.
+        let drop = format!(
+            "{lock}; SET LOCAL enable_seqscan = on;
+             UPDATE tenant_bytes SET bytes = tenant_bytes.bytes - dropped.bytes
+             FROM (SELECT tenant, sum(bytes) AS bytes FROM \"{name}\" GROUP BY tenant) dropped
+             WHERE tenant_bytes.tenant = dropped.tenant AND store = 'details';
+             DELETE FROM table_bytes WHERE name = '{name}';
+             SET LOCAL lock_timeout = '{seconds}s'; DROP TABLE \"{name}\""
+        );
         client.batch_execute(&drop).await?;
     }
     Ok(())

@@ -8,6 +8,7 @@ const MIGRATIONS: &[(&str, &str)] = &[
     ("log", include_str!("migrations/log.sql")),
     ("content", include_str!("migrations/content.sql")),
     ("privacy", include_str!("migrations/privacy.sql")),
+    ("size", include_str!("migrations/size.sql")),
 ];
 
 /// Compiling a query (JIT) takes longer than these queries run. A frozen process must not keep its locks.

@@ -116,7 +116,9 @@ impl MessageLog {
         self.read(Some(tenant), async |client| {
             let client: &tokio_postgres::Client = &client;
             // First the coverage, so that the results have at least what it promises.
-            let coverage = self.coverage(client, search.since, search.until).await?;
+            let coverage = self
+                .coverage(client, Some(tenant), search.since, search.until)
+                .await?;
             let mut mail = Vec::new();
             for row in client.query(&query, &conditions.values()).await? {
                 let mut columns = Columns::of(&row);

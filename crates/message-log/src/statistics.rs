@@ -149,8 +149,10 @@ impl MessageLog {
             let snapshot = snapshot.isolation_level(IsolationLevel::RepeatableRead);
             let snapshot = snapshot.read_only(true).start().await?;
             let since = asked.since.map(|since| start_of(since, HOUR));
-            let coverage = self.coverage(&snapshot, since, Some(asked.until)).await?;
-            let asked = asked.rounded(coverage.details_since);
+            let coverage = self
+                .coverage(&snapshot, tenant, since, Some(asked.until))
+                .await?;
+            let asked = asked.rounded(coverage.retained_since);
             // The planner does not know today's series yet, and would read the counts once for each of them.
             let by_hash = "SET LOCAL enable_nestloop = off";
             snapshot.batch_execute(by_hash).await?;

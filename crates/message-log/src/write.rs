@@ -3,24 +3,31 @@
 //! The rows of a batch's jobs are taken out of the table, changed, and put back. PostgreSQL does the same for an UPDATE.
 //! The counts change by the difference between the old rows and the new ones.
 
+mod batch;
 mod counts;
+mod room;
 mod series;
+mod shares;
+mod trim;
+mod vacuum;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use deadpool_postgres::{Client, ClientWrapper};
 use jiff::Timestamp;
 use jiff::civil::Date;
-use model::{JobDetails, JobId, Tenant};
+use model::{JobDetails, Tenant};
 use tokio_postgres::Transaction;
-use uuid::Uuid;
 
+use self::batch::Batch;
 use self::counts::Changes;
-use crate::mail::{self, COLUMNS, Columns, job_uuid};
+use self::room::Room;
+pub use self::room::Size;
+pub use self::trim::Removed;
 use crate::schema::Lock;
 use crate::text::day_of;
-use crate::{Entry, LogError, Mail, MessageLog, Outcome, Settings, partitions};
+use crate::{Entry, LogError, MessageLog, Settings, mail, partitions};
 
 /// The tables with a partition for each day.
 pub(crate) const DAILY_TABLES: [&str; 2] = ["mail", "event"];
@@ -29,15 +36,6 @@ pub(crate) const DAILY_TABLES: [&str; 2] = ["mail", "event"];
 const SESSION: &str = "SET idle_session_timeout = '60s'; SET statement_timeout = '10min';
     SET enable_seqscan = off; SET enable_bitmapscan = off";
 
-/// Rows of the table `event`, as an array for each column.
-type EventColumns<'a> = (
-    Vec<Uuid>,
-    Vec<Date>,
-    Vec<&'a str>,
-    Vec<&'a str>,
-    Vec<&'a [u8]>,
-);
-
 /// How far the log is written.
 #[derive(Debug, Clone)]
 pub struct Position {
@@ -45,6 +43,15 @@ pub struct Position {
     pub cursor: String,
     /// The log has all events that were stored before this time.
     pub time: Timestamp,
+}
+
+/// An event that was left out, because the database always refuses it.
+#[derive(Debug)]
+pub struct Refusal {
+    /// The id of the event.
+    pub id: String,
+    /// The database's answer.
+    pub error: LogError,
 }
 
 /// The right to write the log. It ends with its connection.
@@ -56,6 +63,9 @@ pub struct Writer {
     pub(crate) days: BTreeSet<Date>,
     /// Earlier days were dropped.
     pub(crate) first_day: Date,
+    /// Whether the next events may have been written before.
+    is_replaying: bool,
+    room: Room,
 }
 
 impl MessageLog {
@@ -75,6 +85,8 @@ impl MessageLog {
             settings: Arc::clone(&self.settings),
             days: BTreeSet::new(),
             first_day,
+            is_replaying: true,
+            room: Room::new(),
         }))
     }
 }
@@ -86,35 +98,80 @@ impl Writer {
         Ok(progress.await?.try_get(0)?)
     }
 
-    /// Writes `entries` and the `position` after them, or nothing. Entries may come in any order, and again. `tags`
-    /// returns the names of the tags that a tenant's new mail is counted by.
+    /// Writes `entries` and the `position` after them, except those that the database refuses. Entries may come in any
+    /// order, and again. `tags` returns the names of the tags that a tenant's new mail is counted by.
     pub async fn write(
         &mut self,
         mut entries: Vec<Entry>,
         position: &Position,
         tags: impl Fn(&Tenant) -> Vec<String>,
-    ) -> Result<(), LogError> {
+    ) -> Result<Vec<Refusal>, LogError> {
         entries.iter_mut().for_each(Entry::make_storable);
-        self.create_partitions(&entries).await?;
-        let first_day = self.first_day;
+        // Only the first event of a job says when it is due.
+        entries.sort_by_key(|entry| !entry.is_first());
+        let mut refusals = Vec::new();
+        // A part that is refused is tried again in halves. The position is stored with the last part.
+        let mut parts = vec![(&entries[..], Some(position))];
+        while let Some((part, position)) = parts.pop() {
+            match (self.write_part(part, position, &tags).await, part) {
+                (Err(error @ LogError::Refused(_)), [entry]) => {
+                    self.note_refusal(entry.at).await?;
+                    let id = format!("{}:{}", entry.job, entry.id);
+                    refusals.push(Refusal { id, error });
+                    parts.push((&[], position));
+                }
+                (Err(LogError::Refused(_)), [_, _, ..]) => {
+                    // A partition that somebody has dropped is refused in the same way.
+                    self.days.clear();
+                    let (first, second) = part.split_at(part.len() / 2);
+                    parts.extend([(second, position), (first, None)]);
+                }
+                (written, _) => written?,
+            }
+        }
+        Ok(refusals)
+    }
+
+    /// Writes `entries` and `position`, or nothing.
+    async fn write_part(
+        &mut self,
+        entries: &[Entry],
+        position: Option<&Position>,
+        tags: impl Fn(&Tenant) -> Vec<String>,
+    ) -> Result<(), LogError> {
+        self.create_partitions(entries).await?;
+        let (first_day, mut is_replaying) = (self.first_day, self.is_replaying);
         let transaction = tokio_postgres::Client::transaction(&mut self.client).await?;
         if !entries.is_empty() {
             lock(&transaction).await?;
-            let mut batch = Batch::take_known(&transaction, &entries).await?;
+            let removed = removed_until(&transaction, entries).await?;
+            let was_counted = |entry: &Entry, details: &JobDetails| {
+                let until = removed.get(entry.tenant.as_str());
+                let may_be_removed = until.is_some_and(|until| details.accepted_at < *until);
+                day_of(details.due_at()) < first_day
+                    || (may_be_removed && (is_replaying || !entry.is_first()))
+            };
+            let mut batch = Batch::take_known(&transaction, entries).await?;
             let known = batch.rows.len();
             let mut changes = Changes::without(&batch.rows, first_day);
-            batch.add_details(&mut entries, first_day);
-            series::assign(&transaction, &mut batch.rows[known..], tags).await?;
-            batch.add_events(&transaction, &entries).await?;
+            batch.add_details(entries, was_counted);
+            let new = &mut batch.rows[known..];
+            series::assign(&transaction, new, tags, &self.room.rich_in_counts).await?;
+            batch.add_events(&transaction, entries).await?;
             mail::copy(&transaction, &batch.rows).await?;
             changes.add(&batch.rows);
             changes.store(&transaction).await?;
         }
-        let advance =
-            "UPDATE progress SET cursor = $1, written_until = greatest(written_until, $2)";
-        let Position { cursor, time } = position;
-        transaction.execute(advance, &[cursor, time]).await?;
-        Ok(transaction.commit().await?)
+        if let Some(Position { cursor, time }) = position {
+            let advance =
+                "UPDATE progress SET cursor = $1, written_until = greatest(written_until, $2)
+                           RETURNING written_until > $2";
+            let advanced = transaction.query_one(advance, &[cursor, time]).await?;
+            is_replaying = advanced.try_get(0)?;
+        }
+        transaction.commit().await?;
+        self.is_replaying = is_replaying;
+        Ok(())
     }
 
     async fn create_partitions(&mut self, entries: &[Entry]) -> Result<(), LogError> {
@@ -139,129 +196,19 @@ pub(crate) async fn lock(transaction: &Transaction<'_>) -> Result<(), LogError> 
     Ok(transaction.batch_execute(&lock).await?)
 }
 
-/// The rows of the jobs that a batch of events is about.
-#[derive(Default)]
-struct Batch {
-    rows: Vec<Mail>,
-    indexes: HashMap<(JobId, Tenant), usize>,
-}
-
-impl Batch {
-    /// Deletes and returns the rows that the table has.
-    async fn take_known(
-        transaction: &Transaction<'_>,
-        entries: &[Entry],
-    ) -> Result<Self, LogError> {
-        let mut jobs = BTreeMap::<Date, BTreeSet<Uuid>>::new();
-        for entry in entries {
-            let day = jobs.entry(earliest_day(entry)).or_default();
-            day.insert(job_uuid(entry.job));
-        }
-        let take =
-            format!("DELETE FROM mail WHERE day >= $1 AND job = ANY($2) RETURNING {COLUMNS}");
-        let mut batch = Self::default();
-        for (day, jobs) in jobs {
-            let jobs = Vec::from_iter(jobs);
-            for row in transaction.query(&take, &[&day, &jobs]).await? {
-                batch.push(Mail::read(&mut Columns::of(&row))?);
-            }
-        }
-        Ok(batch)
-    }
-
-    fn push(&mut self, mail: Mail) {
-        let key = (mail.job, mail.tenant.clone());
-        self.indexes.insert(key, self.rows.len());
-        self.rows.push(mail);
-    }
-
-    fn index_of(&self, entry: &Entry) -> Option<usize> {
-        let key = (entry.job, entry.tenant.clone());
-        self.indexes.get(&key).copied()
-    }
-
-    /// Adds a row for each new job, unless its day was dropped: then it has been counted.
-    fn add_details(&mut self, entries: &mut [Entry], first_day: Date) {
-        // Only the first event of a job says when it is due.
-        entries.sort_by_key(|entry| entry.details.as_ref().is_none_or(|it| it.message.is_none()));
-        for entry in entries {
-            let Some(details) = entry.details.take() else {
-                continue;
-            };
-            let day = day_of(details.due_at());
-            match self.index_of(entry) {
-                Some(index) => complete(&mut self.rows[index], details),
-                None if day < first_day => {}
-                None => self.push(Mail {
-                    job: entry.job,
-                    tenant: entry.tenant.clone(),
-                    day,
-                    series: 0,
-                    details,
-                    outcome: Outcome::default(),
-                }),
-            }
-        }
-    }
-
-    /// Stores the events, and adds the new ones to the outcomes of their rows.
-    async fn add_events(
-        &mut self,
-        transaction: &Transaction<'_>,
-        entries: &[Entry],
-    ) -> Result<(), LogError> {
-        let with_row = |entry| Some((entry, self.index_of(entry)?));
-        let entries: Vec<(&Entry, usize)> = entries.iter().filter_map(with_row).collect();
-        let mut columns = EventColumns::default();
-        for (entry, index) in entries.iter().filter(|(entry, _)| !entry.id.is_empty()) {
-            let mail = &self.rows[*index];
-            let payload = Some(&entry.payload[..]).filter(|_| !mail.is_nameless());
-            let (job, tenant) = (job_uuid(entry.job), entry.tenant.as_str());
-            columns.extend([(
-                job,
-                mail.day,
-                tenant,
-                &*entry.id,
-                payload.unwrap_or_default(),
-            )]);
-        }
-        let insert = "INSERT INTO event (job, day, tenant, id, payload)
-            SELECT * FROM unnest($1::uuid[], $2::date[], $3::text[], $4::text[], $5::bytea[])
-            ON CONFLICT DO NOTHING RETURNING job, id";
-        let (jobs, days, tenants, ids, payloads) = &columns;
-        let inserted = transaction
-            .query(insert, &[jobs, days, tenants, ids, payloads])
-            .await?;
-        let mut new = HashSet::<(Uuid, &str)>::new();
-        for row in &inserted {
-            new.insert((row.try_get(0)?, row.try_get(1)?));
-        }
-        for (entry, index) in entries {
-            if entry.id.is_empty() || new.remove(&(job_uuid(entry.job), &*entry.id)) {
-                self.rows[index].outcome.add(entry);
-            }
-        }
-        Ok(())
-    }
-}
-
-/// The first partition that can have the job of `entry`.
-fn earliest_day(entry: &Entry) -> Date {
-    let accepted_at = entry.details.as_ref().map(|details| details.accepted_at);
-    match (accepted_at, entry.job.made_at()) {
-        (Some(accepted_at), Some(_)) => day_of(accepted_at),
-        // A call with an idempotency key can be repeated later, with the same ids.
-        (Some(time), None) | (None, Some(time)) => {
-            day_of(time).saturating_sub(jiff::Span::new().days(2))
-        }
-        (None, None) => day_of(Timestamp::UNIX_EPOCH),
-    }
-}
-
-/// Adds what only the first event of a job has, if that came after another one.
-fn complete(mail: &mut Mail, details: JobDetails) {
-    mail.details.send_at = mail.details.send_at.or(details.send_at);
-    if mail.details.message.is_none() && !mail.is_nameless() {
-        mail.details.message = details.message;
-    }
+/// Until when the tenants of `entries` have lost mail to the size limit.
+async fn removed_until(
+    transaction: &Transaction<'_>,
+    entries: &[Entry],
+) -> Result<HashMap<String, Timestamp>, LogError> {
+    let tenants = BTreeSet::from_iter(entries.iter().map(|entry| entry.tenant.as_str()));
+    let select = "SELECT tenant, removed_until FROM tenant_bytes
+                  WHERE tenant = ANY ($1) AND store = 'details' AND removed_until IS NOT NULL";
+    let rows = transaction
+        .query(select, &[&Vec::from_iter(tenants)])
+        .await?;
+    let times = rows
+        .iter()
+        .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+    times.collect()
 }

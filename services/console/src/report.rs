@@ -299,7 +299,7 @@ fn waiting(counts: &Counts) -> u64 {
     counts.queued + counts.deferred
 }
 
-/// A warning for each time whose events the log lacks.
+/// A warning for each time whose events the log lacks, and one for what its size limit has removed.
 pub(crate) fn gaps(coverage: Option<&LogCoverage>) -> Vec<Html> {
     let gaps = coverage.into_iter().flat_map(|coverage| &coverage.gaps);
     let warnings = gaps.map(|gap| {
@@ -310,5 +310,24 @@ pub(crate) fn gaps(coverage: Option<&LogCoverage>) -> Vec<Html> {
         );
         notice(Tone::Warning, "Some mail may be missing", text)
     });
-    warnings.collect()
+    warnings.chain(coverage.and_then(removed)).collect()
+}
+
+fn removed(coverage: &LogCoverage) -> Option<Html> {
+    let all = [
+        ("counts", coverage.counts_removed_until),
+        ("details", coverage.details_removed_until),
+        ("kept content", coverage.content_removed_until),
+    ];
+    let (lost, until) = all.into_iter().find(|(_, until)| until.is_some())?;
+    let text = html!(
+        "It has removed the {} of mail before {}.",
+        lost,
+        time(until)
+    );
+    Some(notice(
+        Tone::Warning,
+        "The log has reached its size limit",
+        text,
+    ))
 }

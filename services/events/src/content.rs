@@ -1,6 +1,6 @@
 //! Moves the content of messages from the stream CONTENT into the message log, and deletes it when it has expired.
 //!
-//! A batch leaves the stream only after the database has it. Storing it again changes nothing.
+//! A batch leaves the stream only after the database has all that it accepts of it. Storing it again changes nothing.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use runtime::Tasks;
 
 use crate::Deps;
 use crate::forgotten::Forgotten;
+use crate::metrics::LogTally;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,6 +25,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) async fn start(
     log: MessageLog,
     forgotten: Forgotten,
+    tally: Arc<LogTally>,
     deps: &Deps,
     tasks: &Tasks,
 ) -> Result<(), QueueError> {
@@ -38,6 +40,7 @@ pub(crate) async fn start(
         stream,
         log,
         forgotten,
+        tally,
     }
     .run();
     tasks.spawn("write content", until().run_until_cancelled_owned(writing));
@@ -58,6 +61,7 @@ struct ContentWriter {
     stream: Contents,
     log: MessageLog,
     forgotten: Forgotten,
+    tally: Arc<LogTally>,
 }
 
 impl ContentWriter {
@@ -82,14 +86,29 @@ impl ContentWriter {
         Ok(())
     }
 
-    /// Tries until the database has `messages`.
+    /// Tries until the database has `messages`, except those that it refuses.
     async fn store(&self, tenant: &Tenant, messages: &[Content]) {
-        let mut has_warned = false;
-        while let Err(error) = self.try_store(tenant, messages).await {
-            if !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(%error, "content not stored yet, trying again");
+        let (mut parts, mut has_warned) = (vec![messages], false);
+        while let Some(part) = parts.pop() {
+            match (self.try_store(tenant, part).await, part) {
+                (Ok(()), _) => {}
+                (Err(error @ LogError::Refused(_)), [one]) => {
+                    self.tally.content_refused();
+                    tracing::error!(%tenant, message_id = %one.message, %error, "content of a message not kept");
+                }
+                (Err(LogError::Refused(_) | LogError::TooSlow), [_, _, ..]) => {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    parts.extend([second, first]);
+                }
+                (Err(error), _) => {
+                    if !matches!(error, LogError::Busy) && !std::mem::replace(&mut has_warned, true)
+                    {
+                        tracing::warn!(%error, "content not stored yet, trying again");
+                    }
+                    parts.push(part);
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
             }
-            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 

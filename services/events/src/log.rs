@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::v1::Event;
 use futures_util::{Stream, StreamExt as _};
-use message_log::{Gap, MessageLog, Position, Writer};
+use message_log::{Gap, MessageLog, Position, Refusal, Removed, Writer};
 use model::{Clock, Tenant, Timestamp};
 use queue::{Cursor, EventReader, QueueError, RecordedBatch, Since};
 use runtime::Tasks;
@@ -41,18 +41,24 @@ struct Log {
     reader: EventReader,
     forgotten: Forgotten,
     clock: Arc<dyn Clock>,
-    tally: LogTally,
+    tally: Arc<LogTally>,
 }
 
 /// Starts the task that writes the log. Shutdown ends it at once: an open transaction is then written again.
-pub(crate) fn start(log: MessageLog, forgotten: Forgotten, deps: &Deps, tasks: &Tasks) {
+pub(crate) fn start(
+    log: MessageLog,
+    forgotten: Forgotten,
+    tally: Arc<LogTally>,
+    deps: &Deps,
+    tasks: &Tasks,
+) {
     let until = || tasks.shutdown().token();
     let log = Log {
         log,
         reader: deps.queue.event_reader(),
         forgotten,
         clock: Arc::clone(&deps.clock),
-        tally: LogTally::new(&deps.metrics, Arc::clone(&deps.clock)),
+        tally,
     };
     let writing = until().run_until_cancelled_owned(log.run());
     tasks.spawn("write the message log", writing);
@@ -71,6 +77,7 @@ impl Log {
                 }
                 last_error = error;
             }
+            self.tally.stand_by();
             sleep(PAUSE).await;
         }
     }
@@ -136,7 +143,7 @@ impl Log {
                     now
                 }
             };
-            self.forgotten.apply(writer, &mut applied).await?;
+            self.make_room(writer, &mut applied).await?;
             let erasures = &self.forgotten.erasures;
             let events = gathered
                 .into_iter()
@@ -152,6 +159,44 @@ impl Log {
         }
     }
 
+    /// Removes what is forgotten, and what is too much. Waits while the log is still at its limit.
+    async fn make_room(&self, writer: &mut Writer, applied: &mut Applied) -> anyhow::Result<()> {
+        let mut has_warned = false;
+        loop {
+            self.forgotten.apply(writer, applied).await?;
+            let Some(size) = writer.make_room().await.context("make room")? else {
+                return Ok(());
+            };
+            self.tally.checked(&size);
+            for Removed {
+                tenant,
+                store,
+                bytes,
+            } in &size.removed
+            {
+                tracing::info!(
+                    tenant,
+                    store,
+                    bytes,
+                    "old data removed to stay within message_log.max_bytes"
+                );
+            }
+            if let Some(error) = &size.failure {
+                tracing::warn!(%error, "table of the message log not rewritten yet");
+            }
+            if size.bytes < size.limit {
+                return Ok(());
+            }
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    size.bytes,
+                    "message log is at message_log.max_bytes, waiting for space"
+                );
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
     async fn store(
         &self,
         writer: &mut Writer,
@@ -159,7 +204,7 @@ impl Log {
         position: &Position,
     ) -> anyhow::Result<()> {
         let audited: Vec<_> = events.iter().filter_map(entry::audit_record).collect();
-        writer.write_audit(&audited).await?;
+        let mut refusals = writer.write_audit(&audited).await?;
         let was_removed =
             |tenant: &Tenant, at| self.forgotten.directory.was_removed_since(tenant, at);
         let kept = events
@@ -168,7 +213,11 @@ impl Log {
         let entries: Vec<_> = kept.filter_map(entry::entry).collect();
         let count = entries.len();
         let counted_tags = |tenant: &Tenant| self.counted_tags(tenant);
-        writer.write(entries, position, counted_tags).await?;
+        refusals.extend(writer.write(entries, position, counted_tags).await?);
+        for Refusal { id, error } in refusals {
+            self.tally.gap();
+            tracing::error!(event = id, %error, "event left out of the message log");
+        }
         self.tally.written(count);
         self.tally.advance(position.time);
         Ok(())

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::StoredWebhook;
 use api::v1::WebhookState;
+use message_log::Size;
 use model::{Clock, Tenant, Timestamp};
 use parking_lot::Mutex;
 use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, Unit};
@@ -20,6 +21,10 @@ pub const METRICS: &[&Metric] = &[
     &LOG_LAG,
     &LOG_WRITTEN,
     &LOG_GAPS,
+    &LOG_SIZE,
+    &LOG_LIMIT,
+    &LOG_REMOVED,
+    &CONTENT_REFUSED,
 ];
 
 /// HTTP requests, by result.
@@ -95,8 +100,45 @@ pub const LOG_GAPS: Metric = Metric {
     kind: Kind::Counter,
     unit: Unit::Things("gap"),
     labels: &[],
-    about: "How often events had expired before they were written to the message log.",
+    about: "How often events had expired before they were written to the message log, or its database refused one.",
     question: "Does the message log miss events?",
+};
+/// The size of the message log.
+pub const LOG_SIZE: Metric = Metric {
+    name: "postrider.log.size",
+    kind: Kind::Gauge,
+    unit: Unit::Bytes,
+    labels: &[],
+    about: "The disk space of the message log's tables and indexes. The process that writes the log reports it.",
+    question: "How large is the message log?",
+};
+/// The limit of its size.
+pub const LOG_LIMIT: Metric = Metric {
+    name: "postrider.log.limit",
+    kind: Kind::Gauge,
+    unit: Unit::Bytes,
+    labels: &[],
+    about: "The setting `message_log.max_bytes` of the process that writes the log.",
+    question: "How large may the message log become?",
+};
+/// Data that gave way to the limit.
+pub const LOG_REMOVED: Metric = Metric {
+    name: "postrider.log.removed",
+    kind: Kind::Counter,
+    unit: Unit::Bytes,
+    labels: &["store"],
+    about: "Data that was removed before its retention ended, to stay within `message_log.max_bytes`: content, details, \
+         counts or audit.",
+    question: "Is the message log large enough for its retention?",
+};
+/// Content that the database refuses.
+pub const CONTENT_REFUSED: Metric = Metric {
+    name: "postrider.log.refused_content",
+    kind: Kind::Counter,
+    unit: Unit::Things("message"),
+    labels: &[],
+    about: "Messages whose content was not kept, because the database refused it.",
+    question: "Is kept content missing?",
 };
 
 /// The maximum number of tenants with their own label.
@@ -177,6 +219,10 @@ impl Tally {
 pub(crate) struct LogTally {
     written: Counter,
     gaps: Counter,
+    removed: Counter,
+    content_refused: Counter,
+    /// The size and its limit, while this process is the writer.
+    size: Arc<Mutex<Option<[u64; 2]>>>,
     written_until: Arc<Mutex<Option<Timestamp>>>,
 }
 
@@ -186,10 +232,25 @@ impl LogTally {
         let tally = Self {
             written: metrics.counter(&LOG_WRITTEN),
             gaps: metrics.counter(&LOG_GAPS),
+            removed: metrics.counter(&LOG_REMOVED),
+            content_refused: metrics.counter(&CONTENT_REFUSED),
+            size: Arc::default(),
             written_until: Arc::default(),
         };
         tally.written(0);
         tally.gaps.add(0, &[]);
+        tally.content_refused.add(0, &[]);
+        for store in ["content", "details", "counts", "audit"] {
+            tally.removed.add(0, &[store]);
+        }
+        for (index, metric) in [&LOG_SIZE, &LOG_LIMIT].into_iter().enumerate() {
+            let size = Arc::clone(&tally.size);
+            metrics.observe(metric, move |readings| {
+                if let Some(size) = *size.lock() {
+                    readings.set(size[index] as f64, &[]);
+                }
+            });
+        }
         let (written_until, started) = (Arc::clone(&tally.written_until), clock.now());
         metrics.observe(&LOG_LAG, move |readings| {
             let written_until = written_until.lock().unwrap_or(started);
@@ -205,6 +266,22 @@ impl LogTally {
 
     pub(crate) fn gap(&self) {
         self.gaps.add(1, &[]);
+    }
+
+    pub(crate) fn content_refused(&self) {
+        self.content_refused.add(1, &[]);
+    }
+
+    pub(crate) fn checked(&self, size: &Size) {
+        *self.size.lock() = Some([size.bytes, size.limit]);
+        for removed in &size.removed {
+            self.removed.add(removed.bytes, &[removed.store]);
+        }
+    }
+
+    /// Stops reporting the size.
+    pub(crate) fn stand_by(&self) {
+        *self.size.lock() = None;
     }
 
     pub(crate) fn written_until(&self) -> Option<Timestamp> {

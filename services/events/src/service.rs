@@ -12,6 +12,7 @@ use telemetry::Metrics;
 
 use crate::config::Config;
 use crate::forgotten::Forgotten;
+use crate::metrics::LogTally;
 use crate::{content, log, webhooks};
 
 /// How long shutdown waits, beyond the timeout of open requests.
@@ -41,8 +42,16 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
     webhooks::start(config.webhooks, &deps, erasures.clone(), &tasks).await?;
     if let Some(message_log) = deps.log.clone() {
         let forgotten = Forgotten::follow(&deps.queue, erasures, &tasks).await;
-        content::start(message_log.clone(), forgotten.clone(), &deps, &tasks).await?;
-        log::start(message_log, forgotten, &deps, &tasks);
+        let tally = Arc::new(LogTally::new(&deps.metrics, Arc::clone(&deps.clock)));
+        content::start(
+            message_log.clone(),
+            forgotten.clone(),
+            Arc::clone(&tally),
+            &deps,
+            &tasks,
+        )
+        .await?;
+        log::start(message_log, forgotten, tally, &deps, &tasks);
     }
     let until = tasks.shutdown().token();
     tasks.spawn(

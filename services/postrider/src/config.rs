@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use self::domains::{Domains, RawDomains};
 pub use self::health::{HealthPort, RawHealthPort};
 pub use self::log::{Log, RawLog};
+pub(crate) use self::message_log::MIN_LOG_BYTES;
 pub use self::message_log::RawMessageLog;
 pub use self::nats::{Nats, RawNats};
 pub use self::own_lanes::RawOwnLanes;
@@ -121,8 +122,15 @@ impl Config {
         shared
     }
 
-    /// Keeps the message log in the embedded database at `url`.
-    pub(crate) fn use_database(&mut self, url: &str) -> Result<(), ConfigError> {
+    /// Keeps the message log in the embedded database at `url`, within `max_bytes` unless a limit is set.
+    pub(crate) fn use_database(
+        &mut self,
+        url: &str,
+        max_bytes: model::ByteSize,
+    ) -> Result<(), ConfigError> {
+        if self.raw_message_log.max_bytes.is_empty() {
+            self.raw_message_log.max_bytes = max_bytes.to_string();
+        }
         url.clone_into(&mut self.raw_message_log.url);
         self.raw_message_log.ca_file.clear();
         self.message_log = self.raw_message_log.validate()?;

@@ -72,21 +72,21 @@ async fn any_events_are_counted_once() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-async fn publish(stream: &jetstream::Context, events: Vec<Event>) -> anyhow::Result<()> {
+pub(super) async fn publish(stream: &jetstream::Context, events: Vec<Event>) -> anyhow::Result<()> {
     let batch = EventBatch { events }.encode_to_vec();
     stream.publish("ev.0", batch.into()).await?.await?;
     Ok(())
 }
 
 /// An `hour` of the day some `days` ago.
-fn ago(days: i64, hour: i64) -> Option<prost_types::Timestamp> {
+pub(super) fn ago(days: i64, hour: i64) -> Option<prost_types::Timestamp> {
     let today = SystemClock.now().as_second() / 86_400;
     let time = Timestamp::from_second((today - days) * 86_400 + hour * 3600);
     time.ok().map(api::timestamp_to_wire)
 }
 
 /// The event `accepted` of a job with a campaign of its own.
-fn job(campaign: &str, days: i64, hour: i64) -> Event {
+pub(super) fn job(campaign: &str, days: i64, hour: i64) -> Event {
     let id = JobId::derived(&[campaign.as_bytes(), &hour.to_be_bytes()]);
     Event {
         id: format!("{id}:0:accepted"),
@@ -104,7 +104,7 @@ fn job(campaign: &str, days: i64, hour: i64) -> Event {
 }
 
 /// An event of the job of `accepted`, some `hours` after it.
-fn later(accepted: &Event, kind: EventKind, id: &str, hours: i64) -> Event {
+pub(super) fn later(accepted: &Event, kind: EventKind, id: &str, hours: i64) -> Event {
     let at = accepted
         .accepted_at
         .as_ref()
@@ -268,7 +268,7 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn until_true(database: &PostgresServer, query: &str) -> anyhow::Result<()> {
+pub(super) async fn until_true(database: &PostgresServer, query: &str) -> anyhow::Result<()> {
     eventually(query, PATIENCE, async || {
         Ok((database.query(query).await? == "t").then_some(()))
     })

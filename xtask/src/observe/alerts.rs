@@ -54,6 +54,7 @@ pub(crate) fn alerts() -> Vec<Alert> {
         webhooks::webhooks_fail(),
         log::log_is_behind(),
         log::log_has_a_gap(),
+        log::log_is_full(),
         processes::process_restarts(),
     ]
 }

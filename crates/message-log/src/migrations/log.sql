@@ -1,6 +1,7 @@
 DO $$ BEGIN
   IF current_setting('server_encoding') <> 'UTF8' THEN
-    RAISE 'the database has the encoding %; create it with ENCODING UTF8', current_setting('server_encoding');
+    RAISE 'the database has the encoding %; create it with ENCODING UTF8', current_setting('server_encoding')
+      USING ERRCODE = 'object_not_in_prerequisite_state';
   END IF;
 END $$;
 

@@ -1,7 +1,7 @@
 //! Chooses the labels that new mail is counted under.
 //!
 //! Counts are kept for years, and a tenant can give each message a campaign of its own. So the combinations of labels
-//! are limited for each tenant and day.
+//! are limited for each tenant and day, and a tenant whose counts take too many bytes gets no new ones.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -62,6 +62,7 @@ pub(super) async fn assign(
     transaction: &Transaction<'_>,
     rows: &mut [Mail],
     counted_tags: impl Fn(&Tenant) -> Vec<String>,
+    rich_in_counts: &HashSet<String>,
 ) -> Result<(), LogError> {
     let mut days = BTreeMap::<(Tenant, Date), Vec<&mut Mail>>::new();
     for mail in rows {
@@ -73,11 +74,16 @@ pub(super) async fn assign(
         let known = "SELECT ARRAY(SELECT id FROM series WHERE tenant = $1 AND day = $2)";
         let known = transaction.query_one(known, &[&tenant, &day]).await?;
         let mut known = HashSet::<i64>::from_iter(known.try_get::<_, Vec<i64>>(0)?);
+        let max = if rich_in_counts.contains(tenant) {
+            0
+        } else {
+            MAX_SERIES
+        };
         let (mut ids, mut new) = (HashMap::new(), (vec![], vec![], vec![], vec![], vec![]));
         for mail in rows {
             let wanted = Series::of(&mail.details, &counted_tags);
             mail.series = *ids.entry(wanted).or_insert_with_key(|wanted| {
-                let series = match known.len() < MAX_SERIES || known.contains(&wanted.id()) {
+                let series = match known.len() < max || known.contains(&wanted.id()) {
                     true => wanted.clone(),
                     false => Series::other(wanted.class),
                 };

@@ -6,7 +6,8 @@ use super::{Outcome, PAGE_SIZE, next_page};
 use crate::problem;
 use crate::view::Column::{Aside, Label, Main, Prose, Text};
 use crate::view::{
-    Card, Html, Icon, Page, Table, Tone, badge, button, count, empty, link, stack, tag, time, words,
+    Card, Html, Icon, Page, Table, Tone, badge, button, count, empty, link, notice, stack, tag,
+    time, words,
 };
 use crate::visit::Visit;
 
@@ -19,9 +20,11 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         ..Default::default()
     };
     let is_filtered = !request.key_name.is_empty() || !request.method.is_empty();
+    let mut removed_until = None;
     let table = match visit.api.audit().list_entries(request).await {
         Ok(listed) => {
             let listed = listed.into_inner();
+            removed_until = listed.removed_until;
             let columns = [
                 Main("Call"),
                 Label("Result"),
@@ -45,6 +48,14 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let page = Page::new("Audit trail")
         .lead("Who changed something, exported addresses, or read a message.")
         .actions(is_filtered.then(|| button(visit.url("/audit"), "Show all")))
+        .with_all(removed_until.map(|until| {
+            let text = html!("It lacks entries before {}.", time(Some(until)));
+            notice(
+                Tone::Warning,
+                "The audit trail has reached its size limit",
+                text,
+            )
+        }))
         .with(Card::new("").with(table));
     Ok(page.into())
 }

@@ -46,8 +46,8 @@ impl Contents for ContentsService {
         });
         let Some(content) = found else {
             let problem = format!(
-                "id: no content is kept for it: the message is unknown, too old or erased, or the tenant did not keep \
-                 content. To keep that of new messages: postrider tenant content {tenant} on"
+                "id: no content is kept for it: the message is unknown, too old or erased, it gave way to the log's size \
+                 limit, or the tenant did not keep content. To keep that of new messages: postrider tenant content {tenant} on"
             );
             return Err(status(Code::NotFound, "CONTENT_NOT_FOUND", &problem));
         };

@@ -133,7 +133,7 @@ pub(crate) fn no_database() -> Status {
 /// The answer if the log cannot be read. Only the operator learns why.
 pub(crate) fn status(error: LogError) -> Status {
     let (code, reason, problem) = match error {
-        LogError::Unavailable(_) => {
+        LogError::Unavailable(_) | LogError::Refused(_) => {
             tracing::warn!(%error, "message log not read");
             let problem = "the database of the message log cannot be used at the moment; mail is still being sent, and \
                            the log catches up";

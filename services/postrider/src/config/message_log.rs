@@ -3,13 +3,16 @@
 use std::path::Path;
 
 use message_log::{Database, Settings};
-use model::parse_nonzero_duration;
+use model::{ByteSize, parse_nonzero_duration};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const DAY_SECONDS: u64 = 86_400;
 const MAX_DAYS: u64 = 3660;
+const DEFAULT_BYTES: ByteSize = ByteSize(50 << 30);
+/// The lowest `max_bytes`.
+pub(crate) const MIN_LOG_BYTES: ByteSize = ByteSize(16 << 20);
 
 /// The section as it is written.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -26,6 +29,9 @@ pub struct RawMessageLog {
     pub statistics_retention: String,
     /// For how many days the content of messages is kept, for tenants that keep it. Never longer than `retention`.
     pub content_retention: String,
+    /// The limit of the log's tables and indexes: at most two fifths of the disk that the database may use. Near it, a
+    /// tenant's kept content and oldest mail are removed early. Empty: 50GiB, or an eighth of the disk with `all --embedded`.
+    pub max_bytes: String,
 }
 
 impl Default for RawMessageLog {
@@ -36,6 +42,7 @@ impl Default for RawMessageLog {
             retention: "30d".into(),
             statistics_retention: "730d".into(),
             content_retention: "7d".into(),
+            max_bytes: String::new(),
         }
     }
 }
@@ -54,6 +61,7 @@ impl RawMessageLog {
         let retention = faults.check("retention", days(&self.retention));
         let statistics = faults.check("statistics_retention", days(&self.statistics_retention));
         let content = faults.check("content_retention", days(&self.content_retention));
+        let max_bytes = faults.check("max_bytes", bytes(&self.max_bytes));
         if statistics.is_some() && statistics < retention {
             let problem = "must be at least message_log.retention";
             faults.add("statistics_retention", problem);
@@ -69,9 +77,19 @@ impl RawMessageLog {
                 retention_days: retention?,
                 statistics_days: statistics?,
                 content_days: content?.min(retention?),
+                max_bytes: max_bytes?,
             })
         };
         faults.finish(settings().map(Some))
+    }
+}
+
+fn bytes(text: &str) -> Result<ByteSize, String> {
+    match text.parse() {
+        _ if text.is_empty() => Ok(DEFAULT_BYTES),
+        Ok(size) if size >= MIN_LOG_BYTES => Ok(size),
+        Ok(_) => Err(format!("must be at least {MIN_LOG_BYTES}")),
+        Err(error) => Err(error.to_string()),
     }
 }
 

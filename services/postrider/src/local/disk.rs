@@ -1,4 +1,4 @@
-//! The directories of the servers: their permissions, the storage of a nats-server, and the limits of the streams.
+//! The directories of the servers: their permissions, the storage of a nats-server, and the limits of the streams and of the log.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use model::ByteSize;
 
-use crate::config::RawNats;
+use crate::config::{MIN_LOG_BYTES, RawNats};
 
 /// The smallest useful storage of a nats-server, in bytes.
 const MIN_STORAGE: u64 = 64 << 20;
@@ -48,6 +48,18 @@ pub(crate) fn max_file(dir: &Path) -> anyhow::Result<ByteSize> {
         );
     }
     Ok(ByteSize(room))
+}
+
+/// The limit of a message log that shares its disk with a nats-server of `max_file`: half of the quarter that is left.
+/// The other half is for the write-ahead log, and for the copy of a table that is rewritten.
+pub(crate) fn log_bytes(max_file: ByteSize) -> ByteSize {
+    MIN_LOG_BYTES.max(ByteSize(((max_file.0 / 6) >> 20) << 20))
+}
+
+/// The setting that limits the write-ahead log on that disk: from two segments up to PostgreSQL's default.
+pub(crate) fn wal_setting(max_file: ByteSize) -> String {
+    let mebibytes = (log_bytes(max_file).0 >> 20) / 4;
+    format!("max_wal_size={}MB", mebibytes.clamp(32, 1024))
 }
 
 /// Scales the limits of ready jobs and of events down, so that together they take at most half of `max_file`.
@@ -93,6 +105,19 @@ fn occupied(dir: &Path) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_log_gets_an_eighth_of_the_disk() {
+        for (disk, log, wal) in [
+            (100 << 20, "16MiB", 32),
+            (8 << 30, "1GiB", 256),
+            (800 << 30, "100GiB", 1024),
+        ] {
+            let max_file = ByteSize(disk / 4 * 3);
+            assert_eq!(log_bytes(max_file).to_string(), log);
+            assert_eq!(wal_setting(max_file), format!("max_wal_size={wal}MB"));
+        }
+    }
 
     #[test]
     fn small_limits_stay() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use ingest::config::{Listener, ListenerTls, key_sha256};
-use model::Tenant;
+use model::{ByteSize, Tenant};
 use rustix::fs::{FlockOperation, flock};
 use tokio::time::Instant;
 
@@ -55,10 +55,11 @@ impl Embedded {
         let (nats, redis) = (dir.join("nats"), dir.join("redis"));
         Child::end_orphan("nats-server", &nats.join(nats::LOG)).await?;
         Child::end_orphan("redis-server", &redis.join(redis::LOG)).await?;
+        let log_bytes = disk::log_bytes(disk::max_file(dir)?);
         let (nats, redis, postgres) = tokio::try_join!(
             NatsServer::start_guarded(&nats),
             RedisServer::start(&redis),
-            start_postgres(dir.join("postgres"), config),
+            start_postgres(dir.join("postgres"), log_bytes, config),
         )?;
         config.nats.point_at(&nats.url, &nats.monitor);
         // For `postrider unread`, and for the tools of NATS.
@@ -165,6 +166,7 @@ async fn start_again(nats: &mut NatsServer, redis: &mut RedisServer) -> anyhow::
 /// there is nothing to erase.
 async fn start_postgres(
     dir: PathBuf,
+    max_bytes: ByteSize,
     config: &mut Config,
 ) -> anyhow::Result<Option<PostgresServer>> {
     let starting = async {
@@ -184,11 +186,12 @@ async fn start_postgres(
     });
     let data = dir.join(postgres::DATA);
     if let Some(server) = &server {
-        config.use_database(&server.url)?;
+        config.use_database(&server.url, max_bytes)?;
     } else if config.message_log.is_none() && postgres::version_of(&data).is_some() {
         // If the path is too long for a socket, any address at which nothing answers will do.
         let url = postgres::url(&std::path::absolute(data)?);
-        config.use_database(&url.or_else(|_| postgres::url(Path::new("/nonexistent")))?)?;
+        let url = url.or_else(|_| postgres::url(Path::new("/nonexistent")))?;
+        config.use_database(&url, max_bytes)?;
     }
     Ok(server)
 }

@@ -202,6 +202,7 @@ impl Installation {
         command.arg("-D").arg(&data).args(["-p", "5432", "-k"]);
         command.arg(format!("\"{}\"", data.display()));
         command.args(SETTINGS.iter().flat_map(|setting| ["-c", *setting]));
+        command.args(["-c", &disk::wal_setting(disk::max_file(&self.dir)?)]);
         let mut child = Child::start_alone("postgres", &mut command, &log).await?;
         std::fs::set_permissions(&log, Permissions::from_mode(0o600)).context("protect the log")?;
         let deadline = Instant::now() + START_TIMEOUT;

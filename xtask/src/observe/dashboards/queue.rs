@@ -1,7 +1,7 @@
 //! The dashboard Queue and brokers: waiting mail, room in NATS and Redis, and the processes.
 
 use delivery::metrics::{ACTIVE_JOBS, LOCAL_LIMITS};
-use events::metrics::LOG_LAG;
+use events::metrics::{LOG_LAG, LOG_LIMIT, LOG_SIZE};
 use ingest::metrics::{
     EVENT_RETENTION, MISSING_COPIES, QUEUE_USAGE, READER_LAG, REDIS_MEMORY, STREAM_SIZE,
     STREAM_USAGE, WAITING, WAITING_OLDEST,
@@ -66,6 +66,9 @@ fn room() -> Vec<Panel> {
         .and(shown(&LOG_LAG).min(&[]), "message log"),
         Panel::lines("How far back events go", SECONDS, shown(&EVENT_RETENTION).max(&[]), "oldest event",
             "A reader that is away for longer loses events. If this stops growing below `nats.event_age`, raise `nats.event_bytes`."),
+        Panel::lines("Size of the message log", BYTES, shown(&LOG_SIZE).max(&[]), "used",
+            "From about three fifths of `message_log.max_bytes` on, tenants can lose kept content and old mail.")
+        .and(shown(&LOG_LIMIT).max(&[]), "limit"),
         Panel::lines("Missing stream replicas", COUNT, format!("sum({})", shown(&MISSING_COPIES).max(by)), "replicas",
             "Above zero, the loss of another nats-server can lose mail."),
     ]

@@ -98,10 +98,16 @@ fn coverage(coverage: Coverage) -> v1::LogCoverage {
         since: Some(timestamp_to_wire(gap.since)),
         until: Some(timestamp_to_wire(gap.until)),
     });
+    let details_since = coverage
+        .details_removed_until
+        .unwrap_or(coverage.retained_since);
     v1::LogCoverage {
         written_until: coverage.written_until.map(timestamp_to_wire),
         began_at: coverage.began_at.map(timestamp_to_wire),
-        details_since: Some(timestamp_to_wire(coverage.details_since)),
+        details_since: Some(timestamp_to_wire(details_since)),
+        content_removed_until: coverage.content_removed_until.map(timestamp_to_wire),
+        details_removed_until: coverage.details_removed_until.map(timestamp_to_wire),
+        counts_removed_until: coverage.counts_removed_until.map(timestamp_to_wire),
         gaps: gaps.collect(),
     }
 }

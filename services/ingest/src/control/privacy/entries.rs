@@ -44,6 +44,7 @@ impl Audit for AuditService {
         let page_size = usize::from(search.limit);
         search.limit += 1;
         let found = database.audit(&search).await.map_err(log::status)?;
+        let (found, removed_until) = (found.records, found.removed_until);
         let last = found.get(page_size).map(|_| &found[page_size - 1]);
         let page = found.iter().take(page_size);
         Ok(Response::new(ListAuditEntriesResponse {
@@ -53,6 +54,7 @@ impl Audit for AuditService {
             next_page_token: last
                 .map(|last| log::page_token((last.at, &last.id)))
                 .unwrap_or_default(),
+            removed_until: removed_until.map(api::timestamp_to_wire),
         }))
     }
 }

@@ -101,10 +101,20 @@ fn warnings(
     if since.is_some() && time(since) < time(coverage.began_at) {
         warnings.push(format!("the log began at {}", local(coverage.began_at)));
     }
+    for (until, lost) in [
+        (coverage.content_removed_until, "kept content"),
+        (coverage.details_removed_until, "details"),
+        (coverage.counts_removed_until, "counts"),
+    ] {
+        warnings.extend(until.map(|_| {
+            let until = local(until);
+            format!("the log has reached its size limit, and has removed the {lost} of mail before {until}")
+        }));
+    }
     for gap in &coverage.gaps {
         let (since, until) = (local(gap.since), local(gap.until));
         warnings.push(format!(
-            "the log has a gap: the events from {since} to {until} expired before they were written"
+            "the log has a gap: it lacks events from {since} to {until}"
         ));
     }
     warnings

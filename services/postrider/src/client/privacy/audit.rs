@@ -69,6 +69,12 @@ pub async fn run(args: &AuditArgs) -> anyhow::Result<ExitCode> {
             Ok(page) => page.into_inner(),
             Err(status) => return Ok(report(&args.server.server, &status)),
         };
+        if page.removed_until.is_some() && request.page_token.is_empty() {
+            let until = local_time(page.removed_until.as_ref(), "");
+            print_stderr(format!(
+                "warning: the audit trail has reached its size limit, and lacks entries before {until}"
+            ));
+        }
         left = left.saturating_sub(page.entries.len());
         for entry in page.entries {
             match args.output {

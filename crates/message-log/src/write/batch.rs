@@ -1,0 +1,150 @@
+//! Takes the rows of a batch's jobs out of the table, and applies the events to them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use jiff::Timestamp;
+use jiff::civil::Date;
+use model::{JobDetails, JobId, Tenant};
+use tokio_postgres::Transaction;
+use uuid::Uuid;
+
+use crate::mail::{COLUMNS, Columns, job_uuid};
+use crate::text::day_of;
+use crate::{Entry, LogError, Mail, Outcome};
+
+/// Rows of the table `event`, as an array for each column.
+type EventColumns<'a> = (
+    Vec<Uuid>,
+    Vec<Date>,
+    Vec<&'a str>,
+    Vec<&'a str>,
+    Vec<&'a [u8]>,
+);
+
+/// The rows of the jobs that a batch of events is about.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) rows: Vec<Mail>,
+    indexes: HashMap<(JobId, Tenant), usize>,
+}
+
+impl Batch {
+    /// Deletes and returns the rows that the table has.
+    pub(super) async fn take_known(
+        transaction: &Transaction<'_>,
+        entries: &[Entry],
+    ) -> Result<Self, LogError> {
+        let mut jobs = BTreeMap::<Date, BTreeSet<Uuid>>::new();
+        for entry in entries {
+            let day = jobs.entry(earliest_day(entry)).or_default();
+            day.insert(job_uuid(entry.job));
+        }
+        let take =
+            format!("DELETE FROM mail WHERE day >= $1 AND job = ANY($2) RETURNING {COLUMNS}");
+        let mut batch = Self::default();
+        for (day, jobs) in jobs {
+            let jobs = Vec::from_iter(jobs);
+            for row in transaction.query(&take, &[&day, &jobs]).await? {
+                batch.push(Mail::read(&mut Columns::of(&row))?);
+            }
+        }
+        Ok(batch)
+    }
+
+    fn push(&mut self, mail: Mail) {
+        let key = (mail.job, mail.tenant.clone());
+        self.indexes.insert(key, self.rows.len());
+        self.rows.push(mail);
+    }
+
+    fn index_of(&self, entry: &Entry) -> Option<usize> {
+        let key = (entry.job, entry.tenant.clone());
+        self.indexes.get(&key).copied()
+    }
+
+    /// Adds a row for each new job, unless it `was_counted` by a row that is gone.
+    pub(super) fn add_details(
+        &mut self,
+        entries: &[Entry],
+        was_counted: impl Fn(&Entry, &JobDetails) -> bool,
+    ) {
+        for entry in entries {
+            let Some(details) = &entry.details else {
+                continue;
+            };
+            match self.index_of(entry) {
+                Some(index) => complete(&mut self.rows[index], details),
+                None if was_counted(entry, details) => {}
+                None => self.push(Mail {
+                    job: entry.job,
+                    tenant: entry.tenant.clone(),
+                    day: day_of(details.due_at()),
+                    series: 0,
+                    details: details.clone(),
+                    outcome: Outcome::default(),
+                }),
+            }
+        }
+    }
+
+    /// Stores the events, and adds the new ones to the outcomes of their rows.
+    pub(super) async fn add_events(
+        &mut self,
+        transaction: &Transaction<'_>,
+        entries: &[Entry],
+    ) -> Result<(), LogError> {
+        let with_row = |entry| Some((entry, self.index_of(entry)?));
+        let entries: Vec<(&Entry, usize)> = entries.iter().filter_map(with_row).collect();
+        let mut columns = EventColumns::default();
+        for (entry, index) in entries.iter().filter(|(entry, _)| !entry.id.is_empty()) {
+            let mail = &self.rows[*index];
+            let payload = Some(&entry.payload[..]).filter(|_| !mail.is_nameless());
+            let (job, tenant) = (job_uuid(entry.job), entry.tenant.as_str());
+            columns.extend([(
+                job,
+                mail.day,
+                tenant,
+                &*entry.id,
+                payload.unwrap_or_default(),
+            )]);
+        }
+        let insert = "INSERT INTO event (job, day, tenant, id, payload)
+            SELECT * FROM unnest($1::uuid[], $2::date[], $3::text[], $4::text[], $5::bytea[])
+            ON CONFLICT DO NOTHING RETURNING job, id";
+        let (jobs, days, tenants, ids, payloads) = &columns;
+        let inserted = transaction
+            .query(insert, &[jobs, days, tenants, ids, payloads])
+            .await?;
+        let mut new = HashSet::<(Uuid, &str)>::new();
+        for row in &inserted {
+            new.insert((row.try_get(0)?, row.try_get(1)?));
+        }
+        for (entry, index) in entries {
+            if entry.id.is_empty() || new.remove(&(job_uuid(entry.job), &*entry.id)) {
+                self.rows[index].outcome.add(entry);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The first partition that can have the job of `entry`.
+fn earliest_day(entry: &Entry) -> Date {
+    let accepted_at = entry.details.as_ref().map(|details| details.accepted_at);
+    match (accepted_at, entry.job.made_at()) {
+        (Some(accepted_at), Some(_)) => day_of(accepted_at),
+        // A call with an idempotency key can be repeated later, with the same ids.
+        (Some(time), None) | (None, Some(time)) => {
+            day_of(time).saturating_sub(jiff::Span::new().days(2))
+        }
+        (None, None) => day_of(Timestamp::UNIX_EPOCH),
+    }
+}
+
+/// Adds what only the first event of a job has, if that came after another one.
+fn complete(mail: &mut Mail, details: &JobDetails) {
+    mail.details.send_at = mail.details.send_at.or(details.send_at);
+    if mail.details.message.is_none() && !mail.is_nameless() {
+        mail.details.message.clone_from(&details.message);
+    }
+}
