@@ -200,12 +200,11 @@ postgres:
   enabled: false
   passwordSecret: ""     # required: an existing Secret whose key `password` has only letters and digits. The database keeps its first password
   tlsSecret: ""          # an existing Secret with tls.crt, tls.key and ca.crt; docs/kubernetes.md lists the names that it needs
-  settings:              # PostgreSQL's settings, as strings. By default, shared_buffers is a quarter of the memory limit
+  settings:              # PostgreSQL's settings, as strings. By default, shared_buffers is a quarter of the memory limit, and max_wal_size a twelfth of the volume, up to 4GB
     max_connections: "200"           # up to 9 for each pod of ingest, feedback and events
-    max_wal_size: 4GB
   image: docker.io/library/postgres:18-alpine     # another major version cannot read the data
   storage:
-    size: 50Gi           # docs/performance.md says how much a message takes
+    size: 50Gi           # the log takes up to two fifths (config.message_log.max_bytes). docs/performance.md says how much a message takes
     className: ""
   resources:
     requests: { cpu: 250m, memory: 1Gi }

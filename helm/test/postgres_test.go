@@ -23,6 +23,15 @@ func TestADatabaseBringsItsWriter(t *testing.T) {
 	}
 }
 
+func TestTheLogFitsItsVolume(t *testing.T) {
+	result := mustRender(t, "postgres: { enabled: true, passwordSecret: postgres-password, storage: { size: 12000Mi } }")
+	config, _ := json.Marshal(configuration(t, result)["message_log"])
+	pod, _ := json.Marshal(find[*apps.StatefulSet](t, result, "postrider-postgres").Spec.Template)
+	if !strings.Contains(string(config), "4800MiB") || !strings.Contains(string(pod), "--max_wal_size=1000MB") {
+		t.Errorf("%s\n%s", config, pod)
+	}
+}
+
 func TestStrangersAndProxiesDoNotReachPostgres(t *testing.T) {
 	result := mustRender(t, valueFiles(t)["egress"]+withPostgres)
 	find[*networking.NetworkPolicy](t, result, "postrider-postgres")

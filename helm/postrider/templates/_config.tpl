@@ -16,6 +16,11 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- if .Values.redis.enabled -}}
 {{- $_ := set $config "redis" (dict "url" (include "postrider.redis.url" (dict "root" . "login" ""))) -}}
 {{- end -}}
+{{- if (.Values.postgres).enabled -}}
+{{- /* The rest of the volume is for the write-ahead log, and for the copy of a table that is rewritten. */ -}}
+{{- $volume := include "postrider.mebibytes" .Values.postgres.storage.size | int64 -}}
+{{- $_ := set $config "message_log" (dict "max_bytes" (printf "%dMiB" (div (mul $volume 2) 5))) -}}
+{{- end -}}
 {{- if .Values.simulator.enabled -}}
 {{- $config = mustMergeOverwrite $config (include "postrider.config.simulator" . | fromJson) -}}
 {{- end -}}

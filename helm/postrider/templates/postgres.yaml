@@ -4,6 +4,7 @@
 {{- $scope := dict "root" . "component" "postgres" "name" $name "values" $values }}
 {{- /* Statements and their values hold addresses, which an erasure cannot remove from a log. */}}
 {{- $settings := dict "log_min_error_statement" "panic" "log_error_verbosity" "terse" }}
+{{- $_ := set $settings "max_wal_size" (printf "%dMB" (div (include "postrider.mebibytes" $values.storage.size | int64) 12 | min 4096 | max 32)) }}
 {{- with ($values.resources.limits).memory }}
 {{- $_ := set $settings "shared_buffers" (printf "%dMB" (div (include "postrider.mebibytes" . | int64) 4)) }}
 {{- end }}

@@ -62,7 +62,7 @@ pub(super) fn files(
     ] {
         files.push(File::new(machine.config_file(name), service, &text)?);
     }
-    for (name, text) in units::all(machine) {
+    for (name, text) in units::all(machine, storage) {
         let path = machine.unit_dir.join(name);
         files.push(File::new(path, Access::Everybody, &text)?);
     }
@@ -162,6 +162,7 @@ fn configuration(
         redis_url = redis::url(&machine.redis_dir())?,
         redis_password = secrets.redis_password.text,
         database_url = toml::Value::from(machine.database.url()?),
+        log_bytes = disk::log_bytes(nats.max_file),
         secret_file = secrets.secret.path.display(),
         admin_key_sha256 = key_sha256(&secrets.admin_key.text),
         api_key_sha256 = key_sha256(&secrets.api_key.text),

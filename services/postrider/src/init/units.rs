@@ -1,17 +1,20 @@
 //! The systemd units: NATS, Redis, PostgreSQL, and one process that runs all services of Postrider.
 
+use model::ByteSize;
+
 use super::database::Database;
 use super::machine::Machine;
 use super::plan::{CONFIG, NATS_CONFIG, REDIS_CONFIG};
+use crate::local::disk;
 use crate::local::postgres::{CREATION, SETTINGS};
 
 /// Every unit, as its file name and its text. Only `postrider.service` is enabled: it starts the others.
-pub(super) fn all(machine: &Machine) -> Vec<(&'static str, String)> {
+pub(super) fn all(machine: &Machine, storage: ByteSize) -> Vec<(&'static str, String)> {
     let mut units = vec![
         ("postrider-nats.service", nats(machine)),
         ("postrider-redis.service", redis(machine)),
     ];
-    units.extend(postgres(machine).map(|text| ("postrider-postgres.service", text)));
+    units.extend(postgres(machine, storage).map(|text| ("postrider-postgres.service", text)));
     let servers: Vec<&str> = units.iter().map(|(name, _)| *name).collect();
     units.push(("postrider.service", postrider(machine, &servers.join(" "))));
     units
@@ -53,7 +56,7 @@ ReadWritePaths={dir}
     )
 }
 
-fn postgres(machine: &Machine) -> Option<String> {
+fn postgres(machine: &Machine, storage: ByteSize) -> Option<String> {
     let Database::Own { programs, data } = &machine.database else {
         return None;
     };
@@ -65,7 +68,7 @@ RequiresMountsFor={dir}
 [Service]
 # Creates the database at the first start. An interrupted start leaves no half of one.
 ExecStartPre=/bin/sh -c 'test -d {data} || (rm -rf {data}.new && {programs}/initdb {creation} {data}.new && mv {data}.new {data})'
-ExecStart={programs}/postgres -D {data} -k {data} -c {settings}
+ExecStart={programs}/postgres -D {data} -k {data} -c {settings} -c {wal}
 ReadWritePaths={dir}
 # SIGINT is the signal for a clean shutdown. The server ends its other processes itself.
 KillSignal=SIGINT
@@ -77,6 +80,7 @@ TimeoutStopSec=5min
         programs = programs.display(),
         creation = CREATION.join(" "),
         settings = SETTINGS.join(" -c "),
+        wal = disk::wal_setting(storage),
         common = common(machine),
     ))
 }
