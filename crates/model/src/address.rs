@@ -2,6 +2,7 @@
 
 pub(crate) mod mailbox;
 pub(crate) mod recipient_key;
+pub(crate) mod redaction;
 
 use std::fmt;
 use std::str::FromStr;

@@ -21,6 +21,7 @@ mod units;
 
 pub use address::mailbox::{AuthorError, Mailbox, author, mailboxes};
 pub use address::recipient_key::RecipientKey;
+pub use address::redaction::without_addresses;
 pub use address::{Address, AddressError, Domain};
 pub use client_network::client_network;
 pub use clock::{Clock, SystemClock};
