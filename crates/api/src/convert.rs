@@ -33,7 +33,8 @@ pub fn timestamp_from_wire(time: &prost_types::Timestamp) -> Option<Timestamp> {
     Timestamp::new(time.seconds, time.nanos).ok()
 }
 
-pub(crate) fn reply_to_wire(reply: &Reply) -> v1::Reply {
+/// Converts a reply to the wire.
+pub fn reply_to_wire(reply: &Reply) -> v1::Reply {
     v1::Reply {
         code: u32::from(reply.code()),
         enhanced_code: reply

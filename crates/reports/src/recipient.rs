@@ -1,6 +1,6 @@
 //! The result that a report gives for one recipient.
 
-use model::EnhancedCode;
+use model::{EnhancedCode, Reply};
 
 /// The maximum recipients per report. A hostile report could otherwise take minutes to parse.
 pub(crate) const MAX_RECIPIENTS: usize = 100;
@@ -19,6 +19,34 @@ pub struct Recipient {
     /// The diagnostic texts, most specific first: the reply of the refusing server, then the text
     /// of the reporting server.
     pub said: Vec<String>,
+}
+
+impl Recipient {
+    /// The refusal as an SMTP reply. If the report quotes no reply code, the class of its status gives 450 or 550.
+    pub fn reply(&self) -> Reply {
+        let said = self.said.first().map_or("", String::as_str);
+        let code = match (
+            self.said.iter().find_map(|said| codes_in(said)),
+            self.status,
+        ) {
+            (Some((code, _)), _) => code,
+            (None, Some(EnhancedCode(4, ..))) => 450,
+            (None, _) => 550,
+        };
+        // Each line of a reply repeats the codes.
+        let (last, continued) = (code.to_string(), format!("{code}-"));
+        let status = self
+            .status
+            .map(|status| status.to_string())
+            .unwrap_or_default();
+        let words = said
+            .split_whitespace()
+            .map(|word| word.trim_start_matches(&continued));
+        let words: Vec<&str> = words
+            .filter(|word| !["", &last, &status].contains(word))
+            .collect();
+        Reply::new(code, self.status, &words.join(" "))
+    }
 }
 
 /// The action that a server took on a message (RFC 3464 section 2.3.3).

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use api::internal;
 use classify::{Classifier, Fault};
-use model::{Address, BounceClass, EventKind, RecipientKey};
+use model::{Address, BounceClass, EventKind, RecipientKey, Reply};
 use reports::{Action, Complaint, Kind, Recipient};
 use routing::Providers;
 use verp::{Purpose, Token};
@@ -44,7 +44,9 @@ pub(crate) struct Finding {
     pub(crate) recipient: Option<Address>,
     /// The mailing list of an unsubscribe request, if it names one.
     pub(crate) list: Option<String>,
-    /// The report's own text.
+    /// The refusal that a bounce reports.
+    pub(crate) reply: Option<Reply>,
+    /// The text of any other report.
     pub(crate) detail: String,
 }
 
@@ -137,8 +139,10 @@ impl Judge {
         let diagnosis =
             self.classifier
                 .diagnose_report(&reported.said, reported.status, provider.as_ref());
-        let said = reported.said.first().map(String::as_str);
-        let said = said.unwrap_or_else(|| diagnosis.explanation());
+        let mut reply = reported.reply();
+        if reply.text().is_empty() {
+            reply = Reply::new(reply.code(), reply.enhanced(), diagnosis.explanation());
+        }
         // A fault of another address is not a bounce of the recipient's own. A name without a
         // domain, which gateways may report, does not count as another address.
         let names_another = own.is_none() && address(reported).is_some();
@@ -150,7 +154,8 @@ impl Judge {
             bounce_class: (!is_about_another).then(|| diagnosis.reason.class()),
             recipient: own.and_then(address),
             list: None,
-            detail: shortened(said),
+            reply: Some(reply),
+            detail: String::new(),
         }))
     }
 }
@@ -190,6 +195,7 @@ fn finding(token: Token, kind: EventKind, detail: &str) -> Finding {
         bounce_class: None,
         recipient: None,
         list: None,
+        reply: None,
         detail: shortened(detail),
     }
 }

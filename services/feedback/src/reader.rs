@@ -271,7 +271,7 @@ fn event(
         occurred_at: report.received_at,
         attempt: 0,
         next_attempt_at: None,
-        reply: None,
+        reply: found.reply.as_ref().map(api::reply_to_wire),
         bounce_class: bounce_class.unwrap_or_default().into(),
         detail: found.detail,
         hop: delivery.and_then(|delivery| delivery.hop.clone()),

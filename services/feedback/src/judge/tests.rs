@@ -66,10 +66,12 @@ fn judged_from(client: &str, to: &str, content: &str) -> String {
                 bounce_class,
                 recipient,
                 list,
+                reply,
                 detail,
                 ..
             } = *found;
             let kind = kind.as_str();
+            let detail = reply.map(|reply| reply.to_string()).unwrap_or_default() + &detail;
             if let Some(list) = list {
                 return format!("{kind} from {list}");
             }
@@ -119,6 +121,31 @@ fn a_full_mailbox_is_not_a_dead_address() {
     let delayed = bounce("ann@b.example", "delayed", "4.4.1", "connection timed out");
     let delayed = judged(&return_path(), &delayed);
     assert_eq!(delayed, "nothing: the mail is still on its way");
+}
+
+#[test]
+fn a_late_bounce_has_a_reply_like_any_other() {
+    for (status, said, expected) in [
+        ("5.1.1", "550 5.1.1 no such user", "550 5.1.1 no such user"),
+        ("5.2.2", "552 mailbox full", "552 5.2.2 mailbox full"),
+        (
+            "5.0.0",
+            "550-5.7.1 not 550-5.7.1 from 550 5.7.1 you",
+            "550 5.7.1 not from you",
+        ),
+        ("5.1.1", "unknown user", "550 5.1.1 unknown user"),
+        (
+            "4.4.7",
+            "connection timed out",
+            "450 4.4.7 connection timed out",
+        ),
+    ] {
+        let judged = judged(
+            &return_path(),
+            &bounce("ann@b.example", "failed", status, said),
+        );
+        assert!(judged.ends_with(&format!("\") {expected}")), "{judged}");
+    }
 }
 
 #[test]
