@@ -2,15 +2,22 @@
 
 mod a_bad_endpoint_harms_no_other;
 mod applications_receive_events;
+mod no_gap_is_silent;
 mod no_webhook_is_lost;
 mod no_webhook_reaches_a_private_address;
+mod waiting_requests_adapt;
+
+use std::collections::HashSet;
 
 use anyhow::ensure;
 use postrider::local::Service;
 use serde_json::Value;
-use tests::{ADMIN_KEY, Cluster, Printed, Setup};
+use tests::{ADMIN_KEY, Cluster, Hook, PATIENCE, Printed, Setup, eventually};
 
 use crate::PROGRAM;
+
+/// The warning about a gap.
+const MISSED: &str = "webhook has missed events; replay them";
 
 /// A cluster that may send webhooks to loopback.
 pub(crate) fn setup() -> Setup {
@@ -48,4 +55,26 @@ async fn listed(cluster: &Cluster, name: &str) -> anyhow::Result<Value> {
     Ok(all
         .find(|webhook| webhook["name"] == name)
         .unwrap_or_default())
+}
+
+/// The ids of the events that were accepted.
+fn ids(hooks: &[Hook]) -> HashSet<String> {
+    let objects = hooks
+        .iter()
+        .filter(|hook| hook.is_accepted)
+        .flat_map(Hook::objects);
+    objects
+        .map(|object| object["data"]["id"].to_string())
+        .collect()
+}
+
+async fn state(
+    cluster: &Cluster,
+    name: &str,
+    is_wanted: impl Fn(&Value) -> bool,
+) -> anyhow::Result<Value> {
+    eventually("the webhook's state", PATIENCE, async || {
+        Ok(Some(listed(cluster, name).await?).filter(&is_wanted))
+    })
+    .await
 }

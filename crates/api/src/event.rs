@@ -12,7 +12,7 @@ use crate::convert::{
     bounce_class_from_wire, bounce_class_to_wire, class_from_wire, class_to_wire, reply_from_wire,
     reply_to_wire, timestamp_from_wire, timestamp_to_wire,
 };
-use crate::{DecodeError, v1};
+use crate::{DecodeError, reason_from_wire, reason_to_wire, v1};
 
 /// Encodes one event.
 pub fn encode_event(event: &Event) -> Vec<u8> {
@@ -126,6 +126,9 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
         is_erased: false,
         is_dead_address: event.is_dead_address,
         at_submission: event.at_submission,
+        suppression_reason: event
+            .suppression_reason
+            .map_or(0, |reason| reason_to_wire(reason).into()),
         recipient_key: RecipientKey::of(&event.recipient)
             .to_bytes()
             .to_vec()
@@ -176,6 +179,7 @@ pub fn event_from_wire(wire: v1::Event) -> Result<Event, DecodeError> {
         bounce_class: bounce_class_from_wire(wire.bounce_class),
         is_dead_address: wire.is_dead_address,
         at_submission: wire.at_submission,
+        suppression_reason: reason_from_wire(wire.suppression_reason),
         detail: wire.detail,
         hop: wire.hop.map(hop_from_wire).transpose()?,
         sender: match wire.sender.as_str() {
@@ -264,6 +268,7 @@ mod tests {
             bounce_class: Some(BounceClass::Greylisted),
             is_dead_address: true,
             at_submission: true,
+            suppression_reason: Some(model::SuppressionReason::Complaint),
             detail: "x".into(),
             hop: Some(Hop {
                 provider: Provider::new("google"),

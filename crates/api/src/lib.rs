@@ -30,7 +30,8 @@ mod webhook;
 
 pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS, read_blocklist_record};
 pub use convert::{
-    bounce_class_to_wire, class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire,
+    bounce_class_to_wire, class_from_wire, class_to_wire, reply_to_wire, timestamp_from_wire,
+    timestamp_to_wire,
 };
 pub use directory::read_record;
 pub use erasure::{hide_erased, is_erased, is_of_removed_tenant};
@@ -60,7 +61,9 @@ pub use tenant::{
 };
 pub use tls::{check_tls_exemption, encode_tls_exemption, tls_exemption_to_wire};
 pub use tracking::tracking_to_wire;
-pub use webhook::{StoredWebhook, read_webhook, webhook_digest, webhook_key, webhook_prefix};
+pub use webhook::{
+    StoredWebhook, inbox_id, read_webhook, webhook_digest, webhook_key, webhook_prefix,
+};
 
 /// The generated bindings of package `postrider.v1`.
 #[allow(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::{KeyName, Tenant, Timestamp, WebhookId};
@@ -13,6 +14,8 @@ use crate::{DecodeError, internal, v1};
 
 /// The newest version of the record's schema that this build writes and reads.
 const VERSION: u32 = 1;
+/// Events are stored only roughly in the order of their times, so a gap begins this much before its first known event.
+const DISORDER: Duration = Duration::from_secs(10);
 
 /// A webhook whose tenant, name and id are valid, and so can be part of keys and subjects.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,6 +50,33 @@ impl StoredWebhook {
         self.shown.state() != v1::WebhookState::Disabled
     }
 
+    /// Whether its settings choose events of this kind.
+    pub fn takes(&self, kind: v1::EventKind) -> bool {
+        match &self.shown.kinds[..] {
+            [] => !matches!(kind, v1::EventKind::Deferred | v1::EventKind::Audit),
+            kinds => kinds.contains(&kind.into()),
+        }
+    }
+
+    /// When it was added, or last switched on.
+    pub fn enabled_at(&self) -> Timestamp {
+        time(self.shown.enabled_at)
+    }
+
+    /// The beginning of a gap whose first known event is from `first`.
+    pub fn gap_before(&self, first: Timestamp) -> Timestamp {
+        let earlier = first.saturating_sub(DISORDER).unwrap_or(first);
+        earlier.max(self.enabled_at().min(first))
+    }
+
+    /// The time before which all its events had reached its outbox, when `checkpoint` was taken.
+    pub fn queued_until(&self, checkpoint: &internal::WebhookCheckpoint) -> Timestamp {
+        let inbox = checkpoint.backlogs.get(&inbox_id(&self.tenant).to_string());
+        let inbox = inbox.map_or(Timestamp::MAX, |inbox| time(inbox.occurred_at));
+        let first = time(checkpoint.queued_until).min(inbox);
+        self.gap_before(first.max(self.enabled_at()))
+    }
+
     /// Changes its state, with the reason in `detail`.
     pub fn set_state(&mut self, state: v1::WebhookState, since: Timestamp, detail: &str) {
         self.shown.set_state(state);
@@ -54,15 +84,20 @@ impl StoredWebhook {
         detail.clone_into(&mut self.shown.detail);
     }
 
-    /// Switches it off, and ends its replay.
-    pub fn disable(&mut self, now: Timestamp, reason: &str) {
+    /// Switches it off, and ends its replay. It also misses the events that were not queued at the last `checkpoint`.
+    pub fn disable(
+        &mut self,
+        now: Timestamp,
+        reason: &str,
+        checkpoint: &internal::WebhookCheckpoint,
+    ) {
         // The requests of a failing webhook may expire, so the gap begins with its failures.
         let is_failing = self.shown.state() == v1::WebhookState::Failing;
         let failing_since = self.shown.since.filter(|_| is_failing);
         let replay_since = self.shown.replay.take().and_then(|replay| replay.since);
         let times = [failing_since, replay_since].into_iter().flatten();
         let times = times.filter_map(|time| timestamp_from_wire(&time));
-        self.miss(times.fold(now, Timestamp::min));
+        self.miss(times.fold(self.queued_until(checkpoint), Timestamp::min));
         self.set_state(v1::WebhookState::Disabled, now, reason);
     }
 
@@ -112,6 +147,17 @@ impl StoredWebhook {
 /// Decodes the record of a webhook, or says why this build cannot read it.
 pub fn read_webhook(_key: &str, bytes: &Bytes) -> Result<StoredWebhook, String> {
     StoredWebhook::decode(bytes.clone()).map_err(|error| error.to_string())
+}
+
+fn time(wire: Option<prost_types::Timestamp>) -> Timestamp {
+    wire.as_ref()
+        .and_then(timestamp_from_wire)
+        .unwrap_or_default()
+}
+
+/// The id of a tenant's inbox: the outbox in which its events wait to be divided among its webhooks.
+pub fn inbox_id(tenant: &Tenant) -> WebhookId {
+    WebhookId::derived(&[tenant.as_str().as_bytes()])
 }
 
 /// The key of a tenant's webhook.

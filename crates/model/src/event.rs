@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use crate::{
     Address, BounceClass, Class, Domain, Job, JobId, Labels, MessageId, Provider, Reply, Source,
-    Tenant,
+    SuppressionReason, Tenant,
 };
 
 /// The kind of an event.
@@ -166,6 +166,8 @@ pub struct Event {
     /// For [`EventKind::Suppressed`]: whether the job was never queued. A repeated call may still
     /// queue it.
     pub at_submission: bool,
+    /// For [`EventKind::Suppressed`]: why the recipient is on the suppression list.
+    pub suppression_reason: Option<SuppressionReason>,
     /// A description of a failure without a reply. Can be empty.
     pub detail: String,
     /// The connection of the attempt.
@@ -199,6 +201,7 @@ impl Event {
             bounce_class: None,
             is_dead_address: false,
             at_submission: false,
+            suppression_reason: None,
             detail: String::new(),
             hop: None,
             sender: job.sender.clone().filter(|_| job.wants_bounce_mail),

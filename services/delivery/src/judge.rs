@@ -291,6 +291,7 @@ impl Judge {
     pub(crate) fn suppressed(job: &Job, found: &Suppressed, now: Timestamp) -> Judgement {
         let event = Event {
             detail: format!("the recipient is {found}"),
+            suppression_reason: Some(found.reason),
             ..Event::of(job, EventKind::Suppressed, job.attempt, now)
         };
         Judgement::of(event)

@@ -42,13 +42,14 @@ pub const DELAY: Metric = Metric {
     about: "The time from the first event of a request until its endpoint has accepted it. Includes retries and replays.",
     question: "How soon do applications learn of an event?",
 };
-/// Events that were not queued.
+/// Events that a webhook has missed.
 pub const DROPPED: Metric = Metric {
     name: "postrider.webhooks.dropped",
     kind: Kind::Counter,
     unit: Unit::Things("event"),
-    labels: &[],
-    about: "Events that were not queued for a webhook, because its backlog was full.",
+    labels: &["reason"],
+    about: "Events that a webhook has missed: its backlog was full, their requests expired, or they left the event stream \
+         unread. The last two are estimates: an expired batch counts as one, and so does a run of unread events.",
     question: "Does an application miss events?",
 };
 /// Waiting requests, by tenant.
@@ -107,6 +108,27 @@ const STATES: [(WebhookState, &str); 3] = [
     (WebhookState::Disabled, "disabled"),
 ];
 
+/// Why a webhook has missed events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// Its outbox, or its tenant's inbox, had no room.
+    Full,
+    /// They left WEBHOOKS before they were sent.
+    Expired,
+    /// They left EVENTS before they were queued.
+    Unread,
+}
+
+impl Loss {
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Expired => "expired",
+            Self::Unread => "unread",
+        }
+    }
+}
+
 /// The tenant, the state and the number of waiting requests of each webhook of this process.
 type Owned = Vec<(Tenant, WebhookState, u64)>;
 
@@ -129,7 +151,9 @@ impl Tally {
         };
         tally.requests.add(0, &["succeeded"]);
         tally.requests.add(0, &["failed"]);
-        tally.dropped(0);
+        for loss in [Loss::Full, Loss::Expired, Loss::Unread] {
+            tally.dropped(loss, 0);
+        }
         let owned = Arc::clone(&tally.owned);
         metrics.observe(&ENDPOINTS, move |readings| {
             for (state, label) in STATES {
@@ -161,8 +185,8 @@ impl Tally {
         self.requests.add(1, &["failed"]);
     }
 
-    pub(crate) fn dropped(&self, events: u64) {
-        self.dropped.add(events, &[]);
+    pub(crate) fn dropped(&self, loss: Loss, events: u64) {
+        self.dropped.add(events, &[loss.label()]);
     }
 
     /// Sets the gauges from the webhooks of this process, each with its number of waiting requests.

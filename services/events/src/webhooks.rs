@@ -1,26 +1,30 @@
 //! Posts events to the tenants' endpoints (ADR 54).
 //!
-//! The path of an event: [`fan_out`] reads it from EVENTS, and [`body`] turns it into a request for each webhook that
-//! wants it. The request is stored in the webhook's outbox, if there is [`room`]. [`senders`] runs a [`sender`] for each
-//! webhook of this process, which reads the outbox at the [`pace`] that the endpoint allows. The [`client`] signs and
-//! posts the request, to an address that the [`guard`] allows.
+//! The path of an event: [`fan_out`] reads it from EVENTS, and stores it in a [`request`] in the outbox of each webhook
+//! that wants it, if there is [`room`]. A tenant's burst waits in its [`inbox`] first. [`senders`] runs a [`sender`] for
+//! each webhook of this process, which reads the outbox at the [`pace`] that the endpoint allows, and builds a [`body`].
+//! The [`client`] signs and posts it, to an address that the [`guard`] allows.
 //!
-//! Invariants: a request leaves its outbox only after its endpoint has accepted it, or after three days. Nothing that
-//! webhooks share waits for an endpoint.
+//! Invariants: an event reaches its endpoint, or the webhook's record says since when some are missing ([`gaps`]).
+//! Nothing that tenants share waits for an endpoint, or for one tenant's volume.
 
 mod attempts;
 mod body;
 mod client;
 mod fan_out;
+mod gaps;
 mod guard;
+mod inbox;
 mod json;
 mod pace;
 mod replay;
+mod request;
 mod room;
 mod sender;
 mod senders;
 mod state;
 mod test_requests;
+mod turn;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +57,18 @@ struct Shared {
     clock: Arc<dyn Clock>,
     tally: Tally,
     tasks: Tasks,
+}
+
+impl Shared {
+    /// Removes a request that is done. Tries until shutdown, because it would be repeated otherwise.
+    async fn remove(&self, number: u64) {
+        while let Err(error) = self.outboxes.remove(number).await
+            && !self.tasks.shutdown().is_requested()
+        {
+            tracing::debug!(%error, "webhook request not removed yet");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
 }
 
 /// Starts the tasks that send webhooks.
@@ -95,6 +111,8 @@ pub(crate) async fn start(
         tasks: tasks.clone(),
     });
     tasks.spawn_vital("queue webhooks", fan_out::run(Arc::clone(&shared)));
+    let watching = gaps::watch(Arc::clone(&shared), running.clone());
+    tasks.spawn_vital("watch for gaps", watching);
     tasks.spawn_vital("run senders", senders::run(shared, running, notices));
     Ok(())
 }

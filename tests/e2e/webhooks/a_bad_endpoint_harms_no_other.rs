@@ -3,21 +3,21 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
-use tests::{Cluster, Hook, PATIENCE, Receiver, eventually, letter, letter_to};
+use tests::{PATIENCE, Receiver, eventually, letter, letter_to};
 
-use super::{listed, setup, start_events, webhook};
+use super::{MISSED, ids, listed, setup, start_events, state, webhook};
 
-const ROUNDS: usize = 8;
+const ROUNDS: usize = 12;
 const RECIPIENTS: usize = 40;
 
 #[tokio::test]
 async fn a_hanging_endpoint_has_a_bounded_backlog() -> anyhow::Result<()> {
     let setup = setup().configured(|config| {
-        // WEBHOOKS then has 1 MiB, and one webhook a fifth of that: about 200 requests.
+        // WEBHOOKS then has 1 MiB, and one webhook a fifth of that: about 300 requests.
         config.nats.event_bytes = "4MiB".into();
         config.events.webhooks.timeout = "30s".into();
     });
-    let setup = setup.allowing("backlog of a webhook is full, dropping its new events");
+    let setup = setup.allowing(MISSED);
     let mut cluster = setup.start_with(0).await?;
     let mut receiver = Receiver::start().await?;
     receiver.answer("hangs", None);
@@ -146,26 +146,4 @@ async fn a_failing_endpoint_is_retried_and_then_switched_off() -> anyhow::Result
         "the request has waited"
     );
     cluster.finish().await
-}
-
-/// The ids of the events that were accepted.
-fn ids(hooks: &[Hook]) -> HashSet<String> {
-    let objects = hooks
-        .iter()
-        .filter(|hook| hook.is_accepted)
-        .flat_map(Hook::objects);
-    objects
-        .map(|object| object["data"]["id"].to_string())
-        .collect()
-}
-
-async fn state(
-    cluster: &Cluster,
-    name: &str,
-    is_wanted: impl Fn(&Value) -> bool,
-) -> anyhow::Result<Value> {
-    eventually("the webhook's state", PATIENCE, async || {
-        Ok(Some(listed(cluster, name).await?).filter(&is_wanted))
-    })
-    .await
 }

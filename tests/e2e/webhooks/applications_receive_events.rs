@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use api::v1::SubmitRequest;
+use api::v1::{EventKind, SubmitRequest};
 use serde_json::{Value, json};
 use tests::{ADMIN_KEY, Cluster, Hook, PATIENCE, Receiver, eventually, letter, letter_to, raw};
 
@@ -88,6 +88,7 @@ async fn applications_receive_events() -> anyhow::Result<()> {
     listmonk_gets_what_it_documents(&receiver.receive("lists", 3).await?);
 
     rotate_and_replay(&cluster, &receiver, &secret, &hooks).await?;
+    listmonk_learns_of_suppressed_readers(&cluster, &receiver).await?;
     let shown = webhook(&cluster, "list -o json").await?
         + &cluster.log("ingest")?
         + &cluster.log("events")?;
@@ -193,6 +194,10 @@ async fn events_are_complete(
             (&*event.from_domain, &*event.campaign, &*event.tags["order"]),
             ("acme.example", CAMPAIGN, "17")
         );
+        if event.kind() == EventKind::Bounced {
+            let code = json["reply"]["code"].as_u64();
+            assert!(code >= Some(550) && event.detail.is_empty(), "{json}");
+        }
     }
     let summary = stored
         .into_iter()
@@ -234,6 +239,25 @@ fn listmonk_gets_what_it_documents(hooks: &[Hook]) {
     }
     let expected = json!({ "bounce@gmail.example": "hard", "latefull@gmail.example": "soft", "complaint@gmail.example": "complaint" });
     assert_eq!(json!(types), expected);
+}
+
+async fn listmonk_learns_of_suppressed_readers(
+    cluster: &Cluster,
+    receiver: &Receiver,
+) -> anyhow::Result<()> {
+    let hook = eventually("the dead address is suppressed", PATIENCE, async || {
+        cluster.api(0)?.submit(letter_to(&RECIPIENTS[..2])).await?;
+        let mut hooks = receiver.receive("lists", 1).await?.into_iter();
+        Ok(hooks.find(|hook| hook.body.contains("suppressed")))
+    })
+    .await?;
+    assert_eq!(hook.objects()[0]["type"], "hard");
+    let replayed = try_webhook(cluster, "replay lists --since 1s").await?;
+    assert!(
+        replayed.err.contains("cannot recognize repeats"),
+        "{replayed:?}"
+    );
+    Ok(())
 }
 
 async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {

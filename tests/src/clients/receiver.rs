@@ -68,6 +68,7 @@ impl Hook {
 struct State {
     hooks: HashMap<String, Vec<Hook>>,
     answers: HashMap<String, Option<String>>,
+    max_bytes: Option<usize>,
 }
 
 /// The server. It ends when it is dropped.
@@ -129,6 +130,11 @@ impl Receiver {
             .insert(path.to_owned(), answer.map(str::to_owned));
     }
 
+    /// Answers 413 to every larger body.
+    pub fn limit(&self, max_bytes: usize) {
+        self.state.lock().max_bytes = Some(max_bytes);
+    }
+
     /// Removes the requests to `path` that have arrived, and returns them.
     pub fn take(&self, path: &str) -> Vec<Hook> {
         self.state.lock().hooks.remove(path).unwrap_or_default()
@@ -181,7 +187,10 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
         ];
         stream.read_exact(&mut body).await.ok()?;
         let answer = state.lock().answers.get(&path).cloned();
-        let answer = answer.unwrap_or_else(|| Some(ACCEPTED.to_owned()));
+        let answer = match state.lock().max_bytes {
+            Some(max_bytes) if body.len() > max_bytes => Some("413 Too Large".to_owned()),
+            _ => answer.unwrap_or_else(|| Some(ACCEPTED.to_owned())),
+        };
         let hook = Hook {
             headers,
             body: String::from_utf8(body).ok()?,

@@ -1,4 +1,5 @@
-//! The stream WEBHOOKS: an outbox of waiting HTTP requests for each webhook, and its last attempts (ADR 54).
+//! The stream WEBHOOKS: an outbox of waiting HTTP requests for each webhook, its last attempts, and one checkpoint
+//! for all (ADR 54).
 //!
 //! The stream has no consumer. The process that owns a webhook reads its subjects, and deletes each request that has
 //! succeeded. So a dead endpoint costs nothing but storage. A subject names the size of its requests, so that
@@ -8,6 +9,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use async_nats::HeaderMap;
+use async_nats::header::NATS_MESSAGE_TTL;
 use async_nats::jetstream;
 use async_nats::jetstream::response::Response;
 use async_nats::jetstream::stream::{
@@ -17,13 +19,14 @@ use async_nats::jetstream::stream::{
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, future};
-use model::{Tenant, WebhookId};
+use model::{Tenant, Timestamp, WebhookId};
 use serde::de::IgnoredAny;
 
 use super::failures::NOT_STORED;
 use crate::nats::browse::{PageSize, browse};
 use crate::nats::commit::{self, Entry, MIN_BATCH};
 use crate::nats::recreated::creation_time;
+use crate::nats::time::timestamp;
 use crate::{QueueError, Settings};
 
 pub(crate) const WEBHOOKS: &str = "WEBHOOKS";
@@ -43,6 +46,7 @@ const PAGE: PageSize = PageSize {
 };
 /// Announces new requests to the process that owns their webhook. These messages are not stored.
 const NOTICES: &str = "webhooks.added";
+const CHECKPOINT: &str = "hook.checkpoint";
 
 /// A full stream refuses new requests. It never discards one before [`MAX_AGE`].
 pub(crate) fn stream(settings: &Settings) -> Config {
@@ -55,6 +59,7 @@ pub(crate) fn stream(settings: &Settings) -> Config {
         max_age: MAX_AGE,
         allow_atomic_publish: true,
         allow_rollup: true,
+        allow_message_ttl: true,
         allow_direct: true,
         storage: StorageType::File,
         num_replicas: settings.replicas,
@@ -110,6 +115,10 @@ pub struct OutboxSizes {
     pub created_at: i64,
     /// The limit of the stream in bytes.
     pub capacity: u64,
+    /// How long the stream keeps a request.
+    pub max_age: Duration,
+    /// The number of the last message that was stored.
+    pub last_number: u64,
     /// The outboxes that are not empty.
     pub outboxes: HashMap<Outbox, OutboxSize>,
 }
@@ -207,6 +216,25 @@ impl Outboxes {
         }
     }
 
+    /// The oldest request, and when it was stored.
+    pub async fn oldest(
+        &self,
+        outbox: &Outbox,
+    ) -> Result<Option<(WaitingRequest, Timestamp)>, QueueError> {
+        let (stream, subjects) = (self.open().await?, outbox.subject("request.*"));
+        match stream.get_first_raw_message_by_subject(subjects, 1).await {
+            Ok(found) => {
+                let (number, payload) = (found.sequence, found.payload);
+                Ok(Some((
+                    WaitingRequest { number, payload },
+                    timestamp(found.time)?,
+                )))
+            }
+            Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => Ok(None),
+            Err(error) => Err(QueueError::from_request(error)),
+        }
+    }
+
     /// Removes the request with this number, if it is still stored.
     pub async fn remove(&self, number: u64) -> Result<(), QueueError> {
         // The client library's call would also overwrite the message on disk.
@@ -235,6 +263,8 @@ impl Outboxes {
         let mut sizes = OutboxSizes {
             created_at: creation_time(&subjects.info),
             capacity: u64::try_from(subjects.info.config.max_bytes).unwrap_or(u64::MAX),
+            max_age: subjects.info.config.max_age,
+            last_number: subjects.info.state.last_sequence,
             outboxes: HashMap::new(),
         };
         while let Some((subject, count)) = subjects
@@ -253,8 +283,34 @@ impl Outboxes {
 
     /// The stored list of a webhook's attempts. Empty if there is none.
     pub async fn attempts(&self, outbox: &Outbox) -> Result<Bytes, QueueError> {
-        let (stream, subject) = (self.open().await?, outbox.subject("attempts"));
-        match stream.get_last_raw_message_by_subject(&subject).await {
+        self.last(&outbox.subject("attempts")).await
+    }
+
+    /// Replaces the list of a webhook's attempts.
+    pub async fn set_attempts(&self, outbox: &Outbox, payload: Bytes) -> Result<(), QueueError> {
+        self.replace(outbox.subject("attempts"), HeaderMap::new(), payload)
+            .await
+    }
+
+    /// The last checkpoint. Empty if there is none.
+    pub async fn checkpoint(&self) -> Result<Bytes, QueueError> {
+        self.last(CHECKPOINT).await
+    }
+
+    /// Replaces the checkpoint. It outlasts the requests, because it is the evidence of those that expire.
+    pub async fn set_checkpoint(&self, payload: Bytes) -> Result<(), QueueError> {
+        let mut headers = HeaderMap::new();
+        headers.insert(NATS_MESSAGE_TTL, "never");
+        self.replace(CHECKPOINT.to_owned(), headers, payload).await
+    }
+
+    async fn last(&self, subject: &str) -> Result<Bytes, QueueError> {
+        match self
+            .open()
+            .await?
+            .get_last_raw_message_by_subject(subject)
+            .await
+        {
             Ok(found) => Ok(found.payload),
             Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => {
                 Ok(Bytes::new())
@@ -263,20 +319,19 @@ impl Outboxes {
         }
     }
 
-    /// Replaces the list of a webhook's attempts.
-    pub async fn set_attempts(&self, outbox: &Outbox, payload: Bytes) -> Result<(), QueueError> {
-        let mut headers = HeaderMap::new();
+    async fn replace(
+        &self,
+        subject: String,
+        mut headers: HeaderMap,
+        payload: Bytes,
+    ) -> Result<(), QueueError> {
         headers.insert("Nats-Rollup", "sub");
-        let subject = outbox.subject("attempts");
-        commit::publish_one(
-            &self.jetstream,
-            &Entry {
-                subject,
-                headers,
-                payload,
-            },
-        )
-        .await
+        let entry = Entry {
+            subject,
+            headers,
+            payload,
+        };
+        commit::publish_one(&self.jetstream, &entry).await
     }
 
     async fn open(&self) -> Result<NatsStream<()>, QueueError> {

@@ -1,34 +1,25 @@
 //! Chooses the events of a webhook, and builds the bodies of its requests. No I/O.
 
 use api::StoredWebhook;
-use api::internal::WebhookRequest;
-use api::v1::{Event, EventKind, WebhookFormat};
-use model::{JobId, Packing, Timestamp, WebhookId};
+use api::v1::{Event, EventKind, SuppressionReason, WebhookFormat};
+use bytes::Bytes;
+use model::{JobId, Timestamp, WebhookId};
 use serde_json::{Value, json};
 
 use super::json::write_envelope;
 use super::time;
 
-/// A batch ends at this size, so that it fits into a NATS message and passes the usual limit of proxies, 1 MiB.
-const MAX_BATCH_BYTES: usize = 512 << 10;
-
-/// The requests for those of `events` that `webhook` wants. They must be events of its tenant.
-pub(super) fn requests<'a>(
-    webhook: &StoredWebhook,
-    events: impl Iterator<Item = &'a Event>,
-) -> Vec<WebhookRequest> {
-    let wanted: Vec<&Event> = events.filter(|event| wants(webhook, event)).collect();
-    let (mut rest, mut requests) = (&wanted[..], Vec::new());
-    while !rest.is_empty() {
-        let request = request(webhook, rest);
-        rest = &rest[request.events as usize..];
-        requests.push(request);
-    }
-    requests
+/// The content of one HTTP request.
+pub(super) struct Body {
+    /// The value of `webhook-id`.
+    pub(super) id: String,
+    pub(super) bytes: Bytes,
+    /// The number of its events.
+    pub(super) events: usize,
 }
 
-/// A request with a new event `webhook.test`.
-pub(super) fn test_request(webhook: &StoredWebhook, now: Timestamp) -> WebhookRequest {
+/// A body with a new event `webhook.test`.
+pub(super) fn test_request(webhook: &StoredWebhook, now: Timestamp) -> Body {
     let event = Event {
         id: format!("{}:{}:test", webhook.id, now.as_nanosecond()),
         kind: EventKind::WebhookTest.into(),
@@ -39,30 +30,24 @@ pub(super) fn test_request(webhook: &StoredWebhook, now: Timestamp) -> WebhookRe
         recipient: "test@postrider.invalid".to_owned(),
         ..Event::default()
     };
-    request(webhook, &[&event])
+    build(webhook, &[event], usize::MAX)
 }
 
-fn wants(webhook: &StoredWebhook, event: &Event) -> bool {
-    let is_chosen = match &webhook.shown.kinds[..] {
-        [] => !matches!(event.kind(), EventKind::Deferred | EventKind::Audit),
-        kinds => kinds.contains(&event.kind),
-    };
-    let is_for_listmonk = || {
-        let is_bounce = matches!(
-            event.kind(),
-            EventKind::Bounced | EventKind::Expired | EventKind::Complained
-        );
-        is_bounce && !event.recipient.is_empty()
-    };
+/// Whether `webhook` gets this event of its tenant.
+pub(super) fn wants(webhook: &StoredWebhook, event: &Event) -> bool {
     // The mail of a removed tenant with the same name can still cause events.
     let is_own = || time(event.accepted_at.or(event.occurred_at)) > webhook.tenant_removed_at;
-    is_chosen
-        && (webhook.shown.format() != WebhookFormat::Listmonk || is_for_listmonk())
-        && is_own()
+    webhook.takes(event.kind()) && fits_format(webhook, event) && is_own()
 }
 
-/// One request, with the first of `events` and as many more as fit.
-fn request(webhook: &StoredWebhook, events: &[&Event]) -> WebhookRequest {
+/// Whether the format of `webhook` can express `event`.
+pub(super) fn fits_format(webhook: &StoredWebhook, event: &Event) -> bool {
+    webhook.shown.format() != WebhookFormat::Listmonk
+        || listmonk_type(event).is_some() && !event.recipient.is_empty()
+}
+
+/// A body with the first of `events`, and as many more as fit into the batch size and `max_bytes`.
+pub(super) fn build(webhook: &StoredWebhook, events: &[Event], max_bytes: usize) -> Body {
     let (format, batch_size) = (
         webhook.shown.format(),
         webhook.shown.batch_size.max(1) as usize,
@@ -74,35 +59,49 @@ fn request(webhook: &StoredWebhook, events: &[&Event]) -> WebhookRequest {
     };
     let (mut body, mut ids) = (Vec::from(begin), Vec::new());
     for event in events.iter().take(batch_size) {
-        if body.len() >= MAX_BATCH_BYTES {
-            break;
-        }
+        let before = body.len();
         body.extend(if ids.is_empty() { "" } else { separator }.bytes());
         match format {
             WebhookFormat::Listmonk => body.extend(listmonk_bounce(event).to_string().bytes()),
             _ => write_envelope(event, &mut body),
         }
+        if body.len() >= max_bytes && !ids.is_empty() {
+            body.truncate(before);
+            break;
+        }
         ids.push(event.id.as_bytes());
     }
     body.extend(end.bytes());
-    WebhookRequest {
+    Body {
         // The same events always get the same id. Event ids can contain dots, which the standard forbids.
         id: format!("msg_{}", WebhookId::derived(&ids)),
-        body_size: body.len() as u32,
-        body: Packing::pack(&body.into()).0,
-        is_ndjson: format == WebhookFormat::Ndjson,
-        events: ids.len() as u32,
-        occurred_at: events.first().and_then(|event| event.occurred_at),
+        bytes: body.into(),
+        events: ids.len(),
+    }
+}
+
+/// listmonk's type of bounce. `None`: the event is no bounce to listmonk.
+fn listmonk_type(event: &Event) -> Option<&'static str> {
+    match event.kind() {
+        EventKind::Complained => Some("complaint"),
+        EventKind::Bounced if event.is_dead_address => Some("hard"),
+        EventKind::Bounced | EventKind::Expired => Some("soft"),
+        EventKind::Suppressed => match event.suppression_reason() {
+            SuppressionReason::Complaint => Some("complaint"),
+            SuppressionReason::HardBounce => Some("hard"),
+            SuppressionReason::RepeatedSoftBounces => Some("soft"),
+            // These may cover one list only, and listmonk would block the subscriber for all.
+            SuppressionReason::Unsubscribe
+            | SuppressionReason::Manual
+            | SuppressionReason::Unspecified => None,
+        },
+        _ => None,
     }
 }
 
 /// The body that listmonk documents for `POST /webhooks/bounce`.
 fn listmonk_bounce(event: &Event) -> Value {
-    let kind = match event.kind() {
-        EventKind::Complained => "complaint",
-        _ if event.is_dead_address => "hard",
-        _ => "soft",
-    };
+    let kind = listmonk_type(event).unwrap_or("soft");
     let reply = event.reply.as_ref();
     let reply = reply.map(|reply| format!("{} {} {}", reply.code, reply.enhanced_code, reply.text));
     let meta = json!({ "event_id": event.id, "reason": reply.as_ref().unwrap_or(&event.detail) });
@@ -112,4 +111,27 @@ fn listmonk_bounce(event: &Event) -> Value {
         bounce["campaign_uuid"] = uuid.to_string().into();
     }
     bounce
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listmonk_learns_of_readers_who_are_suppressed_for_a_bounce_or_a_complaint() {
+        for (reason, expected) in [
+            (SuppressionReason::HardBounce, Some("hard")),
+            (SuppressionReason::Complaint, Some("complaint")),
+            (SuppressionReason::RepeatedSoftBounces, Some("soft")),
+            (SuppressionReason::Unsubscribe, None),
+            (SuppressionReason::Manual, None),
+        ] {
+            let event = Event {
+                kind: EventKind::Suppressed.into(),
+                suppression_reason: reason.into(),
+                ..Event::default()
+            };
+            assert_eq!(listmonk_type(&event), expected, "{reason:?}");
+        }
+    }
 }

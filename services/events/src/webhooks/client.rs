@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::StoredWebhook;
-use api::internal::{WebhookRequest, WebhookSecrets};
-use api::v1::WebhookAttempt;
+use api::internal::WebhookSecrets;
+use api::v1::{WebhookAttempt, WebhookFormat};
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use model::{Clock, Packing, Timestamp};
+use model::{Clock, Timestamp, without_addresses};
 use prost::Message as _;
 use reqwest::header::{CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use reqwest::{Response, redirect};
@@ -25,6 +25,7 @@ use signing::Sealer;
 use tokio::time::Instant;
 use url::Url;
 
+use super::body::Body;
 use super::guard::Guard;
 use super::time;
 use crate::Deps;
@@ -129,12 +130,12 @@ impl Client {
     }
 
     /// Makes one attempt.
-    pub(super) async fn post(&self, webhook: &StoredWebhook, request: &WebhookRequest) -> Posted {
+    pub(super) async fn post(&self, webhook: &StoredWebhook, request: &Body) -> Posted {
         let (now, started) = (self.settings.clock.now(), Instant::now());
         let mut attempt = WebhookAttempt {
             request_id: request.id.clone(),
             started_at: Some(api::timestamp_to_wire(now)),
-            events: request.events,
+            events: request.events as u32,
             ..WebhookAttempt::default()
         };
         let mut retry_after = None;
@@ -149,8 +150,9 @@ impl Client {
                 let note = redirect_note(&answer).unwrap_or_default();
                 let body = beginning(answer).await;
                 if !attempt.succeeded {
-                    let body = String::from_utf8_lossy(&body);
-                    attempt.detail = short_line(&format!("{note}{body}"));
+                    // An answer may quote its request, and an erasure does not reach attempts.
+                    let text = format!("{note}{}", String::from_utf8_lossy(&body));
+                    attempt.detail = short_line(&without_addresses(&text));
                 }
             }
             Err(error) => attempt.detail = short_line(&self.explain(&error)),
@@ -165,24 +167,17 @@ impl Client {
     async fn send(
         &self,
         webhook: &StoredWebhook,
-        request: &WebhookRequest,
+        request: &Body,
         now: Timestamp,
     ) -> anyhow::Result<Response> {
         let url = Url::parse(&webhook.shown.url)?;
         self.guard.check(&url).map_err(anyhow::Error::msg)?;
         let secrets = self.settings.secrets(webhook)?;
-        let size = request.body_size as usize;
-        let packing = if request.body.len() < size {
-            Packing::Lz4
-        } else {
-            Packing::Plain
-        };
-        let body = packing.unpack(&request.body, size)?;
         let mut post = self.http.post(url);
         for (name, value) in &secrets.headers {
             post = post.header(name, value);
         }
-        let content_type = match request.is_ndjson {
+        let content_type = match webhook.shown.format() == WebhookFormat::Ndjson {
             true => "application/x-ndjson",
             false => "application/json",
         };
@@ -192,9 +187,9 @@ impl Client {
             .header("webhook-timestamp", now.as_second())
             .header(
                 "webhook-signature",
-                signatures(&secrets, &request.id, now, &body),
+                signatures(&secrets, &request.id, now, &request.bytes),
             );
-        Ok(post.body(body).send().await?)
+        Ok(post.body(request.bytes.clone()).send().await?)
     }
 
     /// The innermost error says most, and does not quote the URL.

@@ -1,22 +1,28 @@
 //! Reads EVENTS together with the other processes, and stores a request for each webhook that wants an event.
+//!
+//! All tenants wait for this reader, so it does a bounded amount of work for each. More goes to the tenant's [`inbox`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use api::StoredWebhook;
-use api::internal::WebhookRequest;
 use api::v1::Event;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use model::Timestamp;
-use prost::Message as _;
-use queue::{Derived, Directory, QueueError};
+use queue::{Derived, Directory, Outbox, QueueError};
 
-use super::{RETRY_DELAY, Shared, body, outbox, readable, time};
+use super::request::{self, Group};
+use super::{RETRY_DELAY, Shared, body, gaps, inbox, outbox, readable, time};
 use crate::batch::decode;
+use crate::metrics::Loss;
 
 /// The name that all processes share, so that each batch is read by one of them.
-const READER: &str = "webhooks";
+pub(super) const READER: &str = "webhooks";
+/// The bytes that the reader stores for one tenant's webhooks after each read. Two webhooks with batches stay below it.
+const BUDGET: usize = 2 << 20;
+/// The cost of storing a request, in bytes of [`BUDGET`].
+const REQUEST_COST: usize = 8 << 10;
 
 /// The webhooks that are switched on, by tenant.
 type Enabled = HashMap<String, Vec<Arc<StoredWebhook>>>;
@@ -24,6 +30,11 @@ type Enabled = HashMap<String, Vec<Arc<StoredWebhook>>>;
 /// Queues requests until shutdown. Does not read events while no webhook is switched on.
 pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let shutdown = shared.tasks.shutdown();
+    // New requests would hide what has expired while no process was running.
+    shutdown
+        .token()
+        .run_until_cancelled(gaps::check_until_done(&shared))
+        .await;
     let enabled = Derived::new(shared.directory.clone(), enabled);
     loop {
         let start = tokio::select! {
@@ -65,9 +76,7 @@ fn enabled(directory: &Directory<StoredWebhook>) -> Enabled {
 
 fn first_enabled_at(enabled: &Enabled) -> Option<Timestamp> {
     let webhooks = enabled.values().flatten();
-    webhooks
-        .filter_map(|webhook| time(webhook.shown.enabled_at))
-        .min()
+    webhooks.map(|webhook| webhook.enabled_at()).min()
 }
 
 /// Calls `probe` after each change of the directory, until it returns a value.
@@ -95,13 +104,8 @@ async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) 
     }
     let mut queueing = Vec::new();
     for (tenant, events) in by_tenant {
-        for webhook in enabled.get(tenant).into_iter().flatten() {
-            let enabled_at = time(webhook.shown.enabled_at);
-            let new = events
-                .iter()
-                .copied()
-                .filter(|event| time(event.occurred_at) >= enabled_at);
-            queueing.push(queue(shared, webhook, body::requests(webhook, new)));
+        if let Some(webhooks) = enabled.get(tenant) {
+            queueing.push(queue_tenant(shared, webhooks, events));
         }
     }
     let failed = join_all(queueing).await.into_iter().find_map(Result::err);
@@ -111,43 +115,79 @@ async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) 
     failed.is_none()
 }
 
-/// Stores the requests that the outbox has room for. The others are dropped, so that no other webhook waits.
-async fn queue(
+/// Stores one tenant's events: in the outboxes of its `webhooks` if that is within the budget, or else in its inbox.
+async fn queue_tenant(
     shared: &Shared,
-    webhook: &StoredWebhook,
-    requests: Vec<WebhookRequest>,
+    webhooks: &[Arc<StoredWebhook>],
+    mut events: Vec<&Event>,
 ) -> Result<(), QueueError> {
-    if requests.is_empty() {
-        return Ok(());
-    }
-    let (outbox, payloads) = (outbox(webhook), encode(&requests));
-    let mut stored = shared.room.reserve(&outbox, &payloads).await?;
-    match shared.outboxes.add(&outbox, &payloads[..stored]).await {
-        Err(QueueError::Full(_) | QueueError::StorageFull(_) | QueueError::TooLarge(_)) => {
-            stored = 0
+    let (mut cost, mut queueing) = (0, Vec::new());
+    for webhook in webhooks {
+        let events = wanted(webhook, &events);
+        let groups = request::groups(&events, webhook.shown.batch_size);
+        cost += groups
+            .map(|group| group.bytes + REQUEST_COST)
+            .sum::<usize>();
+        if cost > BUDGET {
+            break;
         }
-        added => added?,
+        queueing.push(async move { queue(shared, webhook, &events).await });
     }
-    let dropped = &requests[stored..];
-    if let Some(since) = dropped
-        .iter()
-        .filter_map(|request| time(request.occurred_at))
-        .min()
-    {
-        shared.tally.dropped(
-            dropped
-                .iter()
-                .map(|request| u64::from(request.events))
-                .sum(),
-        );
-        shared.note_missed(webhook, since).await;
+    if cost <= BUDGET {
+        return join_all(queueing).await.into_iter().collect();
+    }
+    events.retain(|event| webhooks.iter().any(|webhook| body::wants(webhook, event)));
+    let stored = store(shared, &inbox::of(&webhooks[0].tenant), &events, u32::MAX).await?;
+    for webhook in webhooks {
+        note_dropped(shared, webhook, &wanted(webhook, &events[stored..])).await;
     }
     Ok(())
 }
 
-pub(super) fn encode(requests: &[WebhookRequest]) -> Vec<Bytes> {
-    requests
-        .iter()
-        .map(|request| request.encode_to_vec().into())
-        .collect()
+/// Those of its tenant's `events` that `webhook` gets without a replay.
+pub(super) fn wanted<'a>(webhook: &StoredWebhook, events: &[&'a Event]) -> Vec<&'a Event> {
+    let enabled_at = Some(webhook.enabled_at());
+    let is_wanted =
+        |event: &&Event| time(event.occurred_at) >= enabled_at && body::wants(webhook, event);
+    events.iter().copied().filter(is_wanted).collect()
+}
+
+/// Stores `events` for `webhook`. Those that its outbox has no room for are dropped, so that no other webhook waits.
+pub(super) async fn queue(
+    shared: &Shared,
+    webhook: &StoredWebhook,
+    events: &[&Event],
+) -> Result<(), QueueError> {
+    let stored = store(shared, &outbox(webhook), events, webhook.shown.batch_size).await?;
+    note_dropped(shared, webhook, &events[stored..]).await;
+    Ok(())
+}
+
+/// Builds and stores the requests that `outbox` has room for. Returns how many of the first `events` they have.
+async fn store(
+    shared: &Shared,
+    outbox: &Outbox,
+    events: &[&Event],
+    batch_size: u32,
+) -> Result<usize, QueueError> {
+    if events.is_empty() {
+        return Ok(0);
+    }
+    let groups: Vec<Group<'_>> = request::groups(events, batch_size).collect();
+    let sizes: Vec<usize> = groups.iter().map(|group| group.bytes).collect();
+    let fitting = &groups[..shared.room.reserve(outbox, &sizes).await?];
+    let payloads: Vec<Bytes> = fitting.iter().map(Group::encode).collect();
+    match shared.outboxes.add(outbox, &payloads).await {
+        Ok(()) => Ok(fitting.iter().map(|group| group.events.len()).sum()),
+        Err(QueueError::Full(_) | QueueError::StorageFull(_) | QueueError::TooLarge(_)) => Ok(0),
+        Err(error) => Err(error),
+    }
+}
+
+async fn note_dropped(shared: &Shared, webhook: &StoredWebhook, dropped: &[&Event]) {
+    if let Some(since) = request::earliest(dropped) {
+        shared
+            .note_missed(webhook, since, Loss::Full, dropped.len() as u64)
+            .await;
+    }
 }

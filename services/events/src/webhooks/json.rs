@@ -3,9 +3,12 @@
 //! The result equals that of [`api::json::to_json`], and a test compares them. That function builds two trees for each
 //! event, which is too slow for every event of a busy installation.
 
+use std::collections::BTreeMap;
+
 use api::json::short;
 use api::v1::{
     AuditEntry, BounceClass, Class, Engagement, Event, EventKind, Hop, MessageSummary, Reply,
+    SuppressionReason,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -86,7 +89,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     let Event {
         id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list, accepted_at,
         next_attempt_at, reply, bounce_class, detail, hop, domain, is_dead_address, recipient_key, report_id, sender,
-        traceparent, at_submission, from_domain, message, webhook,
+        traceparent, at_submission, suppression_reason, from_domain, message, webhook,
         audit, is_erased,
         engagement,
         delivered_at,
@@ -94,12 +97,19 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
     let bounce_class = named!(BounceClass, "BOUNCE_CLASS_", *bounce_class);
+    let suppression_reason = named!(
+        SuppressionReason,
+        "SUPPRESSION_REASON_",
+        *suppression_reason
+    );
+    // Sorted, so that every attempt has the same body.
+    let tags: BTreeMap<_, _> = tags.iter().collect();
     let [occurred_at, accepted_at, next_attempt_at] =
         [occurred_at, accepted_at, next_attempt_at].map(|time| time.map(|time| time.to_string()));
     let recipient_key = STANDARD.encode(recipient_key);
     fields!(object: id, kind, occurred_at, tenant, class, message_id, job_id, recipient, attempt, tags, campaign, list);
     fields!(object: accepted_at, next_attempt_at, bounce_class, detail, domain, is_dead_address, recipient_key);
-    fields!(object: report_id, sender, traceparent, at_submission, from_domain, webhook);
+    fields!(object: report_id, sender, traceparent, at_submission, suppression_reason, from_domain, webhook);
     object.field("delivered_at", &delivered_at.map(|time| time.to_string()));
     object.object("message", message.as_ref(), write_message);
     object.object("reply", reply.as_ref(), write_reply);
@@ -175,6 +185,7 @@ mod tests {
         let bounced = Event {
             kind: EventKind::Bounced.into(),
             job_id: "j".into(),
+            suppression_reason: SuppressionReason::HardBounce.into(),
             class: Class::Bulk.into(),
             bounce_class: BounceClass::MailboxFull.into(),
             occurred_at: time(123_456_789),

@@ -1,8 +1,11 @@
-//! Decides when an endpoint gets its next request: a circuit breaker, and the delays of retries. No I/O.
+//! Decides when an endpoint gets its next request: a circuit breaker, the delays of retries, and the size of
+//! batches. No I/O.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use super::request::MAX_BATCH_BYTES;
 
 /// The breaker opens after the first attempts of this many requests in a row have failed. Retries do not count, so a
 /// few requests that an endpoint always refuses do not delay the others.
@@ -13,6 +16,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 const FIRST_RETRY: Duration = Duration::from_secs(5);
 /// The longest delay of a retry, and the longest `Retry-After` that is followed.
 const MAX_DELAY: Duration = Duration::from_secs(3600);
+/// How long batches stay smaller after one was too large.
+const SMALLER_FOR: Duration = Duration::from_secs(3600);
 
 /// The circuit breaker of one webhook.
 #[derive(Debug, Default)]
@@ -20,6 +25,8 @@ pub(super) struct Pace {
     failures: u32,
     pause: Duration,
     paused_until: Option<Instant>,
+    /// A lower limit for the bytes of a batch, and its end.
+    smaller: Option<(usize, Instant)>,
 }
 
 impl Pace {
@@ -45,6 +52,17 @@ impl Pace {
     /// Starts no request for `delay`.
     pub(super) fn wait(&mut self, delay: Duration, now: Instant) {
         self.paused_until = self.paused_until.max(Some(now + delay.min(MAX_DELAY)));
+    }
+
+    /// The limit for the bytes of a batch.
+    pub(super) fn max_bytes(&self, now: Instant) -> usize {
+        let smaller = self.smaller.filter(|(_, until)| *until > now);
+        smaller.map_or(MAX_BATCH_BYTES, |(bytes, _)| bytes)
+    }
+
+    /// Halves the batches, because the endpoint has refused one with this many `bytes` as too large.
+    pub(super) fn too_large(&mut self, bytes: usize, now: Instant) {
+        self.smaller = Some((self.max_bytes(now).min(bytes / 2), now + SMALLER_FOR));
     }
 
     /// Closes the breaker.
@@ -88,6 +106,15 @@ mod tests {
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
         pace.succeeded();
         assert_eq!(pace.window(16, now + MAX_PAUSE), 16);
+    }
+
+    #[test]
+    fn batches_shrink_for_an_hour() {
+        let (mut pace, now) = (Pace::default(), Instant::now());
+        pace.too_large(100_000, now);
+        pace.too_large(400_000, now);
+        assert_eq!(pace.max_bytes(now), 50_000);
+        assert_eq!(pace.max_bytes(now + SMALLER_FOR), MAX_BATCH_BYTES);
     }
 
     #[test]

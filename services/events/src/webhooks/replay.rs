@@ -8,16 +8,21 @@ use std::time::Duration;
 use api::StoredWebhook;
 use api::v1::{Event, WebhookReplay};
 use futures_util::TryStreamExt as _;
+use model::Timestamp;
 use queue::{QueueError, Since};
 
-use super::{RETRY_DELAY, Shared, body, fan_out, outbox, time};
+use super::{RETRY_DELAY, Shared, body, outbox, request, time};
+use crate::metrics::Loss;
 
 /// How often a replay looks whether the outbox has room.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A replay from the oldest event always loses those that expire while it starts. That is not a new gap.
+const START_DELAY: Duration = Duration::from_secs(60);
 
 /// Runs the replay, and then removes it from the record.
 pub(super) async fn run(shared: Arc<Shared>, webhook: Arc<StoredWebhook>, span: WebhookReplay) {
-    let mut position = Since::Time(time(span.since).unwrap_or_default());
+    let since = time(span.since).unwrap_or_default();
+    let mut position = (Since::Time(since), since);
     while let Err(error) = queue_from(&shared, &webhook, span, &mut position).await {
         tracing::debug!(%error, "replay interrupted, resuming");
         tokio::time::sleep(RETRY_DELAY).await;
@@ -31,25 +36,40 @@ pub(super) async fn run(shared: Arc<Shared>, webhook: Arc<StoredWebhook>, span: 
     tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, "replay queued completely");
 }
 
-/// Queues the events from `position` on, and moves it.
+/// Queues the events from `position` on, and moves it. It has the time of the last batch that was queued, too.
 async fn queue_from(
     shared: &Shared,
     webhook: &StoredWebhook,
     span: WebhookReplay,
-    position: &mut Since,
+    position: &mut (Since, Timestamp),
 ) -> Result<(), QueueError> {
     let (outbox, times) = (outbox(webhook), time(span.since)..=time(span.until));
     let is_replayed = |event: &&Event| {
         event.tenant == webhook.tenant.as_str() && times.contains(&time(event.occurred_at))
     };
-    let mut batches = Box::pin(shared.reader.recorded(*position).await?);
+    let mut batches = Box::pin(shared.reader.recorded(position.0).await?);
+    let has_lost = match position.0 {
+        Since::Cursor(_) => !shared.reader.reaches_back_to(position.0).await?,
+        Since::Time(_) | Since::Now => {
+            shared.reader.oldest().await? > Some(position.1 + START_DELAY)
+        }
+    };
+    if has_lost && Some(position.1) <= time(span.until) {
+        shared
+            .note_missed(webhook, position.1, Loss::Unread, 1)
+            .await;
+    }
     while let Some(batch) = batches.try_next().await? {
         let Some(current) = shared.current(webhook) else {
             break;
         };
         let events = crate::batch::decode(batch.payload, &shared.erasures);
-        let payloads =
-            fan_out::encode(&body::requests(&current, events.iter().filter(is_replayed)));
+        let events = events.iter().filter(is_replayed);
+        let events: Vec<&Event> = events
+            .filter(|event| body::wants(&current, event))
+            .collect();
+        let groups = request::groups(&events, current.shown.batch_size);
+        let payloads: Vec<_> = groups.map(|group| group.encode()).collect();
         if !payloads.is_empty() {
             while !shared.room.reserve_if_idle(&outbox, &payloads).await? {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -60,7 +80,7 @@ async fn queue_from(
             }
             shared.outboxes.add(&outbox, &payloads).await?;
         }
-        *position = Since::Cursor(batch.cursor);
+        *position = (Since::Cursor(batch.cursor), batch.stored_at);
     }
     Ok(())
 }

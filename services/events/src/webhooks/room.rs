@@ -38,16 +38,16 @@ impl Room {
         Self { outboxes, usage }
     }
 
-    /// Reserves room for the first of `payloads`, and returns how many fit.
+    /// Reserves room for the first requests with these `sizes`, and returns how many fit.
     pub(super) async fn reserve(
         &self,
         outbox: &Outbox,
-        payloads: &[Bytes],
+        sizes: &[usize],
     ) -> Result<usize, QueueError> {
         let mut usage = self.usage().await?;
-        let fitting = payloads
+        let fitting = sizes
             .iter()
-            .take_while(|payload| usage.reserve(outbox, payload.len()));
+            .take_while(|size| usage.reserve(outbox, **size));
         Ok(fitting.count())
     }
 

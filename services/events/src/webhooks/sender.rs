@@ -1,18 +1,16 @@
 //! Sends the requests in the outbox of one webhook.
 //!
 //! A failed request stays in the outbox, and only its next attempt is kept in memory. So after a restart, every waiting
-//! request is due at once.
+//! request is due at once, and a batch that was accepted in part is sent again whole.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use api::StoredWebhook;
-use api::internal::WebhookRequest;
 use api::v1::WebhookState;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use model::Timestamp;
-use prost::Message as _;
 use queue::{Outbox, QueueError, WaitingRequest};
 use runtime::Shutdown;
 use tokio::sync::Notify;
@@ -22,18 +20,14 @@ use tokio::time::Instant;
 use super::attempts::Attempts;
 use super::client::{Client, Posted};
 use super::pace::{Pace, retry_delay};
+use super::turn::{self, Ended, Open, Turn};
 use super::{RETRY_DELAY, Shared, outbox, time};
 
 /// The maximum number of concurrent requests to one endpoint, with single events and with batches.
 const MAX_IN_FLIGHT: usize = 16;
 const MAX_BATCHES_IN_FLIGHT: usize = 4;
-
-/// A request in the outbox, and the number of its next attempt, from 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Turn {
-    number: u64,
-    attempt: u32,
-}
+/// The status with which an endpoint refuses the size of a request.
+const TOO_LARGE: u32 = 413;
 
 /// The state of sending for one webhook.
 pub(super) struct Sender {
@@ -46,7 +40,9 @@ pub(super) struct Sender {
     last_read: u64,
     has_more: bool,
     unsent: VecDeque<WaitingRequest>,
-    in_flight: FuturesUnordered<JoinHandle<(Turn, Posted)>>,
+    /// The batches whose next part is due.
+    continued: VecDeque<Open>,
+    in_flight: FuturesUnordered<JoinHandle<Option<Ended>>>,
     retries: BTreeSet<(Instant, Turn)>,
     /// The time of the first failure since the last success.
     failing_since: Option<Timestamp>,
@@ -63,6 +59,7 @@ impl Sender {
             last_read: 0,
             has_more: true,
             unsent: VecDeque::new(),
+            continued: VecDeque::new(),
             in_flight: FuturesUnordered::new(),
             retries: BTreeSet::new(),
             failing_since: time(webhook.shown.since).filter(|_| is_failing),
@@ -82,7 +79,9 @@ impl Sender {
             self.tidy().await;
             let due = self.next_due();
             tokio::select! {
-                Some(Ok((turn, posted))) = self.in_flight.next() => self.settle(turn, posted).await,
+                Some(ended) = self.in_flight.next() => if let Ok(Some(ended)) = ended {
+                    self.settle(ended).await;
+                },
                 () = wake.notified() => self.has_more = true,
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
                 () = stop.requested() => {}
@@ -93,9 +92,9 @@ impl Sender {
             return self.in_flight.iter().for_each(JoinHandle::abort);
         }
         while let Some(ended) = self.in_flight.next().await {
-            ended
-                .into_iter()
-                .for_each(|(_, posted)| self.attempts.push(posted.attempt));
+            if let Ok(Some(ended)) = ended {
+                self.attempts.push(ended.posted.attempt);
+            }
         }
         if self.shared.current(&self.webhook).is_some() {
             self.attempts
@@ -128,31 +127,27 @@ impl Sender {
     }
 
     async fn start_requests(&mut self) -> Result<(), QueueError> {
-        while self.has_free_slot()
-            && let Some((request, attempt)) = self.next_request().await?
-        {
+        while self.has_free_slot() {
+            let open = match self.continued.pop_front() {
+                Some(open) => Some(open),
+                None => match self.next_request().await? {
+                    Some((turn, request)) => Open::decode(turn, request.payload),
+                    None => break,
+                },
+            };
+            let Some(open) = open else { continue };
             let (shared, webhook) = (Arc::clone(&self.shared), Arc::clone(&self.webhook));
-            match WebhookRequest::decode(request.payload) {
-                Ok(decoded) => {
-                    let turn = Turn {
-                        number: request.number,
-                        attempt,
-                    };
-                    let sending = send(shared, self.client.clone(), webhook, decoded, turn);
-                    self.in_flight
-                        .push(self.shared.tasks.spawn("post a webhook", sending));
-                }
-                Err(error) => {
-                    tracing::error!(%error, "webhook request is not readable, skipping it")
-                }
-            }
+            let max_bytes = self.pace.max_bytes(Instant::now());
+            let sending = turn::take(shared, self.client.clone(), webhook, open, max_bytes);
+            self.in_flight
+                .push(self.shared.tasks.spawn("post a webhook", sending));
         }
         Ok(())
     }
 
-    /// The next request, and the number of its attempt. Retries go first. But while the endpoint seems to be down, new
-    /// requests do: a retry may fail because of its content.
-    async fn next_request(&mut self) -> Result<Option<(WaitingRequest, u32)>, QueueError> {
+    /// The next request, and its turn. Retries go first. But while the endpoint seems to be down, new requests do: a
+    /// retry may fail because of its content.
+    async fn next_request(&mut self) -> Result<Option<(Turn, WaitingRequest)>, QueueError> {
         if self.unsent.is_empty() && self.has_more {
             let (page, has_more) = self
                 .shared
@@ -169,10 +164,11 @@ impl Sender {
             let request = self.shared.outboxes.get(&self.outbox, turn.number).await?;
             self.retries.pop_first();
             if let Some(request) = request {
-                return Ok(Some((request, turn.attempt)));
+                return Ok(Some((turn, request)));
             }
         }
-        Ok(self.unsent.pop_front().map(|request| (request, 1)))
+        let request = self.unsent.pop_front();
+        Ok(request.map(|request| (Turn::first(request.number), request)))
     }
 
     /// Stores the attempts if they are due. Forgets old failures once nothing waits, so that a rare event's single
@@ -183,21 +179,21 @@ impl Sender {
                 .store(&self.shared.outboxes, &self.outbox)
                 .await;
         }
-        if !self.has_more
-            && self.unsent.is_empty()
-            && self.in_flight.is_empty()
-            && self.retries.is_empty()
-        {
+        if !self.has_new() && self.in_flight.is_empty() && self.retries.is_empty() {
             self.failing_since = None;
             self.shared.note_recovery(&self.webhook).await;
         }
     }
 
+    fn has_new(&self) -> bool {
+        self.has_more || !self.unsent.is_empty() || !self.continued.is_empty()
+    }
+
     /// When there is something to do, even if no request ends or arrives.
     fn next_due(&self) -> Option<Instant> {
         let now = Instant::now();
-        let has_new = self.has_more || !self.unsent.is_empty();
-        let request = has_new
+        let request = self
+            .has_new()
             .then_some(now)
             .or(self.retries.first().map(|(due, _)| *due));
         let request = self
@@ -209,13 +205,17 @@ impl Sender {
 
     async fn settle(
         &mut self,
-        turn: Turn,
-        Posted {
+        Ended {
+            open,
+            bytes,
+            posted,
+        }: Ended,
+    ) {
+        let Posted {
             attempt,
             retry_after,
-        }: Posted,
-    ) {
-        let now = Instant::now();
+        } = posted;
+        let (now, turn) = (Instant::now(), open.turn);
         if attempt.succeeded {
             if self.pace.is_open() {
                 self.retry_all_now();
@@ -223,6 +223,12 @@ impl Sender {
             self.pace.succeeded();
             self.failing_since = None;
             self.shared.note_recovery(&self.webhook).await;
+            self.continued
+                .extend(Some(open).filter(|open| !open.is_done()));
+        } else if attempt.status == TOO_LARGE && attempt.events > 1 {
+            self.pace.too_large(bytes, now);
+            self.pace.wait(retry_after.unwrap_or_default(), now);
+            self.continued.push_back(open);
         } else {
             let next = Turn {
                 attempt: turn.attempt + 1,
@@ -243,31 +249,4 @@ impl Sender {
         let now = Instant::now();
         self.retries = self.retries.iter().map(|(_, turn)| (now, *turn)).collect();
     }
-}
-
-/// Makes one attempt, and removes the request if it has succeeded.
-async fn send(
-    shared: Arc<Shared>,
-    client: Client,
-    webhook: Arc<StoredWebhook>,
-    request: WebhookRequest,
-    turn: Turn,
-) -> (Turn, Posted) {
-    let posted = client.post(&webhook, &request).await;
-    if !posted.attempt.succeeded {
-        shared.tally.failed();
-        return (turn, posted);
-    }
-    let delay = shared
-        .clock
-        .now()
-        .duration_since(time(request.occurred_at).unwrap_or_default());
-    shared.tally.succeeded(delay.try_into().unwrap_or_default());
-    while let Err(error) = shared.outboxes.remove(turn.number).await
-        && !shared.tasks.shutdown().is_requested()
-    {
-        tracing::debug!(%error, "webhook request not removed yet");
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
-    (turn, posted)
 }

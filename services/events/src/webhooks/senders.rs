@@ -1,22 +1,22 @@
-//! Runs a sender for each webhook that belongs to this process, and its replay.
+//! Runs a sender for each webhook that belongs to this process, and its replay. Also runs the tenants' inboxes.
 //!
 //! The processes divide the webhooks by a hash. If two send for one webhook for a moment, requests are only repeated.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use api::StoredWebhook;
 use api::v1::WebhookReplay;
 use futures_util::{Stream, StreamExt as _};
-use model::WebhookId;
-use queue::{OutboxSizes, Running};
+use model::{Tenant, WebhookId};
+use queue::{Outbox, OutboxSizes, Running};
 use runtime::Shutdown;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 use super::sender::Sender;
-use super::{Shared, outbox, readable, replay};
+use super::{Shared, inbox, outbox, readable, replay};
 
 /// A task that stops when this is dropped.
 struct Task {
@@ -33,6 +33,7 @@ impl Drop for Task {
 /// The tasks of this process's webhooks.
 struct Senders {
     shared: Arc<Shared>,
+    /// The tasks that read an outbox or an inbox.
     senders: HashMap<WebhookId, (Task, Arc<Notify>)>,
     replays: HashMap<WebhookId, (Task, WebhookReplay)>,
     /// When the stream was created that the senders read.
@@ -60,19 +61,39 @@ pub(super) async fn run(
             changed = running.changed() => {
                 changed.context("follow the other processes")?;
                 let running = running.borrow().clone();
-                let is_own = |webhook: &Arc<StoredWebhook>| running.as_ref().is_some_and(|running| running.owns(webhook.id.as_bytes()));
-                let owned = readable(&all.shared.directory).filter(is_own).collect();
-                all.reconcile(owned).await?;
+                let (webhooks, inboxes) = owned(&all.shared, running.as_ref());
+                all.reconcile(webhooks, inboxes).await?;
             }
             Some(webhook) = notices.next() => all.wake(webhook),
         }
     }
 }
 
+/// The webhooks and the inboxes of this process.
+fn owned(
+    shared: &Shared,
+    running: Option<&Running>,
+) -> (Vec<Arc<StoredWebhook>>, HashMap<WebhookId, Outbox>) {
+    let is_own = |id: WebhookId| running.is_some_and(|running| running.owns(id.as_bytes()));
+    let mut webhooks: Vec<_> = readable(&shared.directory).collect();
+    let tenants: HashSet<&Tenant> = webhooks.iter().map(|webhook| &webhook.tenant).collect();
+    let inboxes = tenants
+        .into_iter()
+        .map(inbox::of)
+        .filter(|inbox| is_own(inbox.webhook));
+    let inboxes = inboxes.map(|inbox| (inbox.webhook, inbox)).collect();
+    webhooks.retain(|webhook| is_own(webhook.id));
+    (webhooks, inboxes)
+}
+
 impl Senders {
-    /// Makes the tasks match the `owned` webhooks.
-    async fn reconcile(&mut self, owned: Vec<Arc<StoredWebhook>>) -> anyhow::Result<()> {
-        let Some(sizes) = self.sizes(&owned).await else {
+    /// Makes the tasks match the `owned` webhooks, and the `inboxes`.
+    async fn reconcile(
+        &mut self,
+        owned: Vec<Arc<StoredWebhook>>,
+        inboxes: HashMap<WebhookId, Outbox>,
+    ) -> anyhow::Result<()> {
+        let Some(sizes) = self.sizes(owned.len() + inboxes.len()).await else {
             return Ok(());
         };
         let waiting = |webhook: &StoredWebhook| {
@@ -90,8 +111,9 @@ impl Senders {
         let enabled = owned.into_iter().filter(|webhook| webhook.is_enabled());
         let enabled: HashMap<WebhookId, Arc<StoredWebhook>> =
             enabled.map(|webhook| (webhook.id, webhook)).collect();
-        self.senders
-            .retain(|id, (task, _)| enabled.contains_key(id) && !task.handle.is_finished());
+        self.senders.retain(|id, (task, _)| {
+            (enabled.contains_key(id) || inboxes.contains_key(id)) && !task.handle.is_finished()
+        });
         self.replays.retain(|id, (_, span)| {
             enabled
                 .get(id)
@@ -104,12 +126,22 @@ impl Senders {
                 self.wake(webhook.id);
             }
         }
+        for (id, inbox) in inboxes {
+            let has_events = sizes.outboxes.contains_key(&inbox);
+            if !self.senders.contains_key(&id) {
+                let shared = Arc::clone(&self.shared);
+                self.start(id, |wake, stop| inbox::run(shared, inbox, wake, stop));
+            }
+            if has_events {
+                self.wake(id);
+            }
+        }
         Ok(())
     }
 
-    /// The sizes of the outboxes. Does not ask the queue if this process has no webhook.
-    async fn sizes(&self, owned: &[Arc<StoredWebhook>]) -> Option<OutboxSizes> {
-        if owned.is_empty() {
+    /// The sizes of the outboxes. Does not ask the queue if this process owns none.
+    async fn sizes(&self, owned: usize) -> Option<OutboxSizes> {
+        if owned == 0 {
             return Some(OutboxSizes::default());
         }
         let sizes = self.shared.room.sizes().await;
@@ -124,17 +156,18 @@ impl Senders {
         }
         let sender = Sender::new(Arc::clone(&self.shared), Arc::clone(webhook))
             .context("build an HTTP client")?;
-        let (wake, stop) = (
-            Arc::new(Notify::new()),
-            self.shared.tasks.shutdown().child(),
-        );
-        let handle = self
-            .shared
-            .tasks
-            .spawn("send webhooks", sender.run(Arc::clone(&wake), stop.clone()));
-        self.senders
-            .insert(webhook.id, (Task { stop, handle }, wake));
+        self.start(webhook.id, |wake, stop| sender.run(wake, stop));
         Ok(())
+    }
+
+    fn start<F>(&mut self, id: WebhookId, run: impl FnOnce(Arc<Notify>, Shutdown) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (tasks, wake) = (&self.shared.tasks, Arc::new(Notify::new()));
+        let stop = tasks.shutdown().child();
+        let handle = tasks.spawn("send webhooks", run(Arc::clone(&wake), stop.clone()));
+        self.senders.insert(id, (Task { stop, handle }, wake));
     }
 
     fn start_replay(&mut self, webhook: &Arc<StoredWebhook>) {

@@ -1,22 +1,27 @@
 //! Writes the state of a webhook to its record: failing, switched off, or missing events.
 //!
-//! A change that cannot be stored is only logged. The next request of the webhook repeats it.
+//! A change that cannot be stored is only logged. The next request of the webhook repeats it. Only a gap must be
+//! stored, because nothing would notice it again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::StoredWebhook;
+use api::internal::WebhookCheckpoint;
 use api::v1::{Event, EventKind, WebhookAttempt, WebhookState};
 use model::Timestamp;
 use prost::Message as _;
 
 use super::Shared;
+use crate::metrics::Loss;
 
 /// Shorter outages are not recorded, so that a flapping endpoint cannot keep the directory busy.
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 /// The status with which an endpoint asks for no more requests.
 const GONE: u32 = 410;
 const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before a gap is stored again. Mostly another process has changed the record, which is known at once.
+const CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 impl Shared {
     /// The current record of `webhook`. `None`: it was removed.
@@ -52,11 +57,24 @@ impl Shared {
         stored.is_ok()
     }
 
-    /// Notes that events from `since` on were dropped.
-    pub(super) async fn note_missed(&self, webhook: &StoredWebhook, since: Timestamp) {
-        let is_first = webhook.missed_since().is_none();
-        if self.change(webhook, |current| current.miss(since)).await && is_first {
-            tracing::warn!(tenant = %webhook.tenant, webhook = %webhook.name, "backlog of a webhook is full, dropping its new events");
+    /// Counts lost `events`, and returns once the record says that some are missing from `since` on.
+    pub(super) async fn note_missed(
+        &self,
+        webhook: &StoredWebhook,
+        since: Timestamp,
+        loss: Loss,
+        events: u64,
+    ) {
+        self.tally.dropped(loss, events);
+        while let Some(current) = self.current(webhook)
+            && current.missed_since().is_none_or(|known| known > since)
+        {
+            if !self.change(webhook, |current| current.miss(since)).await {
+                tokio::time::sleep(CONFLICT_DELAY).await;
+            } else if current.missed_since().is_none() {
+                let reason = loss.label();
+                tracing::warn!(tenant = %webhook.tenant, webhook = %webhook.name, reason, %since, "webhook has missed events; replay them");
+            }
         }
     }
 
@@ -108,10 +126,9 @@ impl Shared {
 
     /// Records the event first, so that no webhook is off without one. A repeated event has the same id.
     async fn disable(&self, webhook: &StoredWebhook, reason: &str) {
-        let (now, enabled_at) = (
-            self.clock.now(),
-            super::time(webhook.shown.enabled_at).unwrap_or_default(),
-        );
+        let (now, enabled_at) = (self.clock.now(), webhook.enabled_at());
+        let checkpoint = self.outboxes.checkpoint().await.unwrap_or_default();
+        let checkpoint = WebhookCheckpoint::decode(checkpoint).unwrap_or_default();
         let event = Event {
             id: format!("{}:{}:disabled", webhook.id, enabled_at.as_millisecond()),
             kind: EventKind::WebhookDisabled.into(),
@@ -135,7 +152,7 @@ impl Shared {
         );
         if is_recorded
             && self
-                .change(webhook, |current| current.disable(now, reason))
+                .change(webhook, |current| current.disable(now, reason, &checkpoint))
                 .await
         {
             tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, reason, "webhook switched off");

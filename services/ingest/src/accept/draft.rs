@@ -205,6 +205,7 @@ impl Draft {
             bounce_class: None,
             is_dead_address: false,
             at_submission: false,
+            suppression_reason: None,
             detail: String::new(),
             hop: None,
             sender: self

@@ -142,6 +142,7 @@ impl Skipped {
             Some(found) => Event {
                 kind: EventKind::Suppressed,
                 at_submission: true,
+                suppression_reason: Some(found.reason),
                 next_attempt_at: None,
                 detail: format!("the recipient is {found}"),
                 ..accepted

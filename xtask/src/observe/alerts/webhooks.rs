@@ -14,9 +14,9 @@ pub(super) fn webhooks_fail() -> Alert {
         query: format!("{failing} > 0 or {dropped} > 0"),
         after: "15m",
         severity: Severity::Warning,
-        summary: "A webhook keeps failing, or its backlog is full",
+        summary: "A webhook keeps failing, or misses events",
         meaning: "An application does not learn of bounces and other events. Mail and other webhooks are not affected. \
-             Failed requests are repeated for three days. While a backlog is full, new events are not queued for it.",
+             Failed requests are repeated for three days. A webhook misses the events whose requests expire, those that come while its backlog is full, and those that leave the event stream while the events service is down.",
         look: &[
             "`postrider webhook list` with the admin key shows which webhook fails, and since when it misses events.",
             "`postrider webhook attempts NAME --tenant TENANT` shows the endpoint's answers.",

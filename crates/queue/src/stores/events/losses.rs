@@ -1,7 +1,8 @@
 //! Notices events that were removed before a reader got them.
 
 use async_nats::jetstream::consumer;
-use async_nats::jetstream::stream::Info;
+use async_nats::jetstream::context::ConsumerInfoErrorKind;
+use async_nats::jetstream::stream::{Info, RawMessageErrorKind};
 use futures_util::{Stream, TryStreamExt as _};
 use model::Timestamp;
 
@@ -10,7 +11,7 @@ use crate::QueueError;
 use crate::nats::recreated::creation_time;
 use crate::nats::time::timestamp;
 use crate::stores::cursor::Cursor;
-use crate::stores::streams::EVENTS;
+use crate::stores::streams::{EVENT_SUBJECT, EVENTS};
 
 impl EventReader {
     /// Removes the shared reader `name`, so that it does not seem to lag and to lose events while nobody needs it.
@@ -32,6 +33,30 @@ impl EventReader {
             _ => events.state.first_timestamp,
         };
         Ok((cursor, timestamp(since)?))
+    }
+
+    /// The position up to which the shared reader `name` has applied every batch that is still stored, and when the
+    /// next batch was stored, if there is one. A reader that does not exist is at the beginning.
+    pub async fn progress(&self, name: &str) -> Result<(Cursor, Option<Timestamp>), QueueError> {
+        let events = self.jetstream.get_stream(EVENTS).await;
+        let events = events.map_err(QueueError::from_request)?;
+        let applied = match events.consumer_info(name).await {
+            Ok(reader) if reader.num_ack_pending == 0 => reader.delivered.stream_sequence,
+            Ok(reader) => reader.ack_floor.stream_sequence,
+            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => 0,
+            Err(error) => return Err(QueueError::from_request(error)),
+        };
+        let info = events.cached_info();
+        let cursor = Cursor {
+            created_at: creation_time(info),
+            sequence: applied.max(info.state.first_sequence.saturating_sub(1)),
+        };
+        let next = events.get_first_raw_message_by_subject(EVENT_SUBJECT, cursor.sequence + 1);
+        match next.await {
+            Ok(next) => Ok((cursor, Some(timestamp(next.time)?))),
+            Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => Ok((cursor, None)),
+            Err(error) => Err(QueueError::from_request(error)),
+        }
     }
 
     /// Gives an error in place of a batch if the ones before it were removed before they were read.

@@ -31,6 +31,7 @@ fn failure(to: &str, kind: EventKind, class: Option<BounceClass>) -> Failure {
             bounce_class: class,
             is_dead_address: false,
             at_submission: false,
+            suppression_reason: None,
             detail: String::new(),
             hop: None,
             sender: Some("orders@acme.example".parse().unwrap()),

@@ -55,7 +55,7 @@ pub(super) fn stores(at: Timestamp, log: Log, timelines: Timelines, kept: (Reten
         gone("suppressions", "A suppression in the tenant's list stays in force, by a hash of the address."),
         expires("queue", queue.mail, "Waiting mail is cancelled. Its bytes stay until the mail that is stored with it has left."),
         expires("events", queue.mail + queue.events, "Hidden from every reader. The date allows for events that are still to come."),
-        expires("webhooks", queue.webhooks, "Requests that already wait for an endpoint are still sent."),
+        expires("webhooks", queue.webhooks, "Requests that wait for an endpoint are sent without the address."),
         expires("reports", queue.reports, "Bounces and replies that were kept for a person to read."),
     ]
 }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::internal::WebhookSecrets;
+use api::internal::{WebhookCheckpoint, WebhookSecrets};
 use api::v1::{
-    AddWebhookResponse, RotateWebhookSecretResponse, Webhook, WebhookReplay, WebhookSettings,
-    WebhookState,
+    AddWebhookResponse, EventKind, RotateWebhookSecretResponse, Webhook, WebhookReplay,
+    WebhookSettings, WebhookState,
 };
 use api::{StoredWebhook, timestamp_to_wire};
 use bytes::Bytes;
@@ -74,6 +74,12 @@ impl Endpoints {
             .list(&api::webhook_prefix(tenant))
             .into_iter();
         records.filter_map(|(key, record)| Some((key, record.value.ok()?)))
+    }
+
+    /// Whether `tenant` has a webhook that is switched on, and gets its bounces.
+    pub(crate) fn report_bounces(&self, tenant: &Tenant) -> bool {
+        let mut webhooks = self.readable(Some(tenant));
+        webhooks.any(|(_, webhook)| webhook.is_enabled() && webhook.takes(EventKind::Bounced))
     }
 
     /// Adds a webhook, unless it exists with the same settings.
@@ -189,7 +195,18 @@ impl Endpoints {
             revision,
         }: Found,
     ) -> Result<Webhook, Status> {
-        webhook.disable(self.tenants.clock.now(), "switched off on request");
+        let checkpoint = self
+            .queue
+            .outboxes()
+            .checkpoint()
+            .await
+            .map_err(unavailable)?;
+        let checkpoint = WebhookCheckpoint::decode(checkpoint).unwrap_or_default();
+        webhook.disable(
+            self.tenants.clock.now(),
+            "switched off on request",
+            &checkpoint,
+        );
         self.store(webhook, Some(revision), "switched off").await
     }
 
@@ -229,6 +246,11 @@ impl Endpoints {
             .oldest()
             .await
             .map_err(unavailable)?;
+        // The replay that this one replaces may not have come far.
+        let replaced = webhook.shown.replay.and_then(|replay| replay.since);
+        if let Some(replaced) = replaced.as_ref().and_then(api::timestamp_from_wire) {
+            webhook.miss(replaced);
+        }
         let missed_since = webhook.shown.missed_since;
         webhook.shown.missed_since = missed_since.filter(|_| webhook.missed_since() < Some(since));
         webhook.shown.replay = Some(WebhookReplay {
@@ -246,7 +268,9 @@ impl Endpoints {
             self.erase(&key, record.revision, record.value.as_deref().ok())
                 .await?;
         }
-        Ok(())
+        let (tenant, webhook) = (tenant.clone(), api::inbox_id(tenant));
+        let (outboxes, inbox) = (self.queue.outboxes(), Outbox { tenant, webhook });
+        outboxes.clear(&inbox).await.map_err(unavailable)
     }
 
     /// Removes a record, and then the outbox of its `webhook`.

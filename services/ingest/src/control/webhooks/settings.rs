@@ -31,10 +31,11 @@ const OWN_HEADERS: [&str; 8] = [
     "transfer-encoding",
     "upgrade",
 ];
-const LISTMONK_KINDS: [EventKind; 3] = [
+const LISTMONK_KINDS: [EventKind; 4] = [
     EventKind::Bounced,
     EventKind::Expired,
     EventKind::Complained,
+    EventKind::Suppressed,
 ];
 const SECRET_PREFIX: &str = "whsec_";
 
@@ -203,7 +204,7 @@ fn check_events(given: &WebhookSettings, violations: &mut Violations) {
             EventKind::Unspecified => "is not a kind of event; remove it",
             EventKind::WarmUpChanged => "belongs to no tenant, so no webhook gets it; remove it",
             kind if is_listmonk && !LISTMONK_KINDS.contains(&kind) => {
-                "listmonk takes only bounced, expired and complained; remove it"
+                "listmonk takes only bounced, expired, complained and suppressed; remove it"
             }
             _ => continue,
         };

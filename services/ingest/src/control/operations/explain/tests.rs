@@ -36,6 +36,7 @@ fn last(reply: Option<&str>, next: Option<i64>) -> Event {
         hop: None,
         is_dead_address: false,
         at_submission: false,
+        suppression_reason: None,
         sender: None,
         traceparent: String::new(),
     }
