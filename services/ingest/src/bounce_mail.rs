@@ -18,13 +18,14 @@ use api::v1::submit_request::Content;
 use classify::Classifier;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use history::{BounceMailClaim, History};
-use model::{Address, DirectoryRecord, EventKind, Failure, Reply, Tenant};
+use model::{Address, Class, DirectoryRecord, Event, EventKind, Failure, Reply};
 use queue::{Directory, Failures, PulledFailure, QueueError, StoredFailure};
 use runtime::Shutdown;
 use tokio::time::sleep;
 
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
+use crate::control::webhooks::Endpoints;
 use crate::refusal::Refusal;
 
 /// The number of failures in progress at once. They mostly wait for the queue.
@@ -43,6 +44,7 @@ pub(crate) struct Bouncer {
     pub(crate) failures: Failures,
     pub(crate) history: History,
     pub(crate) directory: Directory<DirectoryRecord>,
+    pub(crate) webhooks: Endpoints,
     pub(crate) classifier: Classifier,
     pub(crate) agent: SubmissionAgent,
 }
@@ -128,7 +130,7 @@ impl Bouncer {
         let failures: Vec<Failure> = covered.clone().filter_map(decoded).collect();
         if let Some(last) = failures.last()
             && let Some(sender) = &last.event.sender
-            && !self.is_turned_off(&last.event.tenant)
+            && !self.is_unwanted(&last.event)
             && !self
                 .directory
                 .was_removed_since(&last.event.tenant, last.event.accepted_at)
@@ -193,10 +195,13 @@ impl Bouncer {
         jobs.is_ok_and(|jobs| jobs.into_iter().all(is_suppressed))
     }
 
-    fn is_turned_off(&self, tenant: &Tenant) -> bool {
-        self.directory
-            .tenant(tenant, |tenant| tenant.without_bounce_mail)
-            == Some(true)
+    /// Newsletter programs send a message for each reader, so their From address would get a mail for each bounce. A
+    /// webhook replaces these.
+    fn is_unwanted(&self, Event { tenant, class, .. }: &Event) -> bool {
+        let is_turned_off = self
+            .directory
+            .tenant(tenant, |tenant| tenant.without_bounce_mail);
+        is_turned_off == Some(true) || *class == Class::Bulk && self.webhooks.report_bounces(tenant)
     }
 }
 

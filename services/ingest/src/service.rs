@@ -232,7 +232,7 @@ async fn start_services(
     };
     let largest_call = Memory::largest_call(config.memory);
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
-    let bouncer = bouncer(deps, directory.clone(), agent.clone())?;
+    let bouncer = bouncer(deps, directory.clone(), webhooks.clone(), agent.clone())?;
     tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let (queue, clock, metrics) = (&deps.queue, &deps.clock, &deps.metrics);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;

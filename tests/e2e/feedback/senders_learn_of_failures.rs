@@ -24,6 +24,8 @@ const FAILURES: [&str; 1] = ["FAILURES"];
 async fn senders_learn_of_failures() -> anyhow::Result<()> {
     let mut cluster = cluster().await?;
 
+    a_webhook_replaces_bounce_mail_about_bulk_mail(&cluster).await?;
+
     // Two recipients are refused at once, and one bounces later. Ingest dies before it sends bounce
     // mail.
     let first = send(
@@ -82,6 +84,20 @@ async fn senders_learn_of_failures() -> anyhow::Result<()> {
         "each names the message that it is about"
     );
     cluster.finish().await
+}
+
+/// Adds a webhook, and sends a newsletter that fails. The other messages of this test still cause bounce mail.
+async fn a_webhook_replaces_bounce_mail_about_bulk_mail(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster
+        .administer("webhook add lists https://lists.example --format listmonk --tenant acme")
+        .await?;
+    let mut client = cluster.dialogue(std::net::Ipv4Addr::LOCALHOST).await?;
+    client.log_in("acme", cluster.key(0)?).await?;
+    client.grant(format!("MAIL FROM:<{SENDER}>\r\n")).await?;
+    client.grant("RCPT TO:<bounce+7@gmail.example>\r\n").await?;
+    client.grant("DATA\r\n").await?;
+    let newsletter = format!("From: {SENDER}\r\nPrecedence: bulk\r\n\r\nHi.\r\n.\r\n");
+    client.grant(newsletter).await.map(drop)
 }
 
 /// Sends failing messages whose client wants no bounce mail, or has no address for it.

@@ -25,6 +25,7 @@ use crate::accept::{Acceptor, large_bodies, readiness};
 use crate::access::memory::Memory;
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
+use crate::control::webhooks::Endpoints;
 use crate::grpc::submission::SubmissionService;
 use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
 
@@ -115,12 +116,14 @@ pub(super) fn submission(
 pub(super) fn bouncer(
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
+    webhooks: Endpoints,
     agent: SubmissionAgent,
 ) -> anyhow::Result<Bouncer> {
     Ok(Bouncer {
         failures: deps.queue.failures(),
         history: deps.history.clone(),
         directory,
+        webhooks,
         classifier: Classifier::builtin().context("read the built-in classification rules")?,
         agent,
     })
