@@ -76,7 +76,10 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         );
         parts![
             name,
-            state(webhook),
+            match webhook.missed_since {
+                Some(_) => stack(state(webhook), "It may have missed events"),
+                None => state(webhook),
+            },
             kinds(webhook),
             Html::all(webhook.waiting_requests.map(number))
         ]
@@ -208,7 +211,11 @@ fn attempt(attempt: &WebhookAttempt) -> Vec<Html> {
 
 fn controls(visit: &Visit, webhook: &Webhook) -> [Html; 5] {
     let form = |action, verb| Form::new(url(visit, &webhook.name).segment(action), verb);
-    let hours = Field::select("hours", "The events of")
+    let mut hours = Field::select("hours", "The events of");
+    if webhook.missed_since.is_some() {
+        hours = hours.choice(0, "The time that it has missed", "");
+    }
+    let hours = hours
         .choice(1, "The last hour", "")
         .choice(24, "The last 24 hours", "")
         .choice(72, "The last 3 days", "");
@@ -229,7 +236,7 @@ fn controls(visit: &Visit, webhook: &Webhook) -> [Html; 5] {
             .about("You get a new secret. For 24 hours, requests are signed with the old one too.")
             .dialog("Rotate secret", Look::Plain),
         form("replay", "Replay events")
-            .about("Events that are still stored are sent again.")
+            .about("Stored events are sent again, also those that had arrived. listmonk counts those twice.")
             .field(hours)
             .dialog("Replay", Look::Plain),
         form("test", "Send a test").button(Look::Primary),
@@ -259,10 +266,19 @@ pub(crate) async fn test(visit: Visit) -> Outcome {
 
 pub(crate) async fn replay(visit: Visit) -> Outcome {
     let hours: u16 = visit.parse("hours", "a number")?.unwrap_or(1);
+    let name = visit.text("name");
+    let since = match hours {
+        0 => all(&visit)
+            .await?
+            .iter()
+            .find(|webhook| webhook.name == name)
+            .and_then(|webhook| webhook.missed_since),
+        _ => Some(at(visit.now.as_second() - i64::from(hours) * 3600)),
+    };
     let request = ReplayWebhookRequest {
         tenant: visit.tenant.clone(),
-        name: visit.text("name"),
-        since: Some(at(visit.now.as_second() - i64::from(hours) * 3600)),
+        name,
+        since,
     };
     visit.api.webhooks().replay(request).await?;
     done(url(&visit, &visit.text("name")), "The replay has begun.")

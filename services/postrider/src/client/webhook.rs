@@ -10,7 +10,7 @@ use api::json::to_json;
 use api::v1::{
     AddWebhookRequest, ChangeWebhookRequest, ListWebhookAttemptsRequest, RemoveWebhookRequest,
     ReplayWebhookRequest, RotateWebhookSecretRequest, SetWebhookEnabledRequest, TestWebhookRequest,
-    WebhookSettings,
+    WebhookFormat, WebhookSettings,
 };
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
@@ -42,7 +42,10 @@ enum WebhookCommand {
     Test(NameArgs),
     /// Show the last failed and the last successful requests.
     Attempts(NameArgs),
-    /// Send past events again.
+    /// Send past events again, also those that had arrived.
+    ///
+    /// An application that cannot recognize a repeated event, such as listmonk, counts it twice. Replay only the time
+    /// that it has missed, which `list` shows.
     Replay(ReplayArgs),
     /// Create a new signing secret, and print it. The previous one also signs for 24 hours.
     Rotate(NameArgs),
@@ -243,6 +246,10 @@ impl Call {
             output,
         } = self;
         let since = Some(api::timestamp_to_wire(since));
+        let all = client.all_webhooks(&tenant).await?;
+        let is_listmonk = all
+            .iter()
+            .any(|one| one.name == name && one.format() == WebhookFormat::Listmonk);
         let started = client
             .webhooks()
             .replay(ReplayWebhookRequest {
@@ -252,6 +259,11 @@ impl Call {
             })
             .await?;
         let replay = started.into_inner().replay.unwrap_or_default();
+        if is_listmonk {
+            print_stderr(
+                "listmonk cannot recognize repeats: it counts each bounce of this time again, if it had arrived.\nReplay only the time that it has missed.",
+            );
+        }
         let first = local_time(replay.since.as_ref(), "-");
         match output {
             Output::Text if replay.since == since => {

@@ -57,7 +57,7 @@ fn kinds(webhook: &Webhook) -> String {
         .kinds()
         .map(|kind| short(kind.as_str_name(), "EVENT_KIND_"));
     match (webhook.kinds.is_empty(), webhook.format()) {
-        (true, WebhookFormat::Listmonk) => "bounced expired complained".to_owned(),
+        (true, WebhookFormat::Listmonk) => "bounced expired complained suppressed".to_owned(),
         (true, _) => "all except deferred, audit".to_owned(),
         (false, _) => kinds.collect::<Vec<_>>().join(" "),
     }
