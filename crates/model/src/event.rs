@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use crate::{
     Address, BounceClass, Class, Domain, Holder, Job, JobId, Labels, MessageId, Provider, Reply,
-    Source, Tenant,
+    Source, SuppressionReason, Tenant,
 };
 
 /// The kind of an event.
@@ -168,6 +168,8 @@ pub struct Event {
     pub at_submission: bool,
     /// For [`EventKind::Expired`]: who held the job back when its lifetime ended.
     pub suspended_by: Option<Holder>,
+    /// For [`EventKind::Suppressed`]: why the recipient is on the suppression list.
+    pub suppression_reason: Option<SuppressionReason>,
     /// A description of a failure without a reply. Can be empty.
     pub detail: String,
     /// The connection of the attempt.
@@ -202,6 +204,7 @@ impl Event {
             is_dead_address: false,
             at_submission: false,
             suspended_by: None,
+            suppression_reason: None,
             detail: String::new(),
             hop: None,
             sender: job.sender.clone().filter(|_| job.wants_bounce_mail),

@@ -209,6 +209,7 @@ impl Draft {
             is_dead_address: false,
             at_submission: false,
             suspended_by: None,
+            suppression_reason: None,
             detail: String::new(),
             hop: None,
             sender: self

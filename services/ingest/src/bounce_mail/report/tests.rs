@@ -32,6 +32,7 @@ fn failure(to: &str, kind: EventKind, class: Option<BounceClass>) -> Failure {
             is_dead_address: false,
             at_submission: false,
             suspended_by: None,
+            suppression_reason: None,
             detail: String::new(),
             hop: None,
             sender: Some("orders@acme.example".parse().unwrap()),

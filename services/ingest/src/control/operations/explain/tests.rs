@@ -37,6 +37,7 @@ fn last(reply: Option<&str>, next: Option<i64>) -> Event {
         is_dead_address: false,
         at_submission: false,
         suspended_by: None,
+        suppression_reason: None,
         sender: None,
         traceparent: String::new(),
     }
