@@ -4,7 +4,8 @@
 use std::net::Ipv4Addr;
 
 use ingest::config::ListenerTls;
-use tests::{Cluster, PATIENCE, Setup, eventually};
+use serde_json::json;
+use tests::{ADMIN_KEY, Cluster, Http, HttpAnswer, PATIENCE, Setup, eventually};
 
 use crate::PROGRAM;
 
@@ -60,7 +61,30 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
         apply("pools = []\nsources = []", "").await?,
         "- pool news\n- source mta-1\n- source ses\n"
     );
+    the_most_rules_fit_one_call(&cluster).await?;
     cluster.finish().await
+}
+
+async fn the_most_rules_fit_one_call(cluster: &Cluster) -> anyhow::Result<()> {
+    const ROUTE: &str = "PUT /v1/pool-rules";
+    let long = "a".repeat(50);
+    let rule = |number| json!({ "pool": "default", "tenant": format!("{long}{number}"), "domain": format!("{long}.example") });
+    let rules: Vec<_> = (0..2000).map(rule).collect();
+    let admin = Http::new(&cluster.url()?, ADMIN_KEY)?;
+    admin.call(ROUTE, &json!({ "rules": rules })).await?;
+    // This sends all other rules by gRPC.
+    cluster.administer("pool remove-rule 2000").await?;
+
+    let tenant = Http::new(&cluster.url()?, cluster.key(0)?)?;
+    let request = tenant
+        .request("POST /v1/webhooks")?
+        .body(" ".repeat(65 << 10));
+    let refused = HttpAnswer::to(request).await?.json.to_string();
+    assert!(
+        refused.contains("fewer or shorter values") && !refused.contains("attachments"),
+        "{refused}"
+    );
+    Ok(())
 }
 
 async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {

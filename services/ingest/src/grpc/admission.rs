@@ -35,11 +35,17 @@ use crate::config::Config;
 
 /// Our own services need an API key. Health and reflection are public.
 const PRIVATE: &str = "/postrider.";
+const SUBMISSION: &str = "/postrider.v1.Submission/";
 const REFLECTION: &str = "/grpc.reflection.";
-/// The maximum bytes of a request other than a tenant's submission or import, with and without an
-/// API key.
+/// The maximum bytes of a request with the admin key. All pool rules, or 5,000 suppressions, fit also as JSON.
+const ADMIN_REQUEST_LIMIT: usize = 4 << 20;
+/// The maximum bytes of a tenant's request other than a submission or import, and of a request without an API key.
 const REQUEST_LIMIT: usize = 64 << 10;
 const PUBLIC_REQUEST_LIMIT: usize = 4 << 10;
+/// The advice for a request that is too large: one with mail, and any other.
+const MAIL_REMEDY: &str = "split the batch, send links instead of attachments, or raise ingest.memory (a call may use a \
+                           sixteenth of it)";
+const OTHER_REMEDY: &str = "send fewer or shorter values in one call";
 /// The metadata that services read. The rest is dropped to save memory.
 const KEPT_HEADERS: [HeaderName; 3] = [
     header::CONTENT_TYPE,
@@ -243,7 +249,8 @@ impl Admission {
         let is_admin = parts.extensions.get() == Some(&Caller::Admin);
         let tenant = verified.as_ref().map(|verified| verified.tenant().clone());
         let (max_bytes, shape) = match (method, &tenant) {
-            (_, None) if is_admin => (REQUEST_LIMIT, entries::NONE),
+            (Method::Stream(shape), None) if is_admin => (ADMIN_REQUEST_LIMIT, shape),
+            (_, None) if is_admin => (ADMIN_REQUEST_LIMIT, entries::NONE),
             (_, None) => (PUBLIC_REQUEST_LIMIT, entries::NONE),
             (Method::Submit(shape) | Method::Stream(shape), _) => (self.max_bytes, shape),
             (Method::Watch | Method::Lookup | Method::Other, _) => (REQUEST_LIMIT, entries::NONE),
@@ -261,6 +268,10 @@ impl Admission {
             compression,
             json: parts.extensions.remove(),
             max_bytes,
+            remedy: match parts.uri.path().starts_with(SUBMISSION) {
+                true => MAIL_REMEDY,
+                false => OTHER_REMEDY,
+            },
             shape,
             permits: permits.clone(),
             kind: match method {

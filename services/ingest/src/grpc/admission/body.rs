@@ -34,13 +34,15 @@ const MIN_BYTES_PER_SECOND: usize = 32 << 10;
 /// Reads the messages of a call.
 pub(super) struct BodyReader {
     pub(super) memory: Arc<Memory>,
-    /// The tenant that is charged for memory. Calls without a tenant have only small messages.
+    /// The tenant that is charged for memory. Calls without a tenant are small, or the administrator's.
     pub(super) tenant: Option<Tenant>,
     pub(super) compression: Option<Compression>,
     /// Set if the body is JSON instead of gRPC frames.
     pub(super) json: Option<JsonBody>,
     /// The maximum size of a message.
     pub(super) max_bytes: usize,
+    /// The advice for a larger one.
+    pub(super) remedy: &'static str,
     pub(super) shape: Shape,
     pub(super) permits: MessagePermits,
     pub(super) kind: CallKind,
@@ -171,15 +173,12 @@ impl Messages {
     }
 
     fn check_length(&self, length: usize) -> Result<(), Status> {
-        let max_bytes = self.reader.max_bytes;
-        if length <= max_bytes {
-            return Ok(());
+        match length <= self.reader.max_bytes {
+            true => Ok(()),
+            false => Err(self
+                .reader
+                .too_large(&format!("the call has {length} bytes,"))),
         }
-        let problem = format!(
-            "the call has {length} bytes, more than this server's limit of {max_bytes}; split the batch, send links \
-             instead of attachments, or raise ingest.memory (a call may use a sixteenth of it)"
-        );
-        Err(status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem))
     }
 
     /// Reads the next `length` bytes.
@@ -214,6 +213,14 @@ impl Messages {
 }
 
 impl BodyReader {
+    /// Refuses a message above the limit. `subject` begins the sentence.
+    fn too_large(&self, subject: &str) -> Status {
+        let (max_bytes, remedy) = (self.max_bytes, self.remedy);
+        let problem =
+            format!("{subject} more than this server's limit of {max_bytes} bytes; {remedy}");
+        status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem)
+    }
+
     /// Waits for memory. A stream waits without a limit, as backpressure. A unary call times out.
     async fn wait(&self, acquiring: impl Future<Output = Permit>) -> Result<Permit, Refusal> {
         match self.kind {
@@ -246,24 +253,28 @@ impl BodyReader {
     /// Unpacks a message. A large one first waits for memory, and uses a blocking thread.
     async fn unpack(&self, frame: Bytes, compression: Compression) -> Result<Bytes, Status> {
         let packed = frame.slice(FRAME_HEADER..);
-        let small = INLINE_UNPACK_LIMIT.min(self.max_bytes);
+        let small = match self.tenant {
+            Some(_) => INLINE_UNPACK_LIMIT.min(self.max_bytes),
+            None => self.max_bytes,
+        };
+        let too_large = || self.too_large("the decompressed call has");
         if let Some(message) = compression.unpack(&packed, small).map_err(unpack_failed)? {
             return self.admit(framed(message), None).await;
         }
         let (Some(tenant), max_bytes) = (&self.tenant, self.max_bytes) else {
-            return Err(too_large_unpacked(small));
+            return Err(too_large());
         };
         let measured = packed.clone();
         let measuring = move || compression.measure(&measured, max_bytes);
         let length = self.memory.compute(tenant, measuring).await?;
         let length = length.map_err(unpack_failed)?;
-        let length = length.ok_or_else(|| too_large_unpacked(max_bytes))?;
+        let length = length.ok_or_else(too_large)?;
         let permit = self.memory.in_progress_uncounted(tenant, length);
         let permit = self.wait(permit).await?;
         let unpacking = move || compression.unpack(&packed, length);
         let message = self.memory.compute(tenant, unpacking).await?;
         let message = message.map_err(unpack_failed)?;
-        let message = message.ok_or_else(|| too_large_unpacked(max_bytes))?;
+        let message = message.ok_or_else(too_large)?;
         self.admit(framed(message), Some(permit)).await
     }
 }
@@ -288,14 +299,6 @@ fn cut_off() -> Status {
 fn too_slow() -> Status {
     let problem = "the message took too long to arrive, and nothing was queued for it; send it again over a faster connection";
     status(Code::DeadlineExceeded, "CALL_TOO_SLOW", problem)
-}
-
-fn too_large_unpacked(max_bytes: usize) -> Status {
-    let problem = format!(
-        "the decompressed call has more than this server's limit of {max_bytes} bytes; split the batch, send links \
-         instead of attachments, or raise ingest.memory (a call may use a sixteenth of it)"
-    );
-    status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem)
 }
 
 fn unpack_failed(error: std::io::Error) -> Status {

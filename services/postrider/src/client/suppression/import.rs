@@ -26,7 +26,7 @@ use crate::client::ApiClient;
 use crate::client::api_client::{refuse_flags, report};
 use crate::print::{EXIT_REFUSED, plural, print, print_stderr};
 
-/// Addresses in one request, which is limited to 64 KiB.
+/// Addresses in one message of the call.
 const BATCH_SIZE: usize = 50;
 /// Characters that are shown of a first line without a known column: the file may be of any kind.
 const MAX_HEADER_CHARS: usize = 200;

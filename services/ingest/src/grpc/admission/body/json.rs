@@ -86,7 +86,7 @@ impl Messages {
             let end = tokio::time::timeout(read_timeout(limit), self.find_end(framing, limit));
             match end.await.map_err(|_| too_slow())?? {
                 Some(end) => return Ok((self.take(end), arriving)),
-                None if limit == max_bytes => return Err(too_large(max_bytes)),
+                None if limit == max_bytes => return Err(self.reader.too_large("the call has")),
                 None => limit = limit.saturating_mul(GROWTH).clamp(1, max_bytes),
             }
         }
@@ -188,14 +188,6 @@ fn after_string(mut text: &[u8]) -> &[u8] {
         text = text.get(at + 2..).unwrap_or_default();
     }
     &[]
-}
-
-fn too_large(max_bytes: usize) -> Status {
-    let problem = format!(
-        "the call has more than this server's limit of {max_bytes} bytes; split the batch, send links instead of \
-         attachments, or raise ingest.memory (a call may use a sixteenth of it)"
-    );
-    status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem)
 }
 
 #[cfg(test)]
