@@ -90,9 +90,21 @@ async fn a_daily_cap_survives_the_loss_of_redis_and_its_worker() -> anyhow::Resu
 async fn a_wrong_limit_is_refused_and_the_old_one_stays() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).administered().start_with(1).await?;
     let admin = cluster.verbs_with(ADMIN_KEY)?;
-    run(&admin, "limit set yahoo --rate 900/d --connections 3", 0).await?;
+    // No change is lost to one that is made at the same time.
+    tokio::try_join!(
+        run(&admin, "limit set yahoo --rate 900/d", 0),
+        run(&admin, "limit set yahoo --rate 90/h", 0),
+        run(&admin, "limit set yahoo --connections 3", 0),
+        run(&admin, "guard set --complaint-percent 0.7", 0),
+        run(&admin, "guard set --dead-address-percent 9", 0),
+    )?;
+    let guard = run(&admin, "guard list", 0).await?;
+    assert!(guard.contains("0.7 %") && guard.contains("9 %"), "{guard}");
     let set = run(&admin, "limit set yahoo --rate 5/s", 0).await?;
-    assert!(set.contains("rate 5/s, 900/d; connections 3"), "{set}");
+    assert!(
+        set.contains("rate 5/s, 90/h, 900/d; connections 3"),
+        "{set}"
+    );
     for (line, remedy) in [
         ("limit set yahoo --connections 0", "postrider suspend"),
         (

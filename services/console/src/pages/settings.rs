@@ -138,6 +138,7 @@ pub(crate) async fn set_tracking(visit: Visit) -> Outcome {
             mode: mode.into(),
             exempt_hosts: hosts.split_whitespace().map(String::from).collect(),
         }),
+        revision: 0,
     };
     visit.api.tracking().set_tracking(request).await?;
     done(visit.url("/settings"), "The tracking settings were saved.")

@@ -15,11 +15,12 @@ use model::{
     ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, Way, limits_key,
 };
 use prost::Message as _;
-use queue::{Directory, Queue};
+use queue::{Directory, Queue, Record};
 use routing::Providers;
 use throttle::Defaults;
 use tonic::{Code, Request, Response, Status};
 
+use super::admin::change::{update, value};
 use crate::access::caller::Caller;
 use crate::refusal::violations::{Violations, quoted, status};
 
@@ -67,21 +68,26 @@ impl Limits for LimitsService {
         let SetLimitsRequest {
             settings,
             validate_only,
+            merge,
         } = request.into_inner();
         let wire = settings.unwrap_or_default();
         let provider = self.known_provider(&wire.provider).await?;
-        let settings =
+        let given =
             api::limits_from_wire(&wire).map_err(|(field, problem)| invalid(field, &problem))?;
-        check_keepable(&settings, &self.defaults.published(&provider))?;
+        let (key, published) = (limits_key(&provider), self.defaults.published(&provider));
+        let edit = |stored: Option<&Record<DirectoryRecord>>| {
+            let settings = match value(&key, stored.filter(|_| merge))? {
+                Some(DirectoryRecord::Limits(_, stored)) => merged(&given, stored),
+                Some(_) | None => given,
+            };
+            check_keepable(&settings, &published)?;
+            Ok((api::encode_limits(&provider, &settings), settings))
+        };
+        let settings = match validate_only {
+            true => edit(self.directory.get(&key).as_ref())?.1,
+            false => update(&self.directory, &key, edit).await?,
+        };
         if !validate_only {
-            let (key, record) = (
-                limits_key(&provider),
-                api::encode_limits(&provider, &settings),
-            );
-            self.directory
-                .force_put(&key, record)
-                .await
-                .map_err(unavailable)?;
             tracing::info!(%provider, ?settings, "limits set");
         }
         Ok(Response::new(api::limits_to_wire(&provider, &settings)))
@@ -214,6 +220,20 @@ fn provider(name: &str) -> Result<Provider, Status> {
         quoted(name)
     );
     Err(invalid("provider", &problem))
+}
+
+/// The `given` values, and the `stored` ones for the rest.
+fn merged(given: &LimitSettings, stored: &LimitSettings) -> LimitSettings {
+    let windows = stored.rates.unwrap_or_default();
+    LimitSettings {
+        rates: given.rates.map(|rates| rates.or(windows)).or(stored.rates),
+        start_rate: given.start_rate.or(stored.start_rate),
+        connections: given.connections.or(stored.connections),
+        messages_per_connection: given
+            .messages_per_connection
+            .or(stored.messages_per_connection),
+        learning: given.learning.or(stored.learning),
+    }
 }
 
 /// Refuses settings that contradict each other, or exceed what the provider has `published`.

@@ -96,11 +96,16 @@ impl Reputation for ReputationService {
         &self,
         request: Request<SetGuardPolicyRequest>,
     ) -> Result<Response<SetGuardPolicyResponse>, Status> {
-        let (tenant, settings) = policy::check(from_admin(request)?.policy)?;
+        let request = from_admin(request)?;
+        let (tenant, given) = policy::check(request.policy)?;
         if let Some(tenant) = &tenant {
             self.tenants.check_exists(tenant)?;
         }
-        self.guard.set_policy(tenant.as_ref(), settings).await?;
+        let edit = |stored| match request.merge {
+            true => policy::merged(given, stored),
+            false => given,
+        };
+        let settings = self.guard.set_policy(tenant.as_ref(), edit).await?;
         let tenant = tenant.as_ref().map_or("", |tenant| tenant.as_str());
         tracing::info!(tenant, ?settings, "policy of the guard set");
         let in_force = Some(policy::in_force(tenant, &self.guard.policies()));

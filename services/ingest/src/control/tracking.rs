@@ -36,12 +36,13 @@ impl Tracking for TrackingService {
         request: Request<SetTrackingRequest>,
     ) -> Result<Response<v1::TrackingSettings>, Status> {
         let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
-        let settings = settings(&request.into_inner().settings.unwrap_or_default())?;
+        let request = request.into_inner();
+        let settings = settings(&request.settings.unwrap_or_default())?;
         if settings.opens || settings.clicks {
             self.check_configured()?;
         }
         let set = |record: &mut TenantRecord| record.tracking = settings;
-        let changed = self.tenants.change(&tenant, set, 0).await?;
+        let changed = self.tenants.change(&tenant, set, request.revision).await?;
         Ok(Response::new(changed.tracking.unwrap_or_default()))
     }
 

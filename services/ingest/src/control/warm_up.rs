@@ -6,7 +6,6 @@ mod counter;
 mod gauges;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::v1::warm_ups_server::WarmUps;
 use api::v1::{
@@ -21,13 +20,9 @@ use telemetry::Metrics;
 use tonic::{Code, Request, Response, Status};
 
 use self::counter::Counter;
-use super::admin::change::{not_changed, unreadable};
+use super::admin::change::{not_changed, unreadable, update, value};
 use super::sources::{from_admin, plan};
 use crate::refusal::violations::{Violations, status};
-
-/// How often a change is repeated after the counter has written first, and how long this process gets to learn of that.
-const RETRIES: u32 = 20;
-const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Validates and authorises requests. Cheap to clone.
 #[derive(Clone)]
@@ -57,15 +52,24 @@ impl WarmUps for WarmUpService {
         &self,
         request: Request<SetWarmUpRequest>,
     ) -> Result<Response<v1::WarmUp>, Status> {
-        let (source, schedule, first_stage) = validate(from_admin(request)?)?;
+        let request = from_admin(request)?;
+        let mut violations = Violations::default();
+        let source = violations.check("source", request.source.parse::<Source>());
+        let source = violations.finish(source)?;
         self.check_source(&source)?;
-        for _ in 0..RETRIES {
-            match self.set(source.as_str(), &schedule, first_stage).await? {
-                Some(warm_up) => return Ok(Response::new(show(source.as_str(), &warm_up))),
-                None => tokio::time::sleep(RETRY_DELAY).await,
-            }
-        }
-        Err(not_changed(source, &ChangeError::Outdated))
+        let end = self.reader.end().await.map_err(ChangeError::Queue);
+        let end = end.map_err(|error| not_changed(&source, &error))?;
+        let warm_up = update(&self.warm_ups, source.as_str(), |stored| {
+            let stored = value(source.as_str(), stored)?;
+            let (schedule, first_stage) = plan_of(&request, stored.filter(|_| request.merge))?;
+            let new = || WarmUp::new(schedule.clone(), first_stage, end.to_string());
+            let mut warm_up = stored.cloned().unwrap_or_else(new);
+            warm_up.replan(schedule, first_stage);
+            Ok((warm_up.encode(), warm_up))
+        })
+        .await?;
+        tracing::info!(%source, first_stage = warm_up.first_stage, "warm-up set");
+        Ok(Response::new(show(source.as_str(), &warm_up)))
     }
 
     async fn stop_warm_up(
@@ -132,36 +136,6 @@ impl WarmUpService {
         Ok(true)
     }
 
-    /// Returns `None` if another writer was first.
-    async fn set(
-        &self,
-        source: &str,
-        schedule: &Schedule,
-        first_stage: u32,
-    ) -> Result<Option<WarmUp>, Status> {
-        let (mut warm_up, revision) = match self.warm_ups.get(source) {
-            Some(record) => {
-                let stored = record.value.map_err(|why| unreadable(source, &why))?;
-                (WarmUp::clone(&stored), Some(record.revision))
-            }
-            None => {
-                let end = self.reader.end().await.map_err(ChangeError::Queue);
-                let end = end.map_err(|error| not_changed(source, &error))?;
-                let new = WarmUp::new(schedule.clone(), first_stage, end.to_string());
-                (new, None)
-            }
-        };
-        warm_up.replan(schedule.clone(), first_stage);
-        match self.warm_ups.put(source, warm_up.encode(), revision).await {
-            Ok(_) => {
-                tracing::info!(source, first_stage, "warm-up set");
-                Ok(Some(warm_up))
-            }
-            Err(ChangeError::Outdated) => Ok(None),
-            Err(error) => Err(not_changed(source, &error)),
-        }
-    }
-
     fn check_source(&self, source: &Source) -> Result<(), Status> {
         let (plan, _) = plan::read(&self.directory)?;
         if !plan.has_source(source.as_str()) {
@@ -185,22 +159,24 @@ impl WarmUpService {
     }
 }
 
-fn validate(request: SetWarmUpRequest) -> Result<(Source, Schedule, u32), Status> {
+/// The schedule and the first stage of `request`. What it lacks comes from `kept`, or is the default.
+fn plan_of(request: &SetWarmUpRequest, kept: Option<&WarmUp>) -> Result<(Schedule, u32), Status> {
     let mut violations = Violations::default();
-    let source = violations.check("source", request.source.parse::<Source>());
     let schedule = match request.schedule.is_empty() {
-        true => Some(Schedule::default()),
-        false => violations.check("schedule", Schedule::new(request.schedule)),
+        true => Some(kept.map(|kept| kept.schedule.clone()).unwrap_or_default()),
+        false => violations.check("schedule", Schedule::new(request.schedule.clone())),
     };
-    let first_stage = request.first_stage.max(1);
+    let first_stage = match request.first_stage {
+        0 => kept.map_or(1, |kept| kept.first_stage),
+        given => given,
+    };
     if let Some(stages) = schedule.as_ref().map(Schedule::stages)
         && first_stage > stages
     {
         let problem = format!("must be from 1 to {stages}, the number of stages");
         violations.add("first_stage", problem);
     }
-    let (source, schedule) = violations.finish(source.zip(schedule))?;
-    Ok((source, schedule, first_stage))
+    Ok((violations.finish(schedule)?, first_stage))
 }
 
 fn show(source: &str, warm_up: &WarmUp) -> v1::WarmUp {

@@ -163,7 +163,11 @@ async fn call(
             let mut known = tenants(client, &tenant).await?.pop().unwrap_or_default();
             let settings = Some(args.change(known.tracking.unwrap_or_default()));
             let changed = tracking
-                .set_tracking(SetTrackingRequest { tenant, settings })
+                .set_tracking(SetTrackingRequest {
+                    tenant,
+                    settings,
+                    revision: known.revision,
+                })
                 .await?;
             known.tracking = Some(changed.into_inner());
             Answer::Tenants(vec![known])

@@ -177,6 +177,7 @@ async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
     let request = SetTrackingRequest {
         tenant: String::new(),
         settings,
+        revision: 0,
     };
     client.tracking().set_tracking(request).await.map(drop)
 }

@@ -43,6 +43,17 @@ pub(super) fn check(wire: Option<GuardPolicy>) -> Result<(Option<Tenant>, Settin
     Ok(violations.finish(Some((tenant, settings)))?)
 }
 
+/// The `given` values, and the `stored` ones for the rest.
+pub(super) fn merged(given: Settings, stored: Settings) -> Settings {
+    Settings {
+        action: given.action.or(stored.action),
+        dead_address_percent: given.dead_address_percent.or(stored.dead_address_percent),
+        complaint_percent: given.complaint_percent.or(stored.complaint_percent),
+        first_portion: given.first_portion.or(stored.first_portion),
+        first_portion_wait: given.first_portion_wait.or(stored.first_portion_wait),
+    }
+}
+
 /// A policy as it was set.
 pub(super) fn as_set(tenant: &str, settings: &Settings) -> GuardPolicy {
     let action = match settings.action {

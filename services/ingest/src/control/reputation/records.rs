@@ -13,7 +13,7 @@ use runtime::Tasks;
 use telemetry::Metrics;
 use tonic::Status;
 
-use crate::control::admin::change::not_changed;
+use crate::control::admin::change::{not_changed, update, value};
 use crate::metrics::GUARD_WARNINGS;
 
 /// Schedules are rounded up to the second.
@@ -88,17 +88,21 @@ impl GuardRecords {
         Policies::among(self.list(POLICY_PREFIX))
     }
 
+    /// Stores the policy that `edit` makes of the stored one, and returns it.
     pub(super) async fn set_policy(
         &self,
         tenant: Option<&Tenant>,
-        settings: Settings,
-    ) -> Result<(), Status> {
+        edit: impl Fn(Settings) -> Settings,
+    ) -> Result<Settings, Status> {
         let key = policy_key(tenant);
-        let stored = self
-            .0
-            .force_put(&key, GuardRecord::Policy(settings).encode())
-            .await;
-        stored.map(drop).map_err(|error| not_changed(&key, &error))
+        update(&self.0, &key, |stored| {
+            let settings = match value(&key, stored)? {
+                Some(GuardRecord::Policy(stored)) => edit(*stored),
+                Some(_) | None => edit(Settings::default()),
+            };
+            Ok((GuardRecord::Policy(settings).encode(), settings))
+        })
+        .await
     }
 
     pub(super) async fn remove_policy(&self, tenant: Option<&Tenant>) -> Result<(), Status> {

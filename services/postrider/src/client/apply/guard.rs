@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use api::v1::GuardPolicy;
+use api::v1::{GuardPolicy, SetGuardPolicyRequest};
 use model::{Tenant, parse_duration};
 use reputation::guard::Settings;
 use serde::Deserialize;
@@ -126,7 +126,12 @@ impl GuardStep {
 
     pub(super) async fn make(self, client: &ApiClient) -> Result<(), Status> {
         match self {
-            Self::Set(policy) => set(client, policy).await.map(drop),
+            Self::Set(policy) => {
+                let (policy, merge) = (Some(policy), false);
+                set(client, SetGuardPolicyRequest { policy, merge })
+                    .await
+                    .map(drop)
+            }
             Self::Remove(tenant) => remove(client, tenant).await,
         }
     }

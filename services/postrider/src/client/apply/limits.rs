@@ -86,6 +86,7 @@ impl WantedLimits {
             let request = SetLimitsRequest {
                 settings: Some(settings.clone()),
                 validate_only: true,
+                merge: false,
             };
             if !relays
                 .iter()
@@ -124,6 +125,7 @@ impl LimitStep {
                 let request = SetLimitsRequest {
                     settings: Some(settings),
                     validate_only: false,
+                    merge: false,
                 };
                 client.limits().set_limits(request).await.map(drop)
             }

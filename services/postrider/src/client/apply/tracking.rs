@@ -70,6 +70,7 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<TrackingSt
             steps.push(TrackingStep::Settings(SetTrackingRequest {
                 tenant,
                 settings,
+                revision: 0,
             }));
         }
         for (name, domain) in &wanted.domains {

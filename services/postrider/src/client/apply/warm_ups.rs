@@ -37,6 +37,7 @@ pub(super) fn warm_up(raw: RawWarmUp) -> anyhow::Result<SetWarmUpRequest> {
         source: source.to_string(),
         schedule: schedule.caps().to_vec(),
         first_stage,
+        merge: false,
     })
 }
 

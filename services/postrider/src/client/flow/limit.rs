@@ -165,29 +165,18 @@ async fn set(
     args: &SetArgs,
     rates: Option<Rates>,
 ) -> Result<LimitSettings, Status> {
-    let known = list(client, &args.provider)
-        .await?
-        .settings
-        .pop()
-        .unwrap_or_default();
-    let known_rates: Option<Rates> = known.rate.as_deref().and_then(|rates| rates.parse().ok());
-    let rates = rates.map(|rates| rates.or(known_rates.unwrap_or_default()).to_string());
     let settings = LimitSettings {
         provider: args.provider.clone(),
-        rate: rates.or(known.rate),
-        start_rate: args.start_rate.clone().or(known.start_rate),
-        connections: args.connections.or(known.connections),
-        messages_per_connection: args
-            .messages_per_connection
-            .or(known.messages_per_connection),
-        learning: args
-            .learning
-            .map(|switch| switch == Switch::On)
-            .or(known.learning),
+        rate: rates.map(|rates| rates.to_string()),
+        start_rate: args.start_rate.clone(),
+        connections: args.connections,
+        messages_per_connection: args.messages_per_connection,
+        learning: args.learning.map(|switch| switch == Switch::On),
     };
     let request = SetLimitsRequest {
         settings: Some(settings),
         validate_only: false,
+        merge: true,
     };
     Ok(client.limits().set_limits(request).await?.into_inner())
 }

@@ -121,25 +121,25 @@ pub async fn run(args: &GuardArgs) -> anyhow::Result<ExitCode> {
 impl SetArgs {
     /// Returns the policy that is then in force.
     async fn set(&self, client: &ApiClient) -> Result<GuardPolicy, Status> {
-        let (tenant, mut all) = (
-            self.owner.tenant.clone(),
-            list(client).await?.policies.into_iter(),
-        );
-        let known = all
-            .find(|policy| policy.tenant == tenant)
-            .unwrap_or_default();
         let wait = self
             .first_portion_wait
             .and_then(|wait| wait.try_into().ok());
-        let policy = GuardPolicy {
-            tenant,
-            action: self.action.map_or(known.action, i32::from),
-            dead_address_percent: self.dead_address_percent.or(known.dead_address_percent),
-            complaint_percent: self.complaint_percent.or(known.complaint_percent),
-            first_portion: self.first_portion.or(known.first_portion),
-            first_portion_wait: wait.or(known.first_portion_wait),
-        };
-        set(client, policy).await
+        let policy = Some(GuardPolicy {
+            tenant: self.owner.tenant.clone(),
+            action: self.action.map(i32::from).unwrap_or_default(),
+            dead_address_percent: self.dead_address_percent,
+            complaint_percent: self.complaint_percent,
+            first_portion: self.first_portion,
+            first_portion_wait: wait,
+        });
+        set(
+            client,
+            SetGuardPolicyRequest {
+                policy,
+                merge: true,
+            },
+        )
+        .await
     }
 }
 
@@ -154,14 +154,11 @@ pub(in crate::client) async fn list(
         .into_inner())
 }
 
-/// Replaces a policy. Returns the one that is then in force.
+/// Sets a policy. Returns the one that is then in force.
 pub(in crate::client) async fn set(
     client: &ApiClient,
-    policy: GuardPolicy,
+    request: SetGuardPolicyRequest,
 ) -> Result<GuardPolicy, Status> {
-    let request = SetGuardPolicyRequest {
-        policy: Some(policy),
-    };
     let set = client.reputation().set_guard_policy(request).await?;
     Ok(set.into_inner().in_force.unwrap_or_default())
 }

@@ -60,20 +60,17 @@ impl WarmUpArgs {
 
     /// Starts or changes the warm-up. What no flag names stays as it is.
     async fn set(&self, client: &ApiClient) -> Result<WarmUp, Status> {
-        let mut all = list(client).await?.into_iter();
-        let known = all.find(|warm_up| warm_up.source == self.name);
         if self.show {
+            let mut all = list(client).await?.into_iter();
+            let known = all.find(|warm_up| warm_up.source == self.name);
             let problem = format!("{} has no warm-up; see: postrider source list", self.name);
             return known.ok_or_else(|| Status::not_found(problem));
         }
-        let known = known.unwrap_or_default();
         let request = SetWarmUpRequest {
             source: self.name.clone(),
-            first_stage: self.stage.unwrap_or(known.first_stage),
-            schedule: match self.schedule.is_empty() {
-                true => known.schedule,
-                false => self.schedule.clone(),
-            },
+            first_stage: self.stage.unwrap_or_default(),
+            schedule: self.schedule.clone(),
+            merge: true,
         };
         Ok(client.warm_ups().set_warm_up(request).await?.into_inner())
     }
