@@ -4,7 +4,7 @@ use model::EnhancedCode;
 use serde::Deserialize;
 
 use crate::rules::plain;
-use crate::{Classifier, Reason, Refusal, SmtpStage};
+use crate::{Classifier, Fault, Reason, Refusal, SmtpStage};
 
 /// What a provider limits with a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -46,11 +46,37 @@ impl Classifier {
             Some(_) | None => Some(limited),
         }
     }
+
+    /// Whether a `refusal` that names no limit could be about our pace all the same. Only a lower rate can show that.
+    pub fn may_hide_limit(&self, refusal: &Refusal<'_>) -> bool {
+        let is_about_mailbox = || {
+            matches!(refusal.enhanced, Some(EnhancedCode(_, 1 | 2, _)))
+                && self.diagnose(refusal).reason.fault() == Fault::Recipient
+        };
+        let names_other_cause = || self.rules.limited(&plain(refusal)) == Some(None);
+        refusal.is_temporary() && !names_other_cause() && !is_about_mailbox()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_temporary_refusal_may_hide_a_limit_unless_it_names_another_cause() {
+        let classifier = Classifier::builtin().unwrap();
+        for (line, expected) in [
+            ("451 4.3.0 Temporary system problem", true),
+            ("451 4.7.1 Try again later", true),
+            ("450 4.2.0 Not now", true),
+            ("450 4.2.0 Greylisted", false),
+            ("452 4.2.2 Mailbox full", false),
+            ("550 5.7.1 Not now", false),
+        ] {
+            let refusal = Refusal::read(line);
+            assert_eq!(classifier.may_hide_limit(&refusal), expected, "{line}");
+        }
+    }
 
     #[test]
     fn a_refusal_says_what_is_limited() {

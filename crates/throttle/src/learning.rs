@@ -1,6 +1,6 @@
 //! Learns limits from refusals, and counts messages against caps (ADR 50).
 //!
-//! The rules are pure: `pace`, `connections` and `caps` get the time as an argument, and do no I/O. `state` joins
+//! The rules are pure: `pace`, `unnamed`, `connections` and `caps` get the time as an argument, and do no I/O. `state` joins
 //! what they remember about one scope. `tracker` is a worker's copy of that state, with the replies that the other
 //! workers do not know yet. `sharing` applies the rules to these, and stores the result in Redis by compare-and-swap.
 
@@ -10,6 +10,7 @@ pub(crate) mod pace;
 pub(crate) mod sharing;
 pub(crate) mod state;
 pub(crate) mod tracker;
+mod unnamed;
 
 use model::Timestamp;
 

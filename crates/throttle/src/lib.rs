@@ -48,7 +48,7 @@ mod waiting;
 
 pub use learning::caps::{Cap, Window};
 pub use learning::state::{Learned, State};
-pub use learning::tracker::Answer;
+pub use learning::tracker::{Answer, Attempt};
 pub use limits::Limits;
 pub use limits::defaults::{Defaults, Origin, ProviderLimits, Value};
 pub use limits::scope::Scope;

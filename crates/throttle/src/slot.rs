@@ -167,6 +167,12 @@ impl SlotGuard {
         self.slot.gate.limits().is_learning()
     }
 
+    /// Whether refusals that name no limit have turned out to be one on its path.
+    pub fn has_unnamed_limit(&self) -> bool {
+        let tracker = self.slot.gate.tracker();
+        tracker.state.pace.unnamed.limit().is_some()
+    }
+
     /// How many messages its connection may carry.
     pub fn max_messages(&self) -> u32 {
         self.slot.gate.limits().messages_per_connection

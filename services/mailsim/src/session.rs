@@ -301,7 +301,10 @@ impl Handler for Session {
             let text = "more domains than RCPTDOMAINMAX in one session";
             Act::Say(reply(452, (4, 5, 3), text))
         } else if let Some(refusal) = self.exchanger.hidden_refusal(self.client, sender) {
-            Act::SayAndClose(refusal)
+            match refusal.code() {
+                421 => Act::SayAndClose(refusal),
+                _ => Act::Say(refusal),
+            }
         } else {
             self.exchanger
                 .judge_recipient(sender, address, Instant::now())

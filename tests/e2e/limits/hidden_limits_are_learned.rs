@@ -90,6 +90,27 @@ async fn refused_mail_goes_out_at_the_learned_rate() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+async fn a_limit_is_learned_from_refusals_that_name_none() -> anyhow::Result<()> {
+    let limit = RawHiddenLimit {
+        messages: 5,
+        text: Some("temporary system problem".into()),
+        ..RawHiddenLimit::default()
+    };
+    let cluster = start(RawProvider {
+        hidden_limits: vec![limit],
+        ..provider("hiding")
+    })
+    .await?;
+    submit_all(&cluster.api(0)?, letters("ann", 400), drop).await?;
+    let cut = listed_cut(&cluster).await?;
+    assert!(
+        cut.reply.contains("system problem") && cut.messages_per_second < 10.0,
+        "it started at 20/s: {cut:?}"
+    );
+    cluster.finish().await
+}
+
+#[tokio::test]
 async fn a_refused_connection_costs_no_message_an_attempt() -> anyhow::Result<()> {
     let few = RawProvider {
         max_connections: Some(2),

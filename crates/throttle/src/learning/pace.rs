@@ -4,9 +4,12 @@
 //! 2. Pause, and then probe with single messages until one is accepted.
 //! 3. Cut the rate to a little less than the provider has accepted since the previous cut.
 //! 4. Hold that rate for a while, and then grow slowly until step 2.
+//!
+//! That needs refusals that name a limit. `unnamed` tests the others, and can hold the rate lower.
 
 use serde::{Deserialize, Serialize};
 
+use super::unnamed::{Counts, Unnamed};
 use super::{DAY, HOUR, Seconds};
 
 /// Growth per second before the first cut, and per tick after it.
@@ -42,11 +45,14 @@ pub(crate) struct Bounds {
 /// What happened since the last call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Replies {
-    /// Replies that are not about our pace, whether they accept the message or not.
+    /// Replies that name no limit, whether they accept the message or not.
     pub(crate) passed: u32,
     pub(crate) refused: u32,
     /// Whether mail had to wait for the rate.
     pub(crate) waited: bool,
+    /// The first attempts among `passed`, and the later ones.
+    pub(crate) first: Counts,
+    pub(crate) retries: Counts,
 }
 
 /// What the rule remembers.
@@ -67,6 +73,7 @@ pub(crate) struct Pace {
     seen_at: Seconds,
     /// Replies that passed since the last cut.
     passed: f64,
+    pub(crate) unnamed: Unnamed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -101,12 +108,14 @@ impl Pace {
             (None, Some(grown), Some(start)) => grown.max(start),
             (_, rate, start) => rate.or(start)?,
         };
-        Some(rate.min(bounds.ceiling))
+        let tested = self.unnamed.rate().unwrap_or(rate);
+        Some(rate.min(tested).min(bounds.ceiling))
     }
 
     /// The rate, if it is no longer the starting rate.
     pub(crate) fn learned(&self) -> Option<f64> {
-        self.rate
+        let rates = self.rate.into_iter().chain(self.unnamed.limit());
+        rates.reduce(f64::min)
     }
 
     /// Nothing may be sent until this time, and then only probes.
@@ -121,14 +130,19 @@ impl Pace {
 
     /// Whether no limit was found yet.
     pub(crate) fn is_searching(&self) -> bool {
-        self.cut.is_none() && self.pause.is_none()
+        !self.was_refused() && self.unnamed.rate().is_none()
+    }
+
+    fn was_refused(&self) -> bool {
+        self.cut.is_some() || self.pause.is_some()
     }
 
     /// Starts anew a day after the last pause, or after an idle hour if no limit was found.
     pub(crate) fn forget_old(&mut self, now: Seconds) {
-        let end = match self.is_searching() {
-            true => self.seen_at + HOUR,
-            false => self.valid_from + DAY,
+        self.unnamed.forget_old(now);
+        let end = match self.was_refused() {
+            true => self.valid_from + DAY,
+            false => self.seen_at + HOUR,
         };
         if now > end {
             *self = Self::default();
@@ -146,6 +160,9 @@ impl Pace {
             Some(_) => {}
             None => {
                 self.count(replies, now);
+                if let Some(rate) = self.rate(bounds) {
+                    self.unnamed.observe(&replies, rate, now);
+                }
                 if self.is_alarmed() {
                     let first = Pause {
                         since: now,
@@ -153,6 +170,8 @@ impl Pace {
                         total: 0.0,
                     };
                     self.pause_for(FIRST_PAUSE, first, now);
+                } else if self.unnamed.holds_rate() {
+                    self.begin_step(self.step.until - now, now);
                 } else if now >= self.step.until {
                     self.grow(bounds, now);
                 }

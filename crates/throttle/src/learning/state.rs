@@ -28,6 +28,8 @@ pub struct State {
     last_carried: Option<(u32, Seconds)>,
     /// The reply that caused the last cut, and its time.
     cause: Option<(String, Seconds)>,
+    /// The latest refusal that named no limit. It becomes the cause if a lower rate helps.
+    unnamed: String,
     pub(crate) sent: Sent,
 }
 
@@ -72,6 +74,7 @@ impl State {
             messages: None,
             last_carried: None,
             cause: None,
+            unnamed: String::new(),
             sent: Sent::default(),
         }
     }
@@ -135,10 +138,16 @@ impl State {
     /// Applies the rules to `news`.
     pub(crate) fn observe(&mut self, news: &News, given: &Limits, now: Seconds) {
         let Some(start) = given.start else { return };
-        let before = self.pace.valid_from();
+        let (before, found_at) = (self.pace.valid_from(), self.pace.unnamed.found_at());
         // Another worker may have paused in the meantime, for the same excess.
         if (news.valid_from - before).abs() < 0.001 {
             self.pace.observe(news.replies, bounds(given), now);
+        }
+        if news.replies.first.refused + news.replies.retries.refused > 0 {
+            self.unnamed.clone_from(&news.reply);
+        }
+        if self.pace.unnamed.found_at() > found_at {
+            self.cause = Some((std::mem::take(&mut self.unnamed), now));
         }
         let count = self.connections.count(start.connections, given.connections);
         let Replies { passed, waited, .. } = news.replies;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use model::{Class, Reply, Timestamp};
+use model::{Class, Reply, Tenant, Timestamp};
 
 use super::state::{News, State};
+use super::unnamed::Counts;
 use super::{Seconds, seconds, timestamp};
 use crate::{Bottleneck, Limits, Reason, Scope, Wait};
 
@@ -18,10 +19,23 @@ const ALLOWANCE_PART: u32 = 8;
 pub enum Answer<'a> {
     /// A reply that is not about our pace, whether it accepts the message or not.
     Passed,
+    /// A reply that names no limit. If it is a temporary refusal that could hide one, that is given.
+    Unnamed(Attempt<'a>, Option<&'a Reply>),
     /// A refusal, because mail comes too fast.
     TooFast(&'a Reply),
     /// A refusal, because the connection has carried this many messages.
     TooManyMessages(&'a Reply, u32),
+}
+
+/// An attempt that has got an [`Answer`].
+#[derive(Debug, Clone, Copy)]
+pub enum Attempt<'a> {
+    /// The first for a message of this tenant.
+    First(&'a Tenant),
+    /// A later one.
+    Retry(&'a Tenant),
+    /// A connection, before any message.
+    Connection,
 }
 
 #[derive(Debug)]
@@ -141,6 +155,19 @@ impl Tracker {
             Answer::Passed => {
                 self.news.replies.passed += 1;
                 return self.paused_until().is_some();
+            }
+            Answer::Unnamed(attempt, refusal) => {
+                let replies = &mut self.news.replies;
+                let (counts, tenant) = match attempt {
+                    Attempt::First(tenant) => (&mut replies.first, Some(tenant)),
+                    Attempt::Retry(tenant) => (&mut replies.retries, Some(tenant)),
+                    Attempt::Connection => (&mut replies.first, None),
+                };
+                *counts += Counts::of(tenant, refusal.map_or(0, |_| 1));
+                if let Some(reply) = refusal {
+                    self.record_reply(reply);
+                }
+                return self.record(Answer::Passed, began);
             }
             Answer::TooFast(reply) => {
                 self.news.replies.refused += 1;

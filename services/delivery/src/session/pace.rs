@@ -6,7 +6,7 @@
 use classify::{Limited, Refusal, SmtpStage};
 use model::{Address, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
-use throttle::{Answer, Limits, SlotGuard};
+use throttle::{Answer, Attempt, Limits, SlotGuard};
 
 use super::sender::Sender;
 use crate::connect::{Connection, NotConnected};
@@ -50,14 +50,25 @@ pub(super) async fn record_outcome(
     let domains = &sender.limiter.domains;
     match refusal {
         None | Some((Limited::Mailbox, _)) => {
-            slot.record(Answer::Passed, began).await;
+            let suspect = match outcome {
+                Outcome::Refused(refused) if refusal.is_none() => {
+                    let provider = &connection.hop.provider;
+                    suspect(sender, provider, stage(refused.verb), &refused.reply)
+                }
+                Outcome::Refused(_) | Outcome::Delivered(_) => None,
+            };
+            let attempt = match active.job.attempt {
+                0 => Attempt::First(&active.job.tenant),
+                _ => Attempt::Retry(&active.job.tenant),
+            };
+            slot.record(Answer::Unnamed(attempt, suspect), began).await;
             if let Some(scope) = domains.watched(site.provider(), &active.job) {
                 sender
                     .throttle
                     .record(scope, &Limits::of_domain(), Answer::Passed, began)
                     .await;
             }
-            return false;
+            return suspect.is_some() && slot.has_unnamed_limit();
         }
         Some((Limited::MessagesPerConnection, reply)) => {
             if connection.delivered > 0 {
@@ -108,7 +119,14 @@ pub(super) async fn record_failure(
             }
         }
         Some(Limited::Rate) => slot.record(Answer::TooFast(reply), began).await,
-        Some(_) | None => return false,
+        Some(_) => return false,
+        None => {
+            if let Some(reply) = suspect(sender, site.provider(), stage, reply) {
+                slot.record(Answer::Unnamed(Attempt::Connection, Some(reply)), began)
+                    .await;
+            }
+            return false;
+        }
     }
     if let Some(active) = site.turn().and_then(Turn::take) {
         site.not_sent();
@@ -136,6 +154,17 @@ fn limited(
 ) -> Option<Limited> {
     let refusal = Refusal::from_reply(stage, reply, provider);
     sender.judge.classifier.limited(&refusal)
+}
+
+/// `reply`, if it could be about our pace although it names no limit.
+fn suspect<'a>(
+    sender: &Sender,
+    provider: &Provider,
+    stage: SmtpStage,
+    reply: &'a Reply,
+) -> Option<&'a Reply> {
+    let refusal = Refusal::from_reply(stage, reply, provider);
+    Some(reply).filter(|_| sender.judge.classifier.may_hide_limit(&refusal))
 }
 
 /// Whether the refusals of `host` may limit `provider`. Unrelated mail exchangers are named after one of them, so

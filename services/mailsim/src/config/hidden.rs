@@ -27,6 +27,8 @@ pub struct RawHiddenLimit {
     /// Limits only the mail whose envelope sender is in this domain or below it, from all client addresses. The
     /// reply is Gmail's 4.7.28 about a DKIM domain.
     pub sender_domain: Option<String>,
+    /// Refuses with 451 4.3.0 and this text, and keeps the connection. By default the reply names the limit.
+    pub text: Option<String>,
 }
 
 impl Default for RawHiddenLimit {
@@ -39,6 +41,7 @@ impl Default for RawHiddenLimit {
             halved_every: None,
             refused_at_random: 0.0,
             sender_domain: None,
+            text: None,
         }
     }
 }
@@ -65,6 +68,7 @@ pub struct HiddenLimit {
     pub(crate) halved_every: Option<Duration>,
     pub(crate) refused_at_random: f64,
     pub(crate) sender_domain: Option<Domain>,
+    pub(crate) text: Option<String>,
 }
 
 /// Validates the limits under `key`.
@@ -95,6 +99,7 @@ pub(super) fn hidden_limits(
             per: time("per", Some(&raw.per))?,
             refused_at_random: raw.refused_at_random,
             sender_domain,
+            text: raw.text.clone(),
         })
     };
     raw.iter().enumerate().filter_map(validate).collect()

@@ -45,6 +45,9 @@ impl HiddenCounts {
             if !rand::random_bool(limit.refused_at_random) && count.admits(limit, now) {
                 return None;
             }
+            if let Some(text) = &limit.text {
+                return Some(reply(451, (4, 3, 0), text));
+            }
             Some(match domain {
                 Some(domain) => reply(
                     421,
@@ -127,6 +130,7 @@ mod tests {
                 halved_every,
                 refused_at_random: 0.0,
                 sender_domain: None,
+                text: None,
             };
             let (began, mut count) = (Instant::now(), Count::new(Instant::now()));
             let admitted = [(0, 1), (9, 50), (10, 50), (19, 50)].map(|(at, attempts)| {

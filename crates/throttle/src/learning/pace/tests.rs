@@ -8,6 +8,8 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 
+mod unnamed;
+
 const BOUNDS: Bounds = Bounds {
     start: Some(20.0),
     ceiling: f64::INFINITY,
@@ -23,11 +25,34 @@ struct Run {
 }
 
 impl Run {
+    /// Against a provider whose refusals name a limit.
     fn new(
         length: Seconds,
         step: Seconds,
         bounds: Bounds,
+        accepts: impl FnMut(Seconds) -> bool,
+    ) -> Self {
+        Self::counting(length, step, bounds, accepts, |replies, is_accepted| {
+            replies.passed += u32::from(is_accepted);
+            replies.refused += u32::from(!is_accepted);
+        })
+    }
+
+    /// Against a provider whose refusals name none, for six minutes.
+    fn unnamed(ceiling: f64, accepts: impl FnMut(Seconds) -> bool) -> Self {
+        let bounds = Bounds { ceiling, ..BOUNDS };
+        Self::counting(360.0, 0.02, bounds, accepts, |replies, is_accepted| {
+            replies.passed += 1;
+            replies.first += Counts::of(None, u32::from(!is_accepted));
+        })
+    }
+
+    fn counting(
+        length: Seconds,
+        step: Seconds,
+        bounds: Bounds,
         mut accepts: impl FnMut(Seconds) -> bool,
+        mut count: impl FnMut(&mut Replies, bool),
     ) -> Self {
         let (mut pace, mut replies) = (Pace::default(), Replies::default());
         let (mut tokens, mut reported_at, mut answered) = (0.0_f64, 0.0, 0);
@@ -38,11 +63,13 @@ impl Run {
                 .filter(|(at, _)| now - at > 1.5 * step)
             {
                 answered += 1;
-                replies.passed += u32::from(*at >= pace.valid_from() && *is_accepted);
-                replies.refused += u32::from(*at >= pace.valid_from() && !is_accepted);
+                if *at >= pace.valid_from() {
+                    count(&mut replies, *is_accepted);
+                }
             }
             if replies.refused > 0 || now - reported_at >= REPORT_INTERVAL {
                 replies.waited = true;
+                pace.unnamed.forget_old(now);
                 pace.observe(std::mem::take(&mut replies), bounds, now);
                 reported_at = now;
             }

@@ -1,0 +1,297 @@
+//! The rule that finds a limit behind temporary refusals that name none: it tries whether a lower rate helps (ADR 66).
+//!
+//! 1. Count first attempts. Retries would mislead: greylisting lets them pass, and a broken mailbox never does.
+//! 2. If many are refused while others pass, send a little less than was accepted, as a trial.
+//! 3. If the share of refusals stays, it is noise: return to the former rate, and tolerate that share for a while.
+//! 4. If it falls, the cause may have ended by itself. So only a second such trial makes its rate the limit.
+//! 5. The limit grows until step 2, and ends unless a trial confirms it.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::AddAssign;
+
+use model::Tenant;
+use serde::{Deserialize, Serialize};
+
+use super::pace::Replies;
+use super::{HOUR, Seconds};
+
+/// A sample ends with this many refusals or attempts, within these times.
+const SAMPLE_REFUSALS: u32 = 20;
+const SAMPLE_ATTEMPTS: u32 = 200;
+const MIN_SAMPLE_TIME: Seconds = 1.0;
+const MAX_SAMPLE_TIME: Seconds = 120.0;
+/// A longer time without a reply is a lack of mail, and says nothing about a rate.
+const MAX_GAP: Seconds = 2.0;
+/// The share of refusals, above the noise, that starts a trial.
+const ALARM: f64 = 0.1;
+/// Two shares differ if they are this many standard errors apart, with at least so many attempts in the trial.
+const SIGNIFICANT: f64 = 2.5;
+const MIN_TRIAL_ATTEMPTS: u32 = 10;
+/// The replies at the start of a trial still answer the former rate.
+const SETTLING: Seconds = 1.0;
+/// A trial uses this share of the accepted rate, but no less than that share of the sent one, or that rate.
+const MARGIN: f64 = 0.9;
+const DEEPEST_CUT: f64 = 0.125;
+const MIN_RATE: f64 = 1.0;
+/// The growth of a limit with each sample that starts no trial.
+const GROWTH: f64 = 1.05;
+/// How long a trial that has helped is remembered, and its limit applies.
+const MEMORY: Seconds = 600.0;
+/// Noise is tolerated for this time, or for this multiple of its trial. The time doubles with each trial that fails.
+const MIN_REST: Seconds = 30.0;
+const REST_TRIALS: f64 = 10.0;
+
+/// Attempts, and how many got a temporary refusal that names no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Counts {
+    tried: u32,
+    pub(crate) refused: u32,
+    /// The tenants of both, as one bit for each.
+    tried_by: u64,
+    refused_of: u64,
+}
+
+/// The state of the rule.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Unnamed {
+    sample: Sample,
+    /// The samples since the last trial. For a provider that counts in long windows, one sample is too short.
+    history: Sample,
+    /// The refusals since an attempt has passed.
+    in_a_row: u32,
+    seen_at: Seconds,
+    trial: Option<Trial>,
+    /// When a trial has last helped.
+    helped_at: Option<Seconds>,
+    /// The rate, and when it was found.
+    limit: Option<(f64, Seconds)>,
+    noise: Noise,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+struct Sample {
+    counts: Counts,
+    /// All replies, also those that are not in `counts`.
+    replies: u32,
+    time: Seconds,
+    /// Whether the provider has refused everything for a while.
+    was_closed: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Trial {
+    rate: f64,
+    from: Seconds,
+    /// The counts at the former rate.
+    before: Counts,
+}
+
+/// A share of refusals that does not depend on our rate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+struct Noise {
+    share: f64,
+    since: Seconds,
+    rest: Seconds,
+}
+
+impl Counts {
+    /// One attempt of `tenant`, or of all, with 0 or 1 refusals.
+    pub(crate) fn of(tenant: Option<&Tenant>, refused: u32) -> Self {
+        let bit = |tenant: &Tenant| {
+            let mut hasher = DefaultHasher::new();
+            tenant.hash(&mut hasher);
+            1 << (hasher.finish() % u64::from(u64::BITS))
+        };
+        let tried_by = tenant.map_or(u64::MAX, bit);
+        Self {
+            tried: 1,
+            refused,
+            tried_by,
+            refused_of: tried_by * u64::from(refused),
+        }
+    }
+
+    fn share(self) -> f64 {
+        f64::from(self.refused) / f64::from(self.tried.max(1))
+    }
+
+    fn has_passed(self) -> bool {
+        self.tried > self.refused
+    }
+
+    /// A limit on our address refuses all tenants alike.
+    fn is_one_tenants(self) -> bool {
+        self.refused_of.count_ones() == 1 && self.tried_by != self.refused_of
+    }
+
+    /// Whether the share is below that of `before` by more than chance.
+    fn is_below(self, before: Self) -> bool {
+        let mut both = before;
+        both += self;
+        let variance = both.share() * (1.0 - both.share());
+        let error = (variance / f64::from(self.tried) + variance / f64::from(before.tried)).sqrt();
+        self.tried >= MIN_TRIAL_ATTEMPTS && before.share() - self.share() > SIGNIFICANT * error
+    }
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.tried += other.tried;
+        self.refused += other.refused;
+        self.tried_by |= other.tried_by;
+        self.refused_of |= other.refused_of;
+    }
+}
+
+impl Sample {
+    fn add(&mut self, counts: Counts, replies: u32, time: Seconds) {
+        self.counts += counts;
+        self.replies += replies;
+        self.time += time;
+    }
+
+    fn sent_rate(&self) -> f64 {
+        f64::from(self.replies) / self.time
+    }
+
+    fn accepted_rate(&self) -> f64 {
+        self.sent_rate() * (1.0 - self.counts.share())
+    }
+
+    fn is_complete(&self) -> bool {
+        self.counts.refused >= SAMPLE_REFUSALS || self.replies >= SAMPLE_ATTEMPTS
+    }
+}
+
+impl Unnamed {
+    /// The highest rate for now: that of a trial, or the limit.
+    pub(crate) fn rate(&self) -> Option<f64> {
+        self.trial.map(|trial| trial.rate).or(self.limit())
+    }
+
+    pub(crate) fn limit(&self) -> Option<f64> {
+        self.limit.map(|(rate, _)| rate)
+    }
+
+    /// When the limit was found.
+    pub(crate) fn found_at(&self) -> Option<Seconds> {
+        self.limit.map(|(_, at)| at)
+    }
+
+    /// Whether the rate must not grow by other rules.
+    pub(crate) fn holds_rate(&self) -> bool {
+        self.rate().is_some() || self.in_a_row >= SAMPLE_REFUSALS
+    }
+
+    pub(crate) fn forget_old(&mut self, now: Seconds) {
+        self.helped_at.take_if(|at| now > *at + MEMORY);
+        self.limit.take_if(|(_, at)| now > *at + MEMORY);
+        if now > self.seen_at + MAX_SAMPLE_TIME {
+            self.start_anew();
+        }
+    }
+
+    /// Learns from `replies`, which were sent under the limit `rate`.
+    pub(crate) fn observe(&mut self, replies: &Replies, rate: f64, now: Seconds) {
+        let mut counts = replies.first;
+        if self.helped_at.is_some() {
+            // The refused mail returns, and may be all that is left.
+            counts += replies.retries;
+        }
+        let time = (now - self.seen_at).clamp(0.0, MAX_GAP);
+        self.seen_at = now;
+        match self.trial {
+            Some(trial) if now < trial.from => {}
+            Some(trial) => {
+                self.sample.add(counts, replies.passed, time);
+                self.judge_trial(trial, now);
+            }
+            None if counts.has_passed() || self.history.counts.has_passed() => {
+                self.sample.add(counts, replies.passed, time);
+                self.history.add(counts, replies.passed, time);
+                self.in_a_row = match counts.has_passed() {
+                    true => 0,
+                    false => self.in_a_row + counts.refused,
+                };
+                self.sample.was_closed |= self.in_a_row >= SAMPLE_REFUSALS;
+                self.judge_sample(rate, now);
+            }
+            // Nothing shows yet that the provider takes any new mail.
+            None => {}
+        }
+    }
+
+    fn judge_sample(&mut self, rate: f64, now: Seconds) {
+        let sample = self.sample;
+        let is_complete =
+            sample.is_complete() && sample.time >= MIN_SAMPLE_TIME && self.in_a_row == 0;
+        if !is_complete && sample.time < MAX_SAMPLE_TIME {
+            return;
+        }
+        let sent = sample.sent_rate().min(rate);
+        if is_complete && self.is_alarming(sample.counts, now) && sent > MIN_RATE {
+            let accepted = match sample.was_closed {
+                true => self.history.accepted_rate().max(sample.accepted_rate()),
+                false => sample.accepted_rate(),
+            };
+            self.start_anew();
+            self.trial = Some(Trial {
+                rate: (MARGIN * accepted.min(sent))
+                    .max(DEEPEST_CUT * sent)
+                    .max(MIN_RATE),
+                from: now + SETTLING,
+                before: sample.counts,
+            });
+            return;
+        }
+        self.sample = Sample::default();
+        if !is_complete || self.history.time > MEMORY {
+            self.start_anew();
+        }
+        // If another limit is lower, this one has not been met again.
+        self.limit.take_if(|(limit, _)| *limit > rate);
+        if let Some((limit, _)) = &mut self.limit {
+            *limit *= GROWTH;
+        }
+    }
+
+    fn is_alarming(&self, counts: Counts, now: Seconds) -> bool {
+        let Noise { share, since, rest } = self.noise;
+        let noise = if now < since + rest { share } else { 0.0 };
+        let error = (noise * (1.0 - noise) / f64::from(counts.tried.max(1))).sqrt();
+        counts.refused >= SAMPLE_REFUSALS
+            && counts.share() > noise + ALARM.max(SIGNIFICANT * error)
+            && !counts.is_one_tenants()
+    }
+
+    fn judge_trial(&mut self, trial: Trial, now: Seconds) {
+        let sample = self.sample;
+        if sample.time < MIN_SAMPLE_TIME {
+            return;
+        }
+        if sample.counts.is_below(trial.before) {
+            if self.helped_at.replace(now).is_some() {
+                (self.limit, self.noise.rest) = (Some((trial.rate, now)), 0.0);
+            }
+        } else if sample.is_complete() || sample.time >= MAX_SAMPLE_TIME {
+            let mut both = trial.before;
+            both += sample.counts;
+            let rest = (2.0 * self.noise.rest).max(REST_TRIALS * sample.time);
+            self.helped_at = None;
+            self.noise = Noise {
+                share: both.share(),
+                since: now,
+                rest: rest.clamp(MIN_REST, HOUR),
+            };
+        } else {
+            return;
+        }
+        self.start_anew();
+    }
+
+    fn start_anew(&mut self) {
+        (self.sample, self.history) = Default::default();
+        (self.trial, self.in_a_row) = (None, 0);
+    }
+}
