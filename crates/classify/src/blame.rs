@@ -136,6 +136,42 @@ mod tests {
     }
 
     #[test]
+    fn mail_waits_where_a_relay_refuses_our_account() {
+        let permanence = judge();
+        for line in [
+            "554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException; Failed to process message",
+            "554 5.2.0 STOREDRV.Submission.Exception:OutboundSpamException; Failed to process message",
+            "554 5.2.0 STOREDRV.Submission.Exception:SendAsDeniedException.MapiExceptionSendAsDenied; Failed",
+            "554 5.2.2 mailbox full; STOREDRV.Submission.Exception:QuotaExceededException.MapiExceptionShutoffQuotaExceeded; Failed",
+            "550 5.2.255 Sender throttled due to continuous invalid recipients errors.",
+            "550 5.1.8 Access denied, bad outbound sender AS(42004)",
+            "550 5.4.5 Daily user sending limit exceeded.",
+            "550 5.7.0 Mail relay denied [192.0.2.1]. Invalid credentials for relay for one of the domains",
+            "554 Message rejected: Sending suspended for this account.",
+            "554 Message rejected: Email address is not verified.",
+            "550 The from address does not match a verified Sender Identity.",
+            "550 Maximum credits exceeded",
+            "554 Your account is on probation and domains are limited to 100 messages / hour.",
+            "554 Domain mg.shop.example is not allowed to send: Account disabled",
+            "502 5.7.0 Your SMTP account is not yet activated.",
+            "550 5.4.6 Unusual sending activity detected.",
+            "554 5.1.8 Email Outgoing Blocked.",
+            "553 Relaying disallowed as ann@shop.example",
+            "550 Outgoing mail from \"ann@shop.example\" has been suspended.",
+            "550 Domain shop.example has exceeded the max defers and failures per hour (5/5 (100%)) allowed.",
+        ] {
+            use SmtpStage::{Data, EndOfData, MailFrom, RcptTo};
+            for stage in [MailFrom, RcptTo, Data, EndOfData] {
+                assert_eq!(
+                    permanence(stage, line),
+                    Permanence::Soft,
+                    "{stage:?} {line}"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn refusals_of_recipient_or_message_are_final() {
         let permanence = judge();
         for line in [

@@ -1,6 +1,7 @@
 //! Decides what the result of an attempt means for the job. Has no clock and no queue.
 
 pub(crate) mod backoff;
+pub(crate) mod relay;
 
 use std::time::Duration;
 

@@ -1,11 +1,14 @@
-//! Mail goes through a relay, with a login over verified TLS. A refused login bounces nothing, and is named.
+//! Mail goes through a relay, with a login over verified TLS. A refused login or account bounces nothing, and is named.
 //!
 //! The relay is this cluster's own submission port, where the mail becomes that of a second tenant. `make peers` has
 //! the same with Postfix.
 
 use api::v1::EventKind;
 use ingest::config::ListenerTls;
-use tests::{Cluster, PATIENCE, Relay, Setup, eventually, first_attempts, letter};
+use mailsim::config::Tls;
+use tests::{
+    Cluster, PATIENCE, Relay, Setup, deliver_all, eventually, first_attempts, letter, odd_provider,
+};
 
 use crate::PROGRAM;
 
@@ -154,5 +157,32 @@ async fn a_refused_login_is_named_and_bounces_nothing() -> anyhow::Result<()> {
             "{text}"
         );
     }
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_refused_account_is_named_and_bounces_nothing() -> anyhow::Result<()> {
+    const WARNING: &str = "mail waits: the relay refuses every message";
+    let setup = Setup::new(PROGRAM).administered().allowing(WARNING);
+    let setup = setup.configured(|config| {
+        let manners = "dot first 12: say 554 5.2.0 Kontingent E17";
+        config.mailsim.providers = vec![odd_provider("relay", Tls::Off, manners)];
+    });
+    let mut cluster = setup.start_with(0).await?;
+    let port = cluster.stack()?.mx_port();
+    let command = format!("relay set main 127.0.1.1:{port} --tls opportunistic --all-mail");
+    cluster.administer(&command).await?;
+    cluster.stack()?.start_worker("worker")?;
+
+    let names = ["bounce", "ann", "bob", "cy", "di", "ed", "flo"];
+    let mail = names.map(|name| letter(&format!("{name}@relay.example")));
+    for (recipient, kind) in deliver_all(&cluster.api(0)?, mail.into(), PATIENCE).await? {
+        let expected = match recipient.starts_with("bounce") {
+            true => EventKind::Bounced,
+            false => EventKind::Delivered,
+        };
+        assert_eq!(kind, expected, "{recipient}");
+    }
+    cluster.logged("worker", WARNING).await?;
     cluster.finish().await
 }

@@ -15,7 +15,8 @@ use super::sender::Sender;
 use super::{pace, reroute};
 use crate::connect::Connection;
 use crate::connect::handshake::error_chain;
-use crate::judge::{AttemptResult, Disposition, stage};
+use crate::judge::relay::Doubt;
+use crate::judge::{AttemptResult, Disposition, Judgement, stage};
 use crate::site::Site;
 
 /// How long a transaction may go on at shutdown, as long as its final dot is not sent.
@@ -90,12 +91,36 @@ async fn send(
     };
     let (job, provider) = (&outgoing.active.job, &connection.hop.provider);
     let (hop, now) = (Some(connection.hop.clone()), sender.clock.now());
-    let judgement = sender.judge.judge(job, provider, result, hop, now);
+    let mut judgement = sender.judge.judge(job, provider, result, hop, now);
+    let doubt = review_relay(sender, site, connection, outgoing, &mut judgement);
     if is_paced {
         return Disposition::Settle(Box::new(sender.judge.paced(job, judgement)));
     }
+    if doubt.is_some() {
+        return Disposition::Settle(Box::new(judgement));
+    }
     reroute::reroute(sender, site, connection, outgoing, &judgement)
         .unwrap_or_else(|| Disposition::Settle(Box::new(judgement)))
+}
+
+/// Corrects the `judgement` of a relay's refusal that may be about our account. Returns why, if it does.
+fn review_relay(
+    sender: &Sender,
+    site: &Site,
+    connection: &Connection,
+    outgoing: &Outgoing,
+    judgement: &mut Judgement,
+) -> Option<Doubt> {
+    let (hop, active) = (&connection.hop, &outgoing.active);
+    let answers = site.pool.outlet(&hop.source)?.answers.as_ref()?;
+    let began = active.times.taken.unwrap_or(judgement.event.occurred_at);
+    let doubt = answers.review(&sender.judge, &active.job, began, judgement)?;
+    if let (Doubt::Account, Some(reply)) = (doubt, &judgement.event.reply) {
+        sender
+            .refusal_warnings
+            .warn_of_account(&hop.provider, reply);
+    }
+    Some(doubt)
 }
 
 /// Checks that this worker must and may still send the job. Returns its signature fields.

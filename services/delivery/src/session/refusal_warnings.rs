@@ -10,7 +10,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The recent warnings. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct RefusalWarnings(Cache<(Provider, BounceClass), ()>);
+pub(crate) struct RefusalWarnings(Cache<(Provider, Option<BounceClass>), ()>);
 
 impl Default for RefusalWarnings {
     fn default() -> Self {
@@ -25,10 +25,18 @@ impl RefusalWarnings {
     /// Warns that `provider` refused mail permanently for a reason other than the recipient. Does
     /// not repeat a recent warning.
     pub(crate) fn warn(&self, provider: &Provider, class: BounceClass, reply: &Reply) {
-        let key = (provider.clone(), class);
+        let key = (provider.clone(), Some(class));
         if self.0.entry(key).or_insert(()).is_fresh() {
             let remedy = remedy(class, reply);
             tracing::warn!(%provider, %reply, remedy, "mail waits: the server refuses this sender, not the recipient");
+        }
+    }
+
+    /// Warns that `relay` refuses one message after the other. Does not repeat a recent warning.
+    pub(crate) fn warn_of_account(&self, relay: &Provider, reply: &Reply) {
+        if self.0.entry((relay.clone(), None)).or_insert(()).is_fresh() {
+            let remedy = "check your account at the relay, and then run `postrider retry`";
+            tracing::warn!(%relay, %reply, remedy, "mail waits: the relay refuses every message");
         }
     }
 }

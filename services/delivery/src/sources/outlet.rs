@@ -7,10 +7,13 @@ use parking_lot::Mutex;
 
 use crate::connect::Connector;
 use crate::connect::dial::SourceFault;
+use crate::judge::relay::RelayAnswers;
 
 /// A source that is ready for use.
 pub(crate) struct Outlet {
     pub(crate) connector: Connector,
+    /// Set for a relay.
+    pub(crate) answers: Option<RelayAnswers>,
     /// Whether `outage` is empty. Each job reads this for each source of its pool.
     works: AtomicBool,
     /// The last error, and the time of the first.
@@ -20,6 +23,7 @@ pub(crate) struct Outlet {
 impl Outlet {
     pub(super) fn new(connector: Connector) -> Self {
         Self {
+            answers: connector.relay().map(|_| RelayAnswers::default()),
             connector,
             works: AtomicBool::new(true),
             outage: Mutex::default(),

@@ -1,0 +1,206 @@
+//! Tells a relay's refusal of our account from its refusal of a message, whatever its words are (ADR 66).
+//!
+//! Compares the refusal with the relay's other answers in this worker. Only ever defers the refused job, so that one
+//! tenant's bad mail cannot stop the relay for others.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use classify::SmtpStage;
+use model::{BounceClass, EnhancedCode, Event, EventKind, Job, JobId, RecipientKey, Timestamp};
+use moka::sync::Cache;
+use parking_lot::Mutex;
+
+use super::{Judge, Judgement, PACED_DELAY};
+
+/// If this many recipients get the same refusal, and nothing is accepted meanwhile, it is about our account.
+const RUN: usize = 3;
+/// A relay takes other mail if it has accepted a message within this time.
+const RECENTLY: Duration = Duration::from_secs(15 * 60);
+/// With nothing to compare it with, a refusal that names no dead address and no content is final the fifth time.
+const MAX_REFUSALS: u32 = 5;
+/// How long a refusal counts as the account's after refused mail was accepted. A daily quota is used up again by then.
+const KNOWN_FOR: Duration = Duration::from_secs(36 * 3600);
+/// A job that is forgotten waits for one more attempt.
+const MAX_JOBS: u64 = 100_000;
+const MAX_KINDS: usize = 100;
+
+/// Why a refusal is not held against its message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// There is too little to compare it with yet.
+    Open,
+    /// It is about our account.
+    Account,
+}
+
+/// The recent answers of one relay.
+pub(crate) struct RelayAnswers {
+    seen: Mutex<Seen>,
+    deferred: Cache<JobId, Deferred>,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// When the attempt began that was accepted last.
+    accepted_at: Option<Timestamp>,
+    /// The first recipients that got each refusal since then.
+    runs: HashMap<Kind, Vec<RecipientKey>>,
+    /// The refusals that have stopped all mail and then ended, and until when that is remembered.
+    known: HashMap<Kind, Timestamp>,
+}
+
+/// The codes and the meaning of a refusal. Its text can have ids, addresses and times.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Kind {
+    stage: SmtpStage,
+    code: u16,
+    enhanced: Option<EnhancedCode>,
+    class: BounceClass,
+}
+
+/// The last refusal of a job that was deferred in doubt.
+#[derive(Clone, Copy)]
+struct Deferred {
+    kind: Kind,
+    at: Timestamp,
+    count: u32,
+    doubt: Doubt,
+}
+
+impl Default for RelayAnswers {
+    fn default() -> Self {
+        Self {
+            seen: Mutex::default(),
+            deferred: Cache::new(MAX_JOBS),
+        }
+    }
+}
+
+impl RelayAnswers {
+    /// Notes the answer to an attempt of `job` that `began` then. If a refusal may be about our account, changes the
+    /// `judgement`, so that the job waits and its recipient is not blamed.
+    pub(crate) fn review(
+        &self,
+        judge: &Judge,
+        job: &Job,
+        began: Timestamp,
+        judgement: &mut Judgement,
+    ) -> Option<Doubt> {
+        let event = &mut judgement.event;
+        let earlier = (job.attempt > 0).then(|| self.deferred.remove(&job.id));
+        let (earlier, now) = (earlier.flatten(), event.occurred_at);
+        if event.kind == EventKind::Delivered {
+            self.seen.lock().accept(began, earlier);
+            return None;
+        }
+        let kind = Kind::of(judgement.refused_at?, event)?;
+        let earlier = earlier.filter(|earlier| earlier.kind == kind);
+        let doubt = self.seen.lock().refuse(kind, job, earlier, event)?;
+        let (at, count) = (now, earlier.map_or(1, |earlier| earlier.count + 1));
+        self.deferred.insert(
+            job.id,
+            Deferred {
+                kind,
+                at,
+                count,
+                doubt,
+            },
+        );
+        if event.kind == EventKind::Bounced {
+            let soon = now.checked_add(PACED_DELAY).ok();
+            let soon = soon.filter(|soon| job.attempt == 0 && *soon < job.expires_at);
+            event.next_attempt_at =
+                soon.or_else(|| judge.backoff.next(event.attempt, now, job.expires_at));
+            event.kind = match event.next_attempt_at {
+                Some(_) => EventKind::Deferred,
+                None => EventKind::Expired,
+            };
+        }
+        (event.bounce_class, event.is_dead_address) = (Some(BounceClass::Policy), false);
+        event.detail = doubt.detail().to_owned();
+        Some(doubt)
+    }
+}
+
+impl Doubt {
+    fn detail(self) -> &'static str {
+        match self {
+            Self::Open => {
+                "the relay's refusal may be about the account, and not about this message"
+            }
+            Self::Account => {
+                "the relay refuses other mail in the same way; check the account there"
+            }
+        }
+    }
+}
+
+impl Kind {
+    /// `None` if the refusal neither ends the job nor counts against its recipient, or if the size is the cause.
+    fn of(stage: SmtpStage, event: &Event) -> Option<Self> {
+        use BounceClass::{BadDomain, InactiveMailbox, InvalidRecipient, MailboxFull};
+
+        let (reply, class) = (event.reply.as_ref()?, event.bounce_class?);
+        let matters = match class {
+            InvalidRecipient | InactiveMailbox | BadDomain | MailboxFull => true,
+            BounceClass::MessageTooLarge => false,
+            _ => event.kind == EventKind::Bounced,
+        };
+        matters.then(|| Self {
+            stage,
+            code: reply.code(),
+            enhanced: reply.enhanced(),
+            class,
+        })
+    }
+}
+
+impl Seen {
+    fn accept(&mut self, began: Timestamp, earlier: Option<Deferred>) {
+        self.accepted_at = self.accepted_at.max(Some(began));
+        self.runs.clear();
+        if let Some(earlier) = earlier.filter(|earlier| earlier.doubt == Doubt::Account) {
+            self.known.retain(|_, until| began < *until);
+            self.known.insert(earlier.kind, began + KNOWN_FOR);
+        }
+    }
+
+    fn refuse(
+        &mut self,
+        kind: Kind,
+        job: &Job,
+        earlier: Option<Deferred>,
+        event: &Event,
+    ) -> Option<Doubt> {
+        let (is_run, now) = (self.extend_run(kind, job.recipient_key), event.occurred_at);
+        let is_known = self.known.get(&kind).is_some_and(|until| now < *until);
+        let takes_other_mail =
+            (self.accepted_at.zip(earlier)).is_some_and(|(accepted_at, earlier)| {
+                earlier.at < accepted_at && now < accepted_at + RECENTLY
+            });
+        if is_known || is_run && !takes_other_mail {
+            return Some(Doubt::Account);
+        }
+        let is_clear = event.is_dead_address || kind.class == BounceClass::Content;
+        let is_confirmed =
+            |earlier: Deferred| takes_other_mail || is_clear || earlier.count + 1 >= MAX_REFUSALS;
+        (event.kind == EventKind::Bounced && !earlier.is_some_and(is_confirmed))
+            .then_some(Doubt::Open)
+    }
+
+    /// Returns whether the run is long enough to speak of our account.
+    fn extend_run(&mut self, kind: Kind, recipient: RecipientKey) -> bool {
+        if self.runs.len() >= MAX_KINDS && !self.runs.contains_key(&kind) {
+            return true;
+        }
+        let run = self.runs.entry(kind).or_default();
+        if run.len() < RUN && !run.contains(&recipient) {
+            run.push(recipient);
+        }
+        run.len() == RUN
+    }
+}
+
+#[cfg(test)]
+mod tests;

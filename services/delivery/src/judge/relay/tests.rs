@@ -1,0 +1,147 @@
+//! A relay's answers in a row, with the default retry delays.
+
+use classify::Classifier;
+use model::{Provider, Reply};
+use smtp::client::Party;
+
+use super::*;
+use crate::judge::AttemptResult;
+use crate::judge::backoff::Backoff;
+use crate::judge::tests::job;
+
+const OK: &str = "250 2.0.0 queued";
+const UNKNOWN: &str = "554 5.0.0 Kontingent E17";
+const DEAD: &str = "550 5.1.1 User unknown";
+const SPAM: &str = "554 5.7.1 Message looks like spam";
+
+struct Relay {
+    judge: Judge,
+    answers: RelayAnswers,
+    stage: SmtpStage,
+    now: Timestamp,
+    attempts: HashMap<u8, u32>,
+}
+
+impl Relay {
+    fn new() -> Self {
+        let delays = [60, 300, 900, 1800].map(Duration::from_secs);
+        Self {
+            judge: Judge {
+                classifier: Classifier::builtin().unwrap(),
+                backoff: Backoff::new(delays.into()).unwrap(),
+            },
+            answers: RelayAnswers::default(),
+            stage: SmtpStage::RcptTo,
+            now: job().accepted_at,
+            attempts: HashMap::new(),
+        }
+    }
+
+    /// Answers the next attempt of job `number`. The text differs each time.
+    fn says(&mut self, number: u8, line: &str) -> Event {
+        self.now += Duration::from_secs(1);
+        let attempts = self.attempts.entry(number).or_default();
+        let id = format!("01a29e53-3ee2-719a-b181-783ca7a4e0{number:02x}");
+        let job = Job {
+            id: id.parse().unwrap(),
+            recipient_key: RecipientKey::from_bytes([number; 8]),
+            attempt: std::mem::replace(attempts, *attempts + 1),
+            ..job()
+        };
+        let text = format!("{} [{id} {}]", &line[10..], self.now);
+        let reply = Reply::new(line[..3].parse().unwrap(), line[4..9].parse().ok(), &text);
+        let result = match line {
+            OK => AttemptResult::Delivered { reply },
+            _ => AttemptResult::Refused {
+                by: Party::Peer,
+                is_second_choice: false,
+                stage: self.stage,
+                reply,
+            },
+        };
+        let provider = Provider::new("relay.example");
+        let mut judgement = self.judge.judge(&job, &provider, result, None, self.now);
+        self.answers
+            .review(&self.judge, &job, self.now, &mut judgement);
+        judgement.event
+    }
+
+    /// How many of these jobs bounce at their next attempt.
+    fn bounces(&mut self, numbers: std::ops::Range<u8>, line: &str) -> usize {
+        let events = numbers.map(|number| self.says(number, line));
+        events
+            .filter(|event| event.kind == EventKind::Bounced)
+            .count()
+    }
+}
+
+#[test]
+fn a_refusal_of_every_message_bounces_none_and_blames_nobody() {
+    use SmtpStage::{Data, EndOfData, MailFrom, RcptTo};
+
+    let mut relay = Relay::new();
+    for stage in [MailFrom, RcptTo, Data, EndOfData] {
+        for line in [
+            UNKNOWN,
+            DEAD,
+            SPAM,
+            "554 5.2.2 Mailbox full",
+            "550 5.2.1 Account disabled",
+        ] {
+            (relay.stage, relay.answers) = (stage, RelayAnswers::default());
+            relay.says(99, OK);
+            for number in (0..10).cycle().take(100) {
+                let event = relay.says(number, line);
+                assert_eq!(
+                    (event.kind, event.bounce_class, event.is_dead_address),
+                    (EventKind::Deferred, Some(BounceClass::Policy), false),
+                    "{stage:?} {line}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_lone_message_bounces_sooner_if_its_refusal_is_clear() {
+    let mut relay = Relay::new();
+    let too_large = "552 5.3.4 Message too big";
+    relay.stage = SmtpStage::Data;
+    for (number, line, expected) in [
+        (1, too_large, 1),
+        (2, DEAD, 2),
+        (3, SPAM, 2),
+        (4, UNKNOWN, 5),
+    ] {
+        let mut events = (0..10).map(|_| relay.says(number, line));
+        let last = events
+            .find(|event| event.kind != EventKind::Deferred)
+            .unwrap();
+        assert_eq!(
+            (last.kind, last.attempt),
+            (EventKind::Bounced, expected),
+            "{line}"
+        );
+        assert_eq!(last.is_dead_address, line == DEAD);
+    }
+}
+
+#[test]
+fn bad_mail_bounces_once_the_relay_takes_other_mail() {
+    for line in [UNKNOWN, DEAD, SPAM] {
+        let mut relay = Relay::new();
+        assert_eq!(relay.bounces(0..30, line), 0);
+        assert_eq!(relay.says(99, OK).kind, EventKind::Delivered);
+        assert_eq!(relay.bounces(0..30, line), 30, "{line}");
+    }
+}
+
+#[test]
+fn a_quota_that_is_used_up_again_bounces_nothing() {
+    let mut relay = Relay::new();
+    for day in 0..3 {
+        assert_eq!(relay.bounces(10 * day..40, UNKNOWN), 0, "day {day}");
+        relay.now += Duration::from_secs(24 * 3600);
+        relay.bounces(10 * day..10 * day + 10, OK);
+    }
+}
