@@ -33,6 +33,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="staging/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="staging/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -69,6 +70,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="staging/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="staging/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -112,6 +114,7 @@ tests:
       - { series: 'postrider_blocklist_listed_addresses{job="PostriderSourceListed-0/postrider",source="mta-1",list="spamhaus"}', values: '0x5 1x150' }
       - { series: 'postrider_blocklist_listed_domains{job="PostriderDomainListed-0/postrider",tenant="acme",list="dbl"}', values: '1x150' }
       - { series: 'postrider_blocklist_up{job="PostriderBlocklistDown-0/postrider",list="spamhaus"}', values: '0x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="PostriderResolverBreaksDane-0/postrider",need="TLSA answers"}', values: '0x5 1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider",tenant="acme",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider",tenant="acme",outcome="bounced"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider",tenant="acme",outcome="delivered"}', values: '0+10x150' }
@@ -129,6 +132,9 @@ tests:
       - { series: 'postrider_webhooks_dropped_total{job="PostriderWebhooksFail-1/postrider",instance="a"}', values: '0+10x150' }
       - { series: 'postrider_log_lag_seconds{job="PostriderLogIsBehind-0/postrider",instance="a"}', values: '0+60x150' }
       - { series: 'postrider_log_gaps_total{job="PostriderLogHasGap-0/postrider",instance="a"}', values: '0x70 1x80' }
+      - { series: 'postrider_log_size_bytes{job="PostriderLogIsFull-0/postrider",instance="a"}', values: '99x150' }
+      - { series: 'postrider_log_limit_bytes{job="PostriderLogIsFull-0/postrider",instance="a"}', values: '100x150' }
+      - { series: 'postrider_log_removed_bytes_total{job="PostriderLogIsFull-1/postrider",instance="a",store="content"}', values: '0+1000x150' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderRestarts-0/postrider",service="delivery",instance="a"}', values: '1x150' }
     promql_expr_test:
@@ -162,6 +168,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceListed",job="PostriderSourceListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainListed",job="PostriderDomainListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBlocklistDown",job="PostriderBlocklistDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderResolverBreaksDane",job="PostriderResolverBreaksDane-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -174,6 +181,8 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsBehind",job="PostriderLogIsBehind-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogHasGap",job="PostriderLogHasGap-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsFull",job="PostriderLogIsFull-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsFull",job="PostriderLogIsFull-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
   - name: Scrape, each incident fires its alerts and no others
@@ -207,6 +216,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="staging/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="staging/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -239,6 +249,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="no-worker/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="no-worker/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="no-worker/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="no-worker/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="no-worker/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_service_ready{job="frozen-worker/postrider",service="delivery"}', values: '1x60 stale' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider",provider="google",class="transactional",reason="queued"}', values: '0x60 0+60x90' }
@@ -268,6 +279,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="frozen-worker/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="frozen-worker/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="frozen-worker/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="frozen-worker/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="frozen-worker/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="transactional",reason="rate"}', values: '0x60 0+60x90' }
       - { series: 'postrider_service_ready{job="our-rate-limit/postrider",service="ingest"}', values: '1x150' }
@@ -298,6 +310,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="our-rate-limit/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="our-rate-limit/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="our-rate-limit/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="our-rate-limit/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="our-rate-limit/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
       - { series: 'postrider_service_ready{job="provider-rate-limit/postrider",service="ingest"}', values: '1x150' }
@@ -327,6 +340,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="provider-rate-limit/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="provider-rate-limit/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="provider-rate-limit/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="provider-rate-limit/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="provider-rate-limit/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
@@ -357,6 +371,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="refused-connections/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="refused-connections/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="refused-connections/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="refused-connections/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="refused-connections/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
@@ -388,6 +403,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="blocklist/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="blocklist/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="blocklist/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="blocklist/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="blocklist/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
@@ -417,6 +433,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="port-25-blocked/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="port-25-blocked/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="port-25-blocked/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="port-25-blocked/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="port-25-blocked/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider",provider="google",class="bulk",outcome="deferred"}', values: '0+98x60 5880x90' }
@@ -446,6 +463,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="silent-server/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="silent-server/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="silent-server/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="silent-server/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="silent-server/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider",tenant="acme",outcome="bounced"}', values: '0x60 0+98x90' }
       - { series: 'postrider_service_ready{job="half-bounces/postrider",service="ingest"}', values: '1x150' }
@@ -475,6 +493,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="half-bounces/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="half-bounces/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="half-bounces/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="half-bounces/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="half-bounces/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_throttle_local{job="redis-down/postrider",}', values: '0x60 1x90' }
       - { series: 'postrider_redis_usage_ratio{job="redis-down/postrider",}', values: '0.5x60 stale' }
@@ -504,6 +523,7 @@ tests:
       - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider",stream="B-default-h0"}', values: '0.1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-down/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-down/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="redis-down/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="redis-down/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_service_ready{job="nats-down/postrider",service="ingest"}', values: '1x60 0x90' }
       - { series: 'postrider_service_ready{job="nats-down/postrider",service="delivery"}', values: '1x60 0x90' }
@@ -533,6 +553,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="nats-down/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="nats-down/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="nats-down/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="nats-down/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="nats-down/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_redis_usage_ratio{job="redis-full/postrider",}', values: '0.5x60 1x90' }
       - { series: 'postrider_service_ready{job="redis-full/postrider",service="ingest"}', values: '1x150' }
@@ -562,6 +583,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="redis-full/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-full/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-full/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="redis-full/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="redis-full/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_queue_usage_ratio{job="store-full/postrider",}', values: '0.2x60 0.8x90' }
       - { series: 'postrider_service_ready{job="store-full/postrider",service="ingest"}', values: '1x60 0x90' }
@@ -591,6 +613,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="store-full/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="store-full/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="store-full/postrider",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="store-full/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="store-full/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="certificate/postrider",}', values: '1213200-60x150' }
       - { series: 'postrider_service_ready{job="certificate/postrider",service="ingest"}', values: '1x150' }
@@ -620,6 +643,7 @@ tests:
       - { series: 'postrider_redis_usage_ratio{job="certificate/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="certificate/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="certificate/postrider",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="certificate/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="certificate/postrider",tenant="acme"}', values: '0x50 1x10 0x90' }
     promql_expr_test:
       - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="no-worker/postrider",alertname=~"Postrider(NoWorker|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }
@@ -681,6 +705,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="staging/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="staging/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -717,6 +742,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="staging/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="staging/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -758,6 +784,7 @@ tests:
       - { series: 'postrider_blocklist_listed_addresses{job="PostriderSourceListed-0/postrider-delivery",source="mta-1",list="spamhaus"}', values: '0x5 1x150' }
       - { series: 'postrider_blocklist_listed_domains{job="PostriderDomainListed-0/postrider-delivery",tenant="acme",list="dbl"}', values: '1x150' }
       - { series: 'postrider_blocklist_up{job="PostriderBlocklistDown-0/postrider-delivery",list="spamhaus"}', values: '0x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="PostriderResolverBreaksDane-0/postrider-delivery",need="TLSA answers"}', values: '0x5 1x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-0/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0+10x150' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="PostriderBounces-1/postrider-delivery",tenant="acme",outcome="delivered"}', values: '0+10x150' }
@@ -775,6 +802,9 @@ tests:
       - { series: 'postrider_webhooks_dropped_total{job="PostriderWebhooksFail-1/postrider-delivery",instance="a"}', values: '0+10x150' }
       - { series: 'postrider_log_lag_seconds{job="PostriderLogIsBehind-0/postrider-delivery",instance="a"}', values: '0+60x150' }
       - { series: 'postrider_log_gaps_total{job="PostriderLogHasGap-0/postrider-delivery",instance="a"}', values: '0x70 1x80' }
+      - { series: 'postrider_log_size_bytes{job="PostriderLogIsFull-0/postrider-delivery",instance="a"}', values: '99x150' }
+      - { series: 'postrider_log_limit_bytes{job="PostriderLogIsFull-0/postrider-delivery",instance="a"}', values: '100x150' }
+      - { series: 'postrider_log_removed_bytes_total{job="PostriderLogIsFull-1/postrider-delivery",instance="a",store="content"}', values: '0+1000x150' }
       - { series: 'process_uptime_seconds{job="PostriderRestarts-0/postrider-delivery",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
       - { series: 'postrider_service_ready{job="PostriderRestarts-0/postrider-delivery",service="delivery",instance="a"}', values: '1x150' }
     promql_expr_test:
@@ -807,6 +837,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderSourceListed",job="PostriderSourceListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderDomainListed",job="PostriderDomainListed-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBlocklistDown",job="PostriderBlocklistDown-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderResolverBreaksDane",job="PostriderResolverBreaksDane-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderBounces",job="PostriderBounces-2/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
@@ -819,6 +850,8 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderWebhooksFail",job="PostriderWebhooksFail-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsBehind",job="PostriderLogIsBehind-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogHasGap",job="PostriderLogHasGap-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsFull",job="PostriderLogIsFull-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderLogIsFull",job="PostriderLogIsFull-1/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(ALERTS{alertstate="firing",alertname="PostriderRestarts",job="PostriderRestarts-0/postrider"})', eval_time: 2h, exp_samples: [{ value: 1 }] }
       - { expr: 'count(last_over_time(ALERTS{alertstate="firing",job!~"Postrider.*"}[2h])) or vector(0)', eval_time: 2h, exp_samples: [{ value: 0 }] }
   - name: Otlp, each incident fires its alerts and no others
@@ -852,6 +885,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="staging/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="staging/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="staging/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'up{job="other",instance="a"}', values: '0x150' }
       - { series: 'process_uptime_seconds{job="other",instance="a"}', values: '0+60x100 0+60x4 0+60x4 0+60x4 0+60x4' }
@@ -884,6 +918,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="no-worker/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="no-worker/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="no-worker/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="no-worker/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="no-worker/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_service_ready{job="frozen-worker/postrider-delivery",service="delivery"}', values: '1x60 stale' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider-ingest",provider="google",class="transactional",reason="queued"}', values: '0x60 0+60x90' }
@@ -913,6 +948,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="frozen-worker/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="frozen-worker/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="frozen-worker/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="frozen-worker/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="frozen-worker/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="transactional",reason="rate"}', values: '0x60 0+60x90' }
       - { series: 'postrider_service_ready{job="our-rate-limit/postrider-ingest",service="ingest"}', values: '1x150' }
@@ -943,6 +979,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="our-rate-limit/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="our-rate-limit/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="our-rate-limit/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="our-rate-limit/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="our-rate-limit/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="provider-rate-limit/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
       - { series: 'postrider_service_ready{job="provider-rate-limit/postrider-ingest",service="ingest"}', values: '1x150' }
@@ -972,6 +1009,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="provider-rate-limit/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="provider-rate-limit/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="provider-rate-limit/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="provider-rate-limit/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="provider-rate-limit/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="refused-connections/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
@@ -1002,6 +1040,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="refused-connections/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="refused-connections/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="refused-connections/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="refused-connections/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="refused-connections/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="blocklist/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
@@ -1033,6 +1072,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="blocklist/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="blocklist/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="blocklist/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="blocklist/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="blocklist/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="port-25-blocked/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0x60 0+300x90' }
@@ -1062,6 +1102,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="port-25-blocked/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="port-25-blocked/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="port-25-blocked/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="port-25-blocked/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="port-25-blocked/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="google",class="bulk",outcome="delivered"}', values: '0+98x60 5880x90' }
       - { series: 'postrider_delivery_outcomes_total{job="silent-server/postrider-delivery",provider="google",class="bulk",outcome="deferred"}', values: '0+98x60 5880x90' }
@@ -1091,6 +1132,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="silent-server/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="silent-server/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="silent-server/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="silent-server/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="silent-server/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_delivery_tenant_outcomes_total{job="half-bounces/postrider-delivery",tenant="acme",outcome="bounced"}', values: '0x60 0+98x90' }
       - { series: 'postrider_service_ready{job="half-bounces/postrider-ingest",service="ingest"}', values: '1x150' }
@@ -1120,6 +1162,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="half-bounces/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="half-bounces/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="half-bounces/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="half-bounces/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="half-bounces/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_throttle_local{job="redis-down/postrider-delivery",}', values: '0x60 1x90' }
       - { series: 'postrider_redis_usage_ratio{job="redis-down/postrider-ingest",}', values: '0.5x60 stale' }
@@ -1149,6 +1192,7 @@ tests:
       - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-down/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-down/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="redis-down/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="redis-down/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_service_ready{job="nats-down/postrider-ingest",service="ingest"}', values: '1x60 0x90' }
       - { series: 'postrider_service_ready{job="nats-down/postrider-delivery",service="delivery"}', values: '1x60 0x90' }
@@ -1178,6 +1222,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="nats-down/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="nats-down/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="nats-down/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="nats-down/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="nats-down/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_redis_usage_ratio{job="redis-full/postrider-ingest",}', values: '0.5x60 1x90' }
       - { series: 'postrider_service_ready{job="redis-full/postrider-ingest",service="ingest"}', values: '1x150' }
@@ -1207,6 +1252,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="redis-full/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-full/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-full/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="redis-full/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="redis-full/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_queue_usage_ratio{job="store-full/postrider-ingest",}', values: '0.2x60 0.8x90' }
       - { series: 'postrider_service_ready{job="store-full/postrider-ingest",service="ingest"}', values: '1x60 0x90' }
@@ -1236,6 +1282,7 @@ tests:
       - { series: 'postrider_events_reader_lag_seconds{job="store-full/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="store-full/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="store-full/postrider-ingest",}', values: '2592000-60x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="store-full/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="store-full/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="certificate/postrider-ingest",}', values: '1213200-60x150' }
       - { series: 'postrider_service_ready{job="certificate/postrider-ingest",service="ingest"}', values: '1x150' }
@@ -1265,6 +1312,7 @@ tests:
       - { series: 'postrider_redis_usage_ratio{job="certificate/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="certificate/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="certificate/postrider-ingest",reader="timelines"}', values: '0x150' }
+      - { series: 'postrider_delivery_dnssec_missing{job="certificate/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
       - { series: 'postrider_ingest_domains_degraded{job="certificate/postrider-ingest",tenant="acme"}', values: '0x50 1x10 0x90' }
     promql_expr_test:
       - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing",job="no-worker/postrider",alertname=~"Postrider(NoWorker|MailIsStuck)"}))', eval_time: 2h, exp_samples: [{ value: 2 }] }

@@ -82,7 +82,7 @@ type Arrival struct {
 
 type Attachment struct {
 	Content []byte `json:"content,omitzero"`
-	// If it is set, the part is inline, and the HTML can refer to it as "cid:<content_id>".
+	// An id such as "logo", by which the HTML can show the file: "cid:logo".
 	ContentID string `json:"content_id,omitzero"`
 	// A media type such as "application/pdf", but not multipart/*.
 	ContentType string `json:"content_type,omitzero"`
@@ -212,6 +212,8 @@ type Caller struct {
 	KeyName string `json:"key_name,omitzero"`
 	// Empty for an admin key.
 	Scopes []Scope `json:"scopes,omitzero"`
+	// Only from `LogIn`: the id of the new session.
+	Session string `json:"session,omitzero"`
 	// Empty for an admin key.
 	Tenant string `json:"tenant,omitzero"`
 }
@@ -398,15 +400,18 @@ type DmarcCounts struct {
 type DmarcOrigin string
 
 const (
-	DmarcOriginOurs      DmarcOrigin = "ours"
-	DmarcOriginForwarded DmarcOrigin = "forwarded"
-	DmarcOriginOther     DmarcOrigin = "other"
+	DmarcOriginOurs            DmarcOrigin = "ours"
+	DmarcOriginForwarded       DmarcOrigin = "forwarded"
+	DmarcOriginOther           DmarcOrigin = "other"
+	DmarcOriginUnauthenticated DmarcOrigin = "unauthenticated"
 )
 
 type DmarcReporter struct {
-	Messages uint64 `json:"messages,omitzero"`
-	Name     string `json:"name,omitzero"`
-	Reports  uint64 `json:"reports,omitzero"`
+	// Whether these reports are authenticated.
+	IsAuthenticated bool   `json:"is_authenticated,omitzero"`
+	Messages        uint64 `json:"messages,omitzero"`
+	Name            string `json:"name,omitzero"`
+	Reports         uint64 `json:"reports,omitzero"`
 }
 
 // The mail from one IP address.
@@ -425,7 +430,7 @@ type DmarcSummary struct {
 	Advice []string `json:"advice,omitzero"`
 	// The number of days that were asked for.
 	Days int `json:"days,omitzero"`
-	// On how many different days the periods of the reports begin, at most 30.
+	// On how many different days authenticated reports have arrived.
 	DaysWithReports int    `json:"days_with_reports,omitzero"`
 	Domain          string `json:"domain,omitzero"`
 	// Mail that another server has passed on.
@@ -436,18 +441,22 @@ type DmarcSummary struct {
 	Others *DmarcCounts `json:"others,omitzero"`
 	// Mail that came from this installation.
 	Ours *DmarcCounts `json:"ours,omitzero"`
-	// The policy that the newest report saw: "none", "quarantine" or "reject".
+	// The policy that the newest authenticated report saw: "none", "quarantine" or "reject".
 	Policy    string          `json:"policy,omitzero"`
 	Readiness RejectReadiness `json:"readiness,omitzero"`
 	// The address for the `rua` tag of the domain's DMARC record, without "mailto:".
 	ReportAddress string `json:"report_address,omitzero"`
-	// Who wrote the reports, by their own account.
+	// Who wrote the reports, by their own account: the authenticated ones first, then those with the most messages.
 	Reporters []DmarcReporter `json:"reporters,omitzero"`
 	// The number of reports, without repeats.
 	Reports uint64 `json:"reports,omitzero"`
 	// Up to 20 senders of each origin: those with the most failures, then those with the most messages.
 	Senders []DmarcSender `json:"senders,omitzero"`
 	Tenant  string        `json:"tenant,omitzero"`
+	// The mail in those reports.
+	Unauthenticated *DmarcCounts `json:"unauthenticated,omitzero"`
+	// How many of `reports` are not authenticated.
+	UnauthenticatedReports uint64 `json:"unauthenticated_reports,omitzero"`
 	// Mail to the address that was not counted, the newest first.
 	Unread []UnreadDmarcReport `json:"unread,omitzero"`
 }
@@ -577,9 +586,13 @@ type Event struct {
 	// The id of the report that caused the event: a bounce by mail, or a complaint.
 	ReportID string `json:"report_id,omitzero"`
 	// The envelope sender, if it gets bounce mail.
-	Sender string            `json:"sender,omitzero"`
-	Tags   map[string]string `json:"tags,omitzero"`
-	Tenant string            `json:"tenant,omitzero"`
+	Sender string `json:"sender,omitzero"`
+	// For EVENT_KIND_SUPPRESSED: why the recipient is on the suppression list.
+	SuppressionReason SuppressionReason `json:"suppression_reason,omitzero"`
+	// For EVENT_KIND_EXPIRED: who held the message back when its lifetime ended: "guard", "administrator" or "tenant".
+	SuspendedBy string            `json:"suspended_by,omitzero"`
+	Tags        map[string]string `json:"tags,omitzero"`
+	Tenant      string            `json:"tenant,omitzero"`
 	// The trace of the message (W3C Trace Context), if it has one: a reader that traces its own work can link to it.
 	Traceparent string `json:"traceparent,omitzero"`
 	// The name of the webhook, for events about one.
@@ -664,6 +677,11 @@ type GetDmarcSummaryParams struct {
 type GetDomainParams struct {
 	// Optional if only one tenant has the domain.
 	Tenant string `json:"tenant,omitzero"`
+}
+
+type GetIdentityParams struct {
+	// A session from `LogIn`.
+	Session string `json:"session,omitzero"`
 }
 
 type GetMessageContentParams struct {
@@ -769,13 +787,16 @@ const (
 type GuardAction string
 
 const (
-	GuardActionPause GuardAction = "pause"
-	GuardActionWarn  GuardAction = "warn"
-	GuardActionOff   GuardAction = "off"
+	GuardActionPause     GuardAction = "pause"
+	GuardActionWarn      GuardAction = "warn"
+	GuardActionOff       GuardAction = "off"
+	GuardActionPauseBulk GuardAction = "pause_bulk"
 )
 
 // Mail that is above a line.
 type GuardFinding struct {
+	// Set if the guard holds only a backlog: mail that was accepted after this time is sent.
+	AcceptedUntil time.Time `json:"accepted_until,omitzero"`
 	// When the first of them expires.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
 	// Whether the mail is paused.
@@ -791,7 +812,7 @@ type GuardFinding struct {
 
 // When the guard acts.
 type GuardPolicy struct {
-	// Default: GUARD_ACTION_PAUSE.
+	// Default: GUARD_ACTION_PAUSE_BULK.
 	Action GuardAction `json:"action,omitzero"`
 	// The line for complaints, likewise.
 	ComplaintPercent *float64 `json:"complaint_percent,omitzero"`
@@ -831,7 +852,7 @@ type Hop struct {
 }
 
 type ImportSuppressionsRequest struct {
-	// At most 64 KiB in one message.
+	// At most 5,000 in one message.
 	Addresses  []ImportedAddress `json:"addresses,omitzero"`
 	AllTenants bool              `json:"all_tenants,omitzero"`
 	// Checks and counts the addresses, and stores nothing.
@@ -1030,6 +1051,8 @@ type ListAuditEntriesResponse struct {
 	Entries []Event `json:"entries,omitzero"`
 	// Empty on the last page.
 	NextPageToken string `json:"next_page_token,omitzero"`
+	// Set if the size limit of the message log has removed entries of the requested time.
+	RemovedUntil time.Time `json:"removed_until,omitzero"`
 }
 
 type ListDomainsParams struct {
@@ -1202,7 +1225,13 @@ type ListingTenant struct {
 type LogCoverage struct {
 	// Set if the log was switched on after events had already expired.
 	BeganAt time.Time `json:"began_at,omitzero"`
-	// Mail that was accepted earlier cannot be searched any more, and is counted by day instead of by hour.
+	// Set if the log's size limit has removed the kept content of mail in the requested time.
+	ContentRemovedUntil time.Time `json:"content_removed_until,omitzero"`
+	// Set if the size limit has removed even counts of the requested time.
+	CountsRemovedUntil time.Time `json:"counts_removed_until,omitzero"`
+	// Set if the size limit has removed mail of the requested time.
+	DetailsRemovedUntil time.Time `json:"details_removed_until,omitzero"`
+	// Mail that was accepted earlier cannot be searched any more.
 	DetailsSince time.Time `json:"details_since,omitzero"`
 	// The gaps that can affect this answer, oldest first.
 	Gaps []LogGap `json:"gaps,omitzero"`
@@ -1234,13 +1263,20 @@ type LogEntry struct {
 	Unsubscribed bool              `json:"unsubscribed,omitzero"`
 }
 
-// A time whose events expired before the log could store them.
+// A time whose events expired before the log could store them, or in which its database refused an event.
 type LogGap struct {
 	Since time.Time `json:"since,omitzero"`
 	Until time.Time `json:"until,omitzero"`
 }
 
 type LogInRequest struct{}
+
+type LogOutRequest struct {
+	// The session from `LogIn`.
+	Session string `json:"session,omitzero"`
+}
+
+type LogOutResponse struct{}
 
 // What has happened to a recipient's mail.
 type LogStatus string
@@ -1488,6 +1524,8 @@ type ReputationCheck struct {
 }
 
 type ResumeRequest struct {
+	// Whether the guard stops judging this mail: a campaign for 30 days, or else the mail that was accepted so far.
+	ForGood bool `json:"for_good,omitzero"`
 	// The same selection as in the suspension.
 	Selection *Selection `json:"selection,omitzero"`
 }
@@ -1497,6 +1535,8 @@ type ResumeResponse struct {
 	Due uint64 `json:"due,omitzero"`
 	// Whether the numbers are estimates, as in `TopResponse`.
 	Estimated bool `json:"estimated,omitzero"`
+	// Whether the guard had paused this mail, and pauses it again if its results stay above a line. `for_good` prevents that.
+	GuardPausesAgain bool `json:"guard_pauses_again,omitzero"`
 	// The number of its messages that another suspension still holds back.
 	StillSuspended uint64 `json:"still_suspended,omitzero"`
 	// The suspension that has ended.
@@ -1663,6 +1703,8 @@ type SetCountedTagsParams struct {
 }
 
 type SetGuardPolicyRequest struct {
+	// Keep the stored values that `policy` does not have.
+	Merge  bool         `json:"merge,omitzero"`
 	Policy *GuardPolicy `json:"policy,omitzero"`
 }
 
@@ -1676,6 +1718,8 @@ type SetKeepContentParams struct {
 }
 
 type SetLimitsRequest struct {
+	// Keep the stored values that `settings` does not have, also the other windows of `rate`.
+	Merge    bool           `json:"merge,omitzero"`
 	Settings *LimitSettings `json:"settings,omitzero"`
 	// Only check the settings, and change nothing.
 	ValidateOnly bool `json:"validate_only,omitzero"`
@@ -1750,6 +1794,8 @@ type SetTrackingHostParams struct {
 }
 
 type SetTrackingRequest struct {
+	// The revision of the tenant as it was read. 0: do not check it.
+	Revision uint64            `json:"revision,omitzero"`
 	Settings *TrackingSettings `json:"settings,omitzero"`
 	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
@@ -1758,6 +1804,8 @@ type SetTrackingRequest struct {
 type SetWarmUpParams struct {
 	// The stage at which each provider begins.
 	FirstStage int `json:"first_stage,omitzero"`
+	// Keep the stored `schedule` or `first_stage` if the request does not have it.
+	Merge bool `json:"merge,omitzero"`
 	// The daily caps: 1 to 100 numbers from 10, none lower than the one before.
 	Schedule []int `json:"schedule,omitzero"`
 }
@@ -1960,7 +2008,7 @@ type SubmitResponse struct {
 	Recipients []SubmittedRecipient `json:"recipients,omitzero"`
 	// Whether this repeats an earlier answer for the same idempotency key.
 	Replayed bool `json:"replayed,omitzero"`
-	// Reasons why receivers may refuse the message, although it was accepted, such as an unverified From domain.
+	// Probable mistakes that did not stop the message, such as an unverified From domain, an empty attachment or a missing image.
 	Warnings []string `json:"warnings,omitzero"`
 }
 
@@ -2045,6 +2093,8 @@ type SuspendRequest struct {
 
 // Mail that is held back.
 type Suspension struct {
+	// Set if the guard holds only a backlog: mail that was accepted after this time is sent.
+	AcceptedUntil time.Time `json:"accepted_until,omitzero"`
 	// The author of the suspension, and the reason.
 	By string `json:"by,omitzero"`
 	// Whether it was ordered with a key of the tenant.
@@ -2279,7 +2329,7 @@ type Webhook struct {
 	ID string `json:"id,omitzero"`
 	// Empty: the default of its format.
 	Kinds []EventKind `json:"kinds,omitzero"`
-	// The time from which events may be missing, because the backlog was full or the webhook was off.
+	// The time from which events may be missing, because the webhook was off, its backlog was full, or they expired before they were sent.
 	MissedSince time.Time `json:"missed_since,omitzero"`
 	// Unique within the tenant: a-z, 0-9 and '-'.
 	Name string `json:"name,omitzero"`
@@ -2299,7 +2349,7 @@ type Webhook struct {
 
 // One HTTP request to an endpoint, and its result.
 type WebhookAttempt struct {
-	// The beginning of the answer to a failed request, or why there was no answer.
+	// The beginning of the answer to a failed request, without email addresses, or why there was no answer.
 	Detail     string `json:"detail,omitzero"`
 	DurationMs int    `json:"duration_ms,omitzero"`
 	// The number of events in the request.
@@ -2362,6 +2412,11 @@ type WhySuppressedResponse struct {
 // ListAuditEntries returns entries in pages, the newest first.
 func (c *Client) ListAuditEntries(ctx context.Context, fields ListAuditEntriesParams) iter.Seq2[Event, error] {
 	return pages[Event](ctx, c, "/v1/audit", fields, "entries")
+}
+
+// ListAuditEntriesPage returns one page of entries, with removed_until.
+func (c *Client) ListAuditEntriesPage(ctx context.Context, fields ListAuditEntriesParams) (*ListAuditEntriesResponse, error) {
+	return call[ListAuditEntriesResponse](ctx, c, "GET", "/v1/audit", fields)
 }
 
 // GetBlocklistStatus returns the results of the last round of checks.
@@ -2439,13 +2494,18 @@ func (c *Client) SetGuardPolicy(ctx context.Context, fields SetGuardPolicyReques
 }
 
 // GetIdentity returns whose key this is, and what it may do.
-func (c *Client) GetIdentity(ctx context.Context) (*Caller, error) {
-	return call[Caller](ctx, c, "GET", "/v1/identity", struct{}{})
+func (c *Client) GetIdentity(ctx context.Context, fields GetIdentityParams) (*Caller, error) {
+	return call[Caller](ctx, c, "GET", "/v1/identity", fields)
 }
 
 // LogIn as `WhoAmI`, but recorded in the audit trail.
 func (c *Client) LogIn(ctx context.Context, fields LogInRequest) (*Caller, error) {
 	return call[Caller](ctx, c, "POST", "/v1/identity/log-in", fields)
+}
+
+// LogOut ends a session of this key: `WhoAmI` refuses it for the next 30 days.
+func (c *Client) LogOut(ctx context.Context, fields LogOutRequest) (*LogOutResponse, error) {
+	return call[LogOutResponse](ctx, c, "POST", "/v1/identity/log-out", fields)
 }
 
 // ListKeys returns API keys in pages, including those in the configuration.

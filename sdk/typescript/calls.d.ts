@@ -73,7 +73,7 @@ export interface Arrival {
 
 export interface Attachment {
   content?: Uint8Array | ArrayBuffer;
-  /** If it is set, the part is inline, and the HTML can refer to it as "cid:<content_id>". */
+  /** An id such as "logo", by which the HTML can show the file: "cid:logo". */
   content_id?: string;
   /** A media type such as "application/pdf", but not multipart/*. */
   content_type?: string;
@@ -171,6 +171,8 @@ export interface Caller {
   key_name: string;
   /** Empty for an admin key. */
   scopes: Array<Scope>;
+  /** Only from `LogIn`: the id of the new session. */
+  session: string;
   /** Empty for an admin key. */
   tenant: string;
 }
@@ -319,9 +321,11 @@ export interface DmarcCounts {
   passed: number;
 }
 
-export type DmarcOrigin = "ours" | "forwarded" | "other";
+export type DmarcOrigin = "ours" | "forwarded" | "other" | "unauthenticated";
 
 export interface DmarcReporter {
+  /** Whether these reports are authenticated. */
+  is_authenticated: boolean;
   messages: number;
   name: string;
   reports: number;
@@ -343,7 +347,7 @@ export interface DmarcSummary {
   advice: Array<string>;
   /** The number of days that were asked for. */
   days: number;
-  /** On how many different days the periods of the reports begin, at most 30. */
+  /** On how many different days authenticated reports have arrived. */
   days_with_reports: number;
   domain: string;
   /** Mail that another server has passed on. */
@@ -354,18 +358,22 @@ export interface DmarcSummary {
   others: DmarcCounts | null;
   /** Mail that came from this installation. */
   ours: DmarcCounts | null;
-  /** The policy that the newest report saw: "none", "quarantine" or "reject". */
+  /** The policy that the newest authenticated report saw: "none", "quarantine" or "reject". */
   policy: string;
   readiness: RejectReadiness | null;
   /** The address for the `rua` tag of the domain's DMARC record, without "mailto:". */
   report_address: string;
-  /** Who wrote the reports, by their own account. */
+  /** Who wrote the reports, by their own account: the authenticated ones first, then those with the most messages. */
   reporters: Array<DmarcReporter>;
   /** The number of reports, without repeats. */
   reports: number;
   /** Up to 20 senders of each origin: those with the most failures, then those with the most messages. */
   senders: Array<DmarcSender>;
   tenant: string;
+  /** The mail in those reports. */
+  unauthenticated: DmarcCounts | null;
+  /** How many of `reports` are not authenticated. */
+  unauthenticated_reports: number;
   /** Mail to the address that was not counted, the newest first. */
   unread: Array<UnreadDmarcReport>;
 }
@@ -484,6 +492,10 @@ export interface Event {
   report_id: string;
   /** The envelope sender, if it gets bounce mail. */
   sender: string;
+  /** For EVENT_KIND_SUPPRESSED: why the recipient is on the suppression list. */
+  suppression_reason: SuppressionReason | null;
+  /** For EVENT_KIND_EXPIRED: who held the message back when its lifetime ended: "guard", "administrator" or "tenant". */
+  suspended_by: string;
   tags: Record<string, string>;
   tenant: string;
   /** The trace of the message (W3C Trace Context), if it has one: a reader that traces its own work can link to it. */
@@ -545,6 +557,11 @@ export interface GetDmarcSummaryParams {
 export interface GetDomainParams {
   /** Optional if only one tenant has the domain. */
   tenant?: string;
+}
+
+export interface GetIdentityParams {
+  /** A session from `LogIn`. */
+  session?: string;
 }
 
 export interface GetMessageContentParams {
@@ -641,10 +658,12 @@ export interface GetUsageParams {
 export type Grouping = "provider" | "domain" | "tenant";
 
 /** What the guard does with mail above a line. */
-export type GuardAction = "pause" | "warn" | "off";
+export type GuardAction = "pause" | "warn" | "off" | "pause_bulk";
 
 /** Mail that is above a line. */
 export interface GuardFinding {
+  /** Set if the guard holds only a backlog: mail that was accepted after this time is sent. */
+  accepted_until: string | null;
   /** When the first of them expires. */
   expires_at: string | null;
   /** Whether the mail is paused. */
@@ -660,7 +679,7 @@ export interface GuardFinding {
 
 /** When the guard acts. */
 export interface GuardPolicy {
-  /** Default: GUARD_ACTION_PAUSE. */
+  /** Default: GUARD_ACTION_PAUSE_BULK. */
   action?: GuardAction | null;
   /** The line for complaints, likewise. */
   complaint_percent?: number | null;
@@ -700,7 +719,7 @@ export interface Hop {
 }
 
 export interface ImportSuppressionsRequest {
-  /** At most 64 KiB in one message. */
+  /** At most 5,000 in one message. */
   addresses?: Array<ImportedAddress>;
   all_tenants?: boolean;
   /** Checks and counts the addresses, and stores nothing. */
@@ -856,6 +875,8 @@ export interface ListAuditEntriesResponse {
   entries: Array<Event>;
   /** Empty on the last page. */
   next_page_token: string;
+  /** Set if the size limit of the message log has removed entries of the requested time. */
+  removed_until: string | null;
 }
 
 export interface ListDomainsParams {
@@ -1028,7 +1049,13 @@ export interface ListingTenant {
 export interface LogCoverage {
   /** Set if the log was switched on after events had already expired. */
   began_at: string | null;
-  /** Mail that was accepted earlier cannot be searched any more, and is counted by day instead of by hour. */
+  /** Set if the log's size limit has removed the kept content of mail in the requested time. */
+  content_removed_until: string | null;
+  /** Set if the size limit has removed even counts of the requested time. */
+  counts_removed_until: string | null;
+  /** Set if the size limit has removed mail of the requested time. */
+  details_removed_until: string | null;
+  /** Mail that was accepted earlier cannot be searched any more. */
   details_since: string | null;
   /** The gaps that can affect this answer, oldest first. */
   gaps: Array<LogGap>;
@@ -1060,13 +1087,21 @@ export interface LogEntry {
   unsubscribed: boolean;
 }
 
-/** A time whose events expired before the log could store them. */
+/** A time whose events expired before the log could store them, or in which its database refused an event. */
 export interface LogGap {
   since: string | null;
   until: string | null;
 }
 
 export interface LogInRequest {
+}
+
+export interface LogOutRequest {
+  /** The session from `LogIn`. */
+  session?: string;
+}
+
+export interface LogOutResponse {
 }
 
 /** What has happened to a recipient's mail. */
@@ -1277,6 +1312,8 @@ export interface ReputationCheck {
 }
 
 export interface ResumeRequest {
+  /** Whether the guard stops judging this mail: a campaign for 30 days, or else the mail that was accepted so far. */
+  for_good?: boolean;
   /** The same selection as in the suspension. */
   selection?: Selection | null;
 }
@@ -1286,6 +1323,8 @@ export interface ResumeResponse {
   due: number;
   /** Whether the numbers are estimates, as in `TopResponse`. */
   estimated: boolean;
+  /** Whether the guard had paused this mail, and pauses it again if its results stay above a line. `for_good` prevents that. */
+  guard_pauses_again: boolean;
   /** The number of its messages that another suspension still holds back. */
   still_suspended: number;
   /** The suspension that has ended. */
@@ -1443,6 +1482,8 @@ export interface SetCountedTagsParams {
 }
 
 export interface SetGuardPolicyRequest {
+  /** Keep the stored values that `policy` does not have. */
+  merge?: boolean;
   policy?: GuardPolicy | null;
 }
 
@@ -1456,6 +1497,8 @@ export interface SetKeepContentParams {
 }
 
 export interface SetLimitsRequest {
+  /** Keep the stored values that `settings` does not have, also the other windows of `rate`. */
+  merge?: boolean;
   settings?: LimitSettings | null;
   /** Only check the settings, and change nothing. */
   validate_only?: boolean;
@@ -1530,6 +1573,8 @@ export interface SetTrackingHostParams {
 }
 
 export interface SetTrackingRequest {
+  /** The revision of the tenant as it was read. 0: do not check it. */
+  revision?: number;
   settings?: TrackingSettings | null;
   /** The tenant. */
   tenant?: string;
@@ -1538,6 +1583,8 @@ export interface SetTrackingRequest {
 export interface SetWarmUpParams {
   /** The stage at which each provider begins. */
   first_stage?: number;
+  /** Keep the stored `schedule` or `first_stage` if the request does not have it. */
+  merge?: boolean;
   /** The daily caps: 1 to 100 numbers from 10, none lower than the one before. */
   schedule?: Array<number>;
 }
@@ -1741,7 +1788,7 @@ export interface SubmitResponse {
   recipients: Array<SubmittedRecipient>;
   /** Whether this repeats an earlier answer for the same idempotency key. */
   replayed: boolean;
-  /** Reasons why receivers may refuse the message, although it was accepted, such as an unverified From domain. */
+  /** Probable mistakes that did not stop the message, such as an unverified From domain, an empty attachment or a missing image. */
   warnings: Array<string>;
 }
 
@@ -1806,6 +1853,8 @@ export interface SuspendRequest {
 
 /** Mail that is held back. */
 export interface Suspension {
+  /** Set if the guard holds only a backlog: mail that was accepted after this time is sent. */
+  accepted_until: string | null;
   /** The author of the suspension, and the reason. */
   by: string;
   /** Whether it was ordered with a key of the tenant. */
@@ -2026,7 +2075,7 @@ export interface Webhook {
   id: string;
   /** Empty: the default of its format. */
   kinds: Array<EventKind>;
-  /** The time from which events may be missing, because the backlog was full or the webhook was off. */
+  /** The time from which events may be missing, because the webhook was off, its backlog was full, or they expired before they were sent. */
   missed_since: string | null;
   /** Unique within the tenant: a-z, 0-9 and '-'. */
   name: string;
@@ -2046,7 +2095,7 @@ export interface Webhook {
 
 /** One HTTP request to an endpoint, and its result. */
 export interface WebhookAttempt {
-  /** The beginning of the answer to a failed request, or why there was no answer. */
+  /** The beginning of the answer to a failed request, without email addresses, or why there was no answer. */
   detail: string;
   duration_ms: number;
   /** The number of events in the request. */
@@ -2097,6 +2146,8 @@ export interface WhySuppressedResponse {
 export declare class Calls {
   /** Returns entries in pages, the newest first. */
   listAuditEntries(fields?: ListAuditEntriesParams): AsyncGenerator<Event>;
+  /** Returns one page of entries, with removed_until. */
+  listAuditEntriesPage(fields?: ListAuditEntriesParams): Promise<ListAuditEntriesResponse>;
   /** Returns the results of the last round of checks. */
   getBlocklistStatus(): Promise<BlocklistStatus>;
   /** Asks for a round of checks now, and returns its results. */
@@ -2127,9 +2178,11 @@ export declare class Calls {
   /** Replaces the policy of a tenant, or the default. */
   setGuardPolicy(fields?: SetGuardPolicyRequest): Promise<SetGuardPolicyResponse>;
   /** Returns whose key this is, and what it may do. */
-  getIdentity(): Promise<Caller>;
+  getIdentity(fields?: GetIdentityParams): Promise<Caller>;
   /** As `WhoAmI`, but recorded in the audit trail. */
   logIn(fields?: LogInRequest): Promise<Caller>;
+  /** Ends a session of this key: `WhoAmI` refuses it for the next 30 days. */
+  logOut(fields?: LogOutRequest): Promise<LogOutResponse>;
   /** Returns API keys in pages, including those in the configuration. */
   listKeys(fields?: ListKeysParams): AsyncGenerator<ApiKey>;
   /** Creates an API key, and returns its secret, which cannot be read again. */

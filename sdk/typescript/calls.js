@@ -3,6 +3,7 @@ import { Transport } from "./transport.js";
 
 export class Calls extends Transport {
   listAuditEntries(fields) { return this._pages(`/v1/audit`, fields, "entries"); }
+  listAuditEntriesPage(fields) { return this._call("GET", `/v1/audit`, fields); }
   getBlocklistStatus(fields) { return this._call("GET", `/v1/blocklists`, fields); }
   checkBlocklists(fields) { return this._call("POST", `/v1/blocklists/check`, fields); }
   listDomains(fields) { return this._pages(`/v1/domains`, fields, "domains"); }
@@ -20,6 +21,7 @@ export class Calls extends Transport {
   setGuardPolicy(fields) { return this._call("POST", `/v1/guard-policies`, fields); }
   getIdentity(fields) { return this._call("GET", `/v1/identity`, fields); }
   logIn(fields) { return this._call("POST", `/v1/identity/log-in`, fields); }
+  logOut(fields) { return this._call("POST", `/v1/identity/log-out`, fields); }
   listKeys(fields) { return this._pages(`/v1/keys`, fields, "keys"); }
   createKey(fields) { return this._call("POST", `/v1/keys`, fields); }
   revokeKey(name, fields) { return this._call("DELETE", `/v1/keys/${encodeURIComponent(name)}`, fields); }

@@ -178,6 +178,14 @@ groups:
         annotations:
           summary: '{{ with $labels.job }}{{ . }}: {{ end }}The blocklist {{ $labels.list }} gives no usable answers'
           runbook_url: docs/runbooks/PostriderBlocklistDown.md
+      - alert: PostriderResolverBreaksDane
+        expr: 'max by (job, need) (label_replace(postrider_delivery_dnssec_missing, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}DANE does not work, because no resolver of a worker gives {{ $labels.need }}'
+          runbook_url: docs/runbooks/PostriderResolverBreaksDane.md
       - alert: PostriderBounces
         expr: 'sum by (job, tenant) (label_replace((postrider_delivery_tenant_outcomes_total{outcome="bounced"} and count_over_time(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1h])) unless postrider_delivery_tenant_outcomes_total{outcome="bounced"} <= increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h])) or increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / sum by (job, tenant) (label_replace((postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"} and count_over_time(postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"}[1h]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1h])) unless postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"} <= increase(postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"}[1h])) or increase(postrider_delivery_tenant_outcomes_total{outcome=~"delivered|bounced|expired"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.1 and sum by (job, tenant) (label_replace((postrider_delivery_tenant_outcomes_total{outcome="bounced"} and count_over_time(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]) < on (job, instance) group_left max by (job, instance) (count_over_time(postrider_service_ready[1h])) unless postrider_delivery_tenant_outcomes_total{outcome="bounced"} <= increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h])) or increase(postrider_delivery_tenant_outcomes_total{outcome="bounced"}[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 20'
         for: 15m
@@ -232,7 +240,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A webhook keeps failing, or its backlog is full'
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}A webhook keeps failing, or misses events'
           runbook_url: docs/runbooks/PostriderWebhooksFail.md
       - alert: PostriderLogIsBehind
         expr: 'min by (job) (label_replace(postrider_log_lag_seconds, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 300'
@@ -248,8 +256,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ with $labels.job }}{{ . }}: {{ end }}Events expired before they were written to the message log'
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The message log has missed events'
           runbook_url: docs/runbooks/PostriderLogHasGap.md
+      - alert: PostriderLogIsFull
+        expr: 'max by (job) (label_replace(postrider_log_size_bytes, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) / max by (job) (label_replace(postrider_log_limit_bytes, "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0.95 or sum by (job) (label_replace(increase(postrider_log_removed_bytes_total[1h]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.job }}{{ . }}: {{ end }}The message log has reached its size limit, or a tenant its share of it'
+          runbook_url: docs/runbooks/PostriderLogIsFull.md
       - alert: PostriderRestarts
         expr: 'max by (job, instance) (label_replace(resets(process_uptime_seconds[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)")) > 2 and max by (job, instance) (label_replace(last_over_time(postrider_service_ready[30m]), "job", "$1", "job", "(.+)-(?:ingest|delivery|feedback|events|egress)"))'
         for: 0m

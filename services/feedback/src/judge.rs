@@ -135,7 +135,7 @@ impl Judge {
             }
         }
         let host = reported.remote_host.as_deref();
-        let provider = host.map(|host| self.providers.name(&[host]));
+        let provider = host.and_then(|host| self.providers.of_each(&[host]).pop());
         let diagnosis =
             self.classifier
                 .diagnose_report(&reported.said, reported.status, provider.as_ref());

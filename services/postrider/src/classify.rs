@@ -169,7 +169,7 @@ impl Judge {
 
     fn recipient(&self, recipient: &Recipient) -> Value {
         let host = recipient.remote_host.as_deref();
-        let provider = host.map(|host| self.providers.name(&[host]));
+        let provider = host.and_then(|host| self.providers.of_each(&[host]).pop());
         let found =
             self.classifier
                 .diagnose_report(&recipient.said, recipient.status, provider.as_ref());

@@ -10,6 +10,10 @@ class Calls(Transport):
         """Returns entries in pages, the newest first."""
         return self._pages("/v1/audit", fields, "entries")
 
+    def list_audit_entries_page(self, **fields: Unpack[types.ListAuditEntriesParams]) -> types.ListAuditEntriesResponse:
+        """Returns one page of entries, with removed_until."""
+        return self._call("GET", "/v1/audit", fields)
+
     def get_blocklist_status(self) -> types.BlocklistStatus:
         """Returns the results of the last round of checks."""
         return self._call("GET", "/v1/blocklists", {})
@@ -69,13 +73,17 @@ class Calls(Transport):
         """Replaces the policy of a tenant, or the default."""
         return self._call("POST", "/v1/guard-policies", fields)
 
-    def get_identity(self) -> types.Caller:
+    def get_identity(self, **fields: Unpack[types.GetIdentityParams]) -> types.Caller:
         """Returns whose key this is, and what it may do."""
-        return self._call("GET", "/v1/identity", {})
+        return self._call("GET", "/v1/identity", fields)
 
     def log_in(self, **fields: Unpack[types.LogInRequest]) -> types.Caller:
         """As `WhoAmI`, but recorded in the audit trail."""
         return self._call("POST", "/v1/identity/log-in", fields)
+
+    def log_out(self, **fields: Unpack[types.LogOutRequest]) -> types.LogOutResponse:
+        """Ends a session of this key: `WhoAmI` refuses it for the next 30 days."""
+        return self._call("POST", "/v1/identity/log-out", fields)
 
     def list_keys(self, **fields: Unpack[types.ListKeysParams]) -> Iterator[types.ApiKey]:
         """Returns API keys in pages, including those in the configuration."""

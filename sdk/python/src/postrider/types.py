@@ -128,6 +128,7 @@ Caller = TypedDict("Caller", {
     "is_admin": "bool",
     "key_name": "str",
     "scopes": "list[Scope]",
+    "session": "str",
     "tenant": "str",
 })
 
@@ -242,9 +243,10 @@ DmarcCounts = TypedDict("DmarcCounts", {
     "passed": "int",
 })
 
-DmarcOrigin = Literal["ours", "forwarded", "other"]
+DmarcOrigin = Literal["ours", "forwarded", "other", "unauthenticated"]
 
 DmarcReporter = TypedDict("DmarcReporter", {
+    "is_authenticated": "bool",
     "messages": "int",
     "name": "str",
     "reports": "int",
@@ -275,6 +277,8 @@ DmarcSummary = TypedDict("DmarcSummary", {
     "reports": "int",
     "senders": "list[DmarcSender]",
     "tenant": "str",
+    "unauthenticated": "DmarcCounts | None",
+    "unauthenticated_reports": "int",
     "unread": "list[UnreadDmarcReport]",
 })
 
@@ -354,6 +358,8 @@ Event = TypedDict("Event", {
     "reply": "Reply | None",
     "report_id": "str",
     "sender": "str",
+    "suppression_reason": "SuppressionReason | None",
+    "suspended_by": "str",
     "tags": "dict[str, str]",
     "tenant": "str",
     "traceparent": "str",
@@ -398,6 +404,10 @@ GetDmarcSummaryParams = TypedDict("GetDmarcSummaryParams", {
 
 GetDomainParams = TypedDict("GetDomainParams", {
     "tenant": "str",
+}, total=False)
+
+GetIdentityParams = TypedDict("GetIdentityParams", {
+    "session": "str",
 }, total=False)
 
 GetMessageContentParams = TypedDict("GetMessageContentParams", {
@@ -469,10 +479,11 @@ GetUsageParams = TypedDict("GetUsageParams", {
 Grouping = Literal["provider", "domain", "tenant"]
 
 # What the guard does with mail above a line.
-GuardAction = Literal["pause", "warn", "off"]
+GuardAction = Literal["pause", "warn", "off", "pause_bulk"]
 
 # Mail that is above a line.
 GuardFinding = TypedDict("GuardFinding", {
+    "accepted_until": "str | None",
     "expires_at": "str | None",
     "is_paused": "bool",
     "reason": "str",
@@ -618,6 +629,7 @@ ListAuditEntriesParams = TypedDict("ListAuditEntriesParams", {
 ListAuditEntriesResponse = TypedDict("ListAuditEntriesResponse", {
     "entries": "list[Event]",
     "next_page_token": "str",
+    "removed_until": "str | None",
 })
 
 ListDomainsParams = TypedDict("ListDomainsParams", {
@@ -750,6 +762,9 @@ ListingTenant = TypedDict("ListingTenant", {
 # Which events an answer includes.
 LogCoverage = TypedDict("LogCoverage", {
     "began_at": "str | None",
+    "content_removed_until": "str | None",
+    "counts_removed_until": "str | None",
+    "details_removed_until": "str | None",
     "details_since": "str | None",
     "gaps": "list[LogGap]",
     "written_until": "str | None",
@@ -775,7 +790,7 @@ LogEntry = TypedDict("LogEntry", {
     "unsubscribed": "bool",
 })
 
-# A time whose events expired before the log could store them.
+# A time whose events expired before the log could store them, or in which its database refused an event.
 LogGap = TypedDict("LogGap", {
     "since": "str | None",
     "until": "str | None",
@@ -783,6 +798,13 @@ LogGap = TypedDict("LogGap", {
 
 LogInRequest = TypedDict("LogInRequest", {
 }, total=False)
+
+LogOutRequest = TypedDict("LogOutRequest", {
+    "session": "str",
+}, total=False)
+
+LogOutResponse = TypedDict("LogOutResponse", {
+})
 
 # What has happened to a recipient's mail.
 LogStatus = Literal["queued", "deferred", "delivered", "bounced", "expired", "quarantined", "cancelled", "suppressed", "accepted", "bounced_late", "complained", "unsubscribed", "opened", "clicked"]
@@ -947,12 +969,14 @@ ReputationCheck = TypedDict("ReputationCheck", {
 })
 
 ResumeRequest = TypedDict("ResumeRequest", {
+    "for_good": "bool",
     "selection": "Selection | None",
 }, total=False)
 
 ResumeResponse = TypedDict("ResumeResponse", {
     "due": "int",
     "estimated": "bool",
+    "guard_pauses_again": "bool",
     "still_suspended": "int",
     "suspension": "Suspension | None",
 })
@@ -1065,6 +1089,7 @@ SetCountedTagsParams = TypedDict("SetCountedTagsParams", {
 }, total=False)
 
 SetGuardPolicyRequest = TypedDict("SetGuardPolicyRequest", {
+    "merge": "bool",
     "policy": "GuardPolicy | None",
 }, total=False)
 
@@ -1077,6 +1102,7 @@ SetKeepContentParams = TypedDict("SetKeepContentParams", {
 }, total=False)
 
 SetLimitsRequest = TypedDict("SetLimitsRequest", {
+    "merge": "bool",
     "settings": "LimitSettings | None",
     "validate_only": "bool",
 }, total=False)
@@ -1136,12 +1162,14 @@ SetTrackingHostParams = TypedDict("SetTrackingHostParams", {
 }, total=False)
 
 SetTrackingRequest = TypedDict("SetTrackingRequest", {
+    "revision": "int",
     "settings": "TrackingSettings | None",
     "tenant": "str",
 }, total=False)
 
 SetWarmUpParams = TypedDict("SetWarmUpParams", {
     "first_stage": "int",
+    "merge": "bool",
     "schedule": "list[int]",
 }, total=False)
 
@@ -1331,6 +1359,7 @@ SuspendRequest = TypedDict("SuspendRequest", {
 
 # Mail that is held back.
 Suspension = TypedDict("Suspension", {
+    "accepted_until": "str | None",
     "by": "str",
     "by_tenant": "bool",
     "reason": "str",
