@@ -13,6 +13,7 @@ use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{
     ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts,
 };
+use hickory_resolver::lookup::Lookup as Answer;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::ResponseCode;
@@ -117,6 +118,8 @@ struct Server {
     resolver: TokioResolver,
     /// For a server that rejects EDNS (RFC 6891 section 7).
     without_edns: TokioResolver,
+    /// Whether to ask without EDNS first.
+    avoids_edns: AtomicBool,
     /// Whether it has ever resolved a name.
     has_found: AtomicBool,
     /// Whether it has ever returned NXDOMAIN for a name that another server resolved.
@@ -139,6 +142,7 @@ impl Dns {
             Ok(Server {
                 resolver: resolver(server.clone(), true)?,
                 without_edns: resolver(server, false)?,
+                avoids_edns: AtomicBool::default(),
                 has_found: AtomicBool::default(),
                 was_wrong: AtomicBool::default(),
             })
@@ -260,15 +264,7 @@ impl Server {
         read: impl Fn(&RData) -> Option<T>,
         limit: Duration,
     ) -> Lookup<T> {
-        let asking = async {
-            match self.resolver.lookup(name.clone(), kind).await {
-                Err(NetError::Dns(DnsError::ResponseCode(
-                    ResponseCode::FormErr | ResponseCode::NotImp,
-                ))) => Box::pin(self.without_edns.lookup(name.clone(), kind)).await,
-                answer => answer,
-            }
-        };
-        let answer = timeout(limit, asking).await;
+        let answer = timeout(limit, self.query(name, kind, limit)).await;
         let lookup = match answer.unwrap_or(Err(NetError::Timeout)) {
             Ok(answer) => {
                 let records = answer.answers().iter();
@@ -282,6 +278,38 @@ impl Server {
             self.has_found.store(true, Ordering::Relaxed);
         }
         lookup
+    }
+
+    /// Asks with or without EDNS, whichever has worked last, and then the other way. A rejection can look like silence,
+    /// because an answer that does not repeat the question is ignored.
+    async fn query(
+        &self,
+        name: &Name,
+        kind: RecordType,
+        limit: Duration,
+    ) -> Result<Answer, NetError> {
+        let avoids_edns = self.avoids_edns.load(Ordering::Relaxed);
+        let (first, second) = match avoids_edns {
+            false => (&self.resolver, &self.without_edns),
+            true => (&self.without_edns, &self.resolver),
+        };
+        let is_answer = |result: &Result<Answer, NetError>| match result {
+            Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_))) => true,
+            Err(NetError::Dns(DnsError::ResponseCode(code))) => {
+                !matches!(code, ResponseCode::FormErr | ResponseCode::NotImp)
+            }
+            Err(_) => false,
+        };
+        if let Ok(result) = timeout(limit * 2 / 3, first.lookup(name.clone(), kind)).await
+            && is_answer(&result)
+        {
+            return result;
+        }
+        let result = Box::pin(second.lookup(name.clone(), kind)).await;
+        if is_answer(&result) {
+            self.avoids_edns.store(!avoids_edns, Ordering::Relaxed);
+        }
+        result
     }
 
     /// Whether its NXDOMAIN counts while other servers do not answer.

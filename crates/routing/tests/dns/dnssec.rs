@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use hickory_proto::op::ResponseCode;
 use routing::{Need, RouteError, Routing, Settings};
 
 use crate::support::{Dns, Fault, TestClock, domain};
@@ -44,11 +45,21 @@ async fn a_lookup_ends_after_the_time_of_three_queries() {
 
 #[tokio::test]
 async fn a_resolver_that_rejects_edns_gives_routes_and_fails_the_probe() {
-    let dns = Dns::serving("shop 60 IN MX 10 mx.shop.test.").await;
-    dns.fail("*", Fault::NoEdns);
-    let routing = dns.routing();
-    let route = routing.resolve(&domain("shop.test")).await.unwrap();
-    assert_eq!(route.site().as_str(), "mx.shop.test");
-    let fault = routing.probe_dnssec().await.unwrap_err();
-    assert_eq!(fault.missing, Need::Signatures);
+    for code in [Some(ResponseCode::FormErr), None] {
+        let dns = Dns::serving("a 60 IN MX 10 mx.test.\nb 60 IN MX 10 mx.test.").await;
+        dns.fail("*", Fault::NoEdns(code));
+        let settings = Settings {
+            timeout: Duration::from_secs(3),
+            ..dns.settings()
+        };
+        let routing = Routing::new(settings, TestClock::new()).unwrap();
+        let (name, probe) = (domain("a.test"), routing.probe_dnssec());
+        let (route, probed) = tokio::join!(routing.resolve(&name), probe);
+        assert_eq!(route.unwrap().site().as_str(), "mx.test");
+        assert_eq!(probed.unwrap_err().missing, Need::Signatures);
+        // The next lookup does not wait for a query with EDNS.
+        let next = domain("b.test");
+        let next = tokio::time::timeout(Duration::from_secs(2), routing.resolve(&next));
+        assert!(next.await.unwrap().is_ok());
+    }
 }

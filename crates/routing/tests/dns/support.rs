@@ -24,8 +24,8 @@ pub(crate) enum Fault {
     Code(ResponseCode),
     /// Does not answer.
     Silence,
-    /// Answers FORMERR to a query with EDNS.
-    NoEdns,
+    /// Answers a query with EDNS with this code, or not at all.
+    NoEdns(Option<ResponseCode>),
 }
 
 /// The state that tests can change and inspect while the server runs.
@@ -145,8 +145,8 @@ impl Handler {
         let faults = [&question, &name, "*"].map(|key| state.faults.get(key).copied());
         state.asked.push(question);
         match faults.into_iter().flatten().next() {
-            Some(Fault::NoEdns) if request.edns.is_some() => {
-                Some(Fault::Code(ResponseCode::FormErr))
+            Some(Fault::NoEdns(code)) if request.edns.is_some() => {
+                Some(code.map_or(Fault::Silence, Fault::Code))
             }
             fault => fault,
         }
@@ -161,7 +161,9 @@ impl RequestHandler for Handler {
         mut response: R,
     ) -> ResponseInfo {
         match self.note(request) {
-            None | Some(Fault::NoEdns) => self.zone.handle_request::<R, T>(request, response).await,
+            None | Some(Fault::NoEdns(_)) => {
+                self.zone.handle_request::<R, T>(request, response).await
+            }
             Some(Fault::Code(code)) => {
                 let answer = MessageResponseBuilder::from_message_request(request)
                     .error_msg(&request.metadata, code);
