@@ -58,6 +58,7 @@ pub(super) async fn record_outcome(
                 Outcome::Refused(refused) if refusal.is_none() => {
                     let provider = &connection.hop.provider;
                     suspect(sender, provider, stage(refused.verb), &refused.reply)
+                        .map(|reply| reply.without_recipient(&active.job.recipient))
                 }
                 Outcome::Refused(_) | Outcome::Delivered(_) => None,
             };
@@ -65,7 +66,8 @@ pub(super) async fn record_outcome(
                 0 => Attempt::First(&active.job.tenant),
                 _ => Attempt::Retry(&active.job.tenant),
             };
-            slot.record(Answer::Unnamed(attempt, suspect), began).await;
+            slot.record(Answer::Unnamed(attempt, suspect.as_ref()), began)
+                .await;
             if let Some(scope) = domains.watched(provider, &active.job) {
                 sender
                     .throttle
@@ -126,7 +128,7 @@ pub(super) async fn record_failure(
         Some(Limited::Rate) => slot.record(Answer::TooFast(reply), began).await,
         Some(_) => return false,
         None => {
-            if let Some(reply) = suspect(sender, site.provider(), stage, reply) {
+            if let Some(reply) = suspect(sender, &target.path.provider, stage, reply) {
                 slot.record(Answer::Unnamed(Attempt::Connection, Some(reply)), began)
                     .await;
             }

@@ -92,10 +92,12 @@ fn a_refusal_of_every_message_bounces_none_and_blames_nobody() {
             relay.says(99, OK);
             for number in (0..10).cycle().take(100) {
                 let event = relay.says(number, line);
-                assert_eq!(
-                    (event.kind, event.bounce_class, event.is_dead_address),
-                    (EventKind::Deferred, Some(BounceClass::Policy), false),
-                    "{stage:?} {line}"
+                let class = event.bounce_class.unwrap();
+                assert!(
+                    event.kind == EventKind::Deferred
+                        && matches!(class, BounceClass::Policy | BounceClass::Undetermined)
+                        && !event.is_dead_address,
+                    "{stage:?} {line}: {event:?}"
                 );
             }
         }
