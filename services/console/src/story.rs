@@ -1,6 +1,6 @@
 //! Tells what happened to a message, in plain words.
 
-use api::v1::{Event, EventKind, Hop};
+use api::v1::{BounceClass, Event, EventKind, Hop};
 use classify::{Classifier, Refusal};
 use model::Provider;
 
@@ -27,7 +27,11 @@ pub(crate) fn reply(event: &Event) -> String {
 /// What the event means. A refusal is explained by the same rules as in `postrider why`.
 pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
     let machine = event.engagement.as_ref().map_or("", |by| &by.machine);
+    let is_policy = event.bounce_class() == BounceClass::Policy && event.reply.is_some();
     let text = match event.kind() {
+        EventKind::Deferred if is_policy && !event.detail.is_empty() => {
+            return format!("The message waits: {}.", event.detail);
+        }
         EventKind::Deferred | EventKind::Bounced if event.reply.is_some() => {
             let provider = event.hop.as_ref().map(|hop| Provider::new(&hop.provider));
             let reply = reply(event);

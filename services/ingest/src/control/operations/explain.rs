@@ -67,12 +67,21 @@ impl Case<'_> {
             since: Some(api::timestamp_to_wire(wait.since)),
             last_reply: reply.unwrap_or_else(|| self.last.detail.clone()),
             meaning: tls_policy::meaning(self.last)
+                .or_else(|| self.own_finding())
                 .or_else(|| diagnosis.map(|diagnosis| diagnosis.explanation().to_owned()))
                 .unwrap_or_default(),
             expected_at: wait.expected_at.map(api::timestamp_to_wire),
             remedy: wait.remedy,
             expires_at: self.expires_at.map(api::timestamp_to_wire),
         }
+    }
+
+    /// The worker's reason for not taking a refusal at its word, as with a relay that refuses all mail.
+    fn own_finding(&self) -> Option<String> {
+        let last = self.last;
+        let is_policy = last.bounce_class == Some(BounceClass::Policy) && last.reply.is_some();
+        (last.kind == EventKind::Deferred && is_policy && !last.detail.is_empty())
+            .then(|| format!("The message waits: {}.", last.detail))
     }
 
     /// Classifies the last refusal.
