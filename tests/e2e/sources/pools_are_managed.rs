@@ -77,7 +77,7 @@ async fn the_most_rules_fit_one_call(cluster: &Cluster) -> anyhow::Result<()> {
 
     let tenant = Http::new(&cluster.url()?, cluster.key(0)?)?;
     let request = tenant
-        .request("POST /v1/webhooks")?
+        .request("POST /v1/suppressions")?
         .body(" ".repeat(65 << 10));
     let refused = HttpAnswer::to(request).await?.json.to_string();
     assert!(
