@@ -2,6 +2,7 @@
 
 use api::v1::{EventKind, SubmitRequest};
 use futures_util::StreamExt as _;
+use ingest::config::UnverifiedDomains;
 use postrider::local::Service;
 use tests::{PATIENCE, eventually, flush_all};
 
@@ -13,6 +14,8 @@ const ANN: &str = "ann@gmail.example";
 async fn late_reactions_are_named() -> anyhow::Result<()> {
     let reader = Reader::new()?;
     let setup = reader.setup().with_postgres().saying_anything();
+    let setup =
+        setup.configured(|config| config.ingest.unverified_domains = UnverifiedDomains::Allow);
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.start_service(&Service::new("events", "events-service"))?;
