@@ -311,7 +311,7 @@ async fn other_protocols(cluster: &Cluster, reader: &Reader, http: &Http) -> any
     Ok(opens)
 }
 
-/// Checks the signatures of the six messages from the verified domain, and waits until a click on one is no longer too soon.
+/// Checks the signatures of the seven messages from the verified domain, and waits until a click on one is no longer too soon.
 async fn a_person_could_click(cluster: &Cluster) -> anyhow::Result<()> {
     let ledger = eventually(
         "the last message is five seconds old",
@@ -321,7 +321,7 @@ async fn a_person_could_click(cluster: &Cluster) -> anyhow::Result<()> {
             let is_old = ledger
                 .iter()
                 .all(|entry| now.duration_since(entry.time).as_secs() > 5);
-            Ok((ledger.len() == 7 && is_old).then_some(ledger))
+            Ok((ledger.len() == 8 && is_old).then_some(ledger))
         },
     )
     .await?;
