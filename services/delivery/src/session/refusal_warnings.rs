@@ -37,6 +37,7 @@ impl RefusalWarnings {
     pub(crate) fn warn_of_account(&self, relay: &Provider, reply: &Reply) {
         if self.0.entry((relay.clone(), None)).or_insert(()).is_fresh() {
             let remedy = "check your account at the relay, and then run `postrider retry`";
+            let reply = without_addresses(&reply.to_string());
             tracing::warn!(%relay, %reply, remedy, "mail waits: the relay refuses every message");
         }
     }
