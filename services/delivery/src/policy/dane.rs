@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use model::{Domain, Job, Permanence};
 use moka::sync::Cache;
-use parking_lot::RwLock;
 use routing::{Need, ResolverFault, Route, RouteError, Routing};
 use runtime::Tasks;
 use telemetry::Metrics;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::tlsa_domains::TlsaDomains;
@@ -44,7 +44,7 @@ pub(super) struct Dane {
     routing: Arc<Routing>,
     known: Arc<TlsaDomains>,
     /// The result of the last probe, if one has ended.
-    probed: RwLock<Option<Result<(), Need>>>,
+    probed: watch::Sender<Option<Result<(), Need>>>,
     /// The domains whose lookups have failed, and until when they are skipped.
     skipped: Cache<Domain, Instant>,
 }
@@ -62,7 +62,7 @@ impl Dane {
             mode,
             routing: Arc::clone(routing),
             known: Arc::new(known),
-            probed: RwLock::default(),
+            probed: watch::Sender::new(None),
             skipped: Cache::new(MAX_SKIPPED),
         });
         this.observe(metrics);
@@ -82,7 +82,12 @@ impl Dane {
             return Ok(Signed::No);
         }
         let began = Instant::now();
-        let route = match self.routing.signed_route(domain).await {
+        let found = tokio::select! {
+            biased;
+            found = self.routing.signed_route(domain) => found,
+            () = self.until_skipped(domain), if !job.require_tls => return Ok(Signed::No),
+        };
+        let route = match found {
             Ok(route) => route,
             Err(error) => return Box::pin(self.failed(domain, error, began)).await,
         };
@@ -106,6 +111,15 @@ impl Dane {
         let would_fail = self.missing().is_some_and(|need| !need.is_rare())
             || self.skipped.get(domain).is_some_and(is_ahead);
         would_fail && !self.is_strict(domain)
+    }
+
+    /// Resolves when a probe shows that a running lookup only delays the mail.
+    async fn until_skipped(&self, domain: &Domain) {
+        let mut probed = self.probed.subscribe();
+        while !self.is_skipped(domain) {
+            // This cannot fail, because `self` owns the sender.
+            let _ = probed.changed().await;
+        }
     }
 
     async fn failed(
@@ -135,7 +149,7 @@ impl Dane {
     }
 
     fn missing(&self) -> Option<Need> {
-        self.probed.read().and_then(Result::err)
+        self.probed.borrow().and_then(Result::err)
     }
 
     async fn keep_probing(self: Arc<Self>) {
@@ -149,7 +163,7 @@ impl Dane {
     async fn probe(&self) -> Result<(), ResolverFault> {
         let probed = self.routing.probe_dnssec().await;
         let now = probed.clone().map_err(|fault| fault.missing);
-        let before = self.probed.write().replace(now);
+        let before = self.probed.send_replace(Some(now));
         match &probed {
             _ if before == Some(now) => {}
             Ok(()) => {
@@ -168,7 +182,7 @@ impl Dane {
         let gauge = |is_so| f64::from(u8::from(is_so));
         let this = Arc::clone(self);
         metrics.observe(&DANE_ON, move |on| {
-            let is_on = this.mode == DaneMode::On || *this.probed.read() == Some(Ok(()));
+            let is_on = this.mode == DaneMode::On || *this.probed.borrow() == Some(Ok(()));
             on.set(gauge(is_on), &[]);
         });
         let this = Arc::clone(self);
