@@ -200,6 +200,8 @@ pub struct EventReader {
     jetstream: jetstream::Context,
     /// Where a new shared consumer begins. `None`: at the oldest batch.
     start: Option<Timestamp>,
+    /// The limit of one read of a shared consumer.
+    max_read_bytes: usize,
 }
 
 impl EventReader {
@@ -207,6 +209,7 @@ impl EventReader {
         Self {
             jetstream,
             start: None,
+            max_read_bytes: MAX_READ_BYTES,
         }
     }
 
@@ -246,6 +249,15 @@ impl EventReader {
     pub fn starting_at(self, time: Timestamp) -> Self {
         let start = Some(time);
         Self { start, ..self }
+    }
+
+    /// Makes [`project`](Self::project) apply up to `max_read_bytes` at once while it is behind.
+    #[must_use]
+    pub fn catching_up_by(self, max_read_bytes: usize) -> Self {
+        Self {
+            max_read_bytes,
+            ..self
+        }
     }
 
     async fn stream_info(&self) -> Result<Info, QueueError> {
@@ -379,7 +391,7 @@ impl EventReader {
         let mut time = Duration::ZERO;
         while let Some(first) = messages.next().await {
             let first = first.map_err(QueueError::from_request)?;
-            let batches = read_more(first, &mut messages, time).await;
+            let batches = read_more(first, &mut messages, time, self.max_read_bytes).await;
             time = match total_bytes(&batches) {
                 ..BUSY_READ_BYTES => Duration::ZERO,
                 BUSY_READ_BYTES.. => READ_LINGER,
@@ -451,11 +463,13 @@ async fn give_back_unread(mut messages: pull::Stream) -> Result<(), QueueError> 
 }
 
 /// Returns `first` and the batches that arrive within `time`, decompressed, up to [`MAX_READ_BYTES`].
+/// Beyond that, adds those that have arrived already, up to `max_bytes`.
 /// An error ends the wait and is dropped. If it persists, the next read reports it.
 async fn read_more(
     first: jetstream::Message,
     messages: &mut (impl Stream<Item = Result<jetstream::Message, pull::MessagesError>> + Unpin),
     time: Duration,
+    max_bytes: usize,
 ) -> Vec<jetstream::Message> {
     let decompressed = |mut batch: jetstream::Message| {
         batch.message.payload = decompress_events(batch.message.payload);
@@ -465,6 +479,11 @@ async fn read_more(
     let until = tokio::time::Instant::now() + time;
     while total_bytes(&batches) < MAX_READ_BYTES
         && let Ok(Some(Ok(next))) = tokio::time::timeout_at(until, messages.next()).await
+    {
+        batches.push(decompressed(next));
+    }
+    while total_bytes(&batches) < max_bytes
+        && let Some(Some(Ok(next))) = messages.next().now_or_never()
     {
         batches.push(decompressed(next));
     }

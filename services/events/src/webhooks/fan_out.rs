@@ -19,10 +19,12 @@ use crate::metrics::Loss;
 
 /// The name that all processes share, so that each batch is read by one of them.
 pub(super) const READER: &str = "webhooks";
-/// The bytes that the reader stores for one tenant's webhooks after each read. Two webhooks with batches stay below it.
-const BUDGET: usize = 2 << 20;
+/// Each read waits for a synced write, so a reader that is behind needs large reads.
+const MAX_READ_BYTES: usize = 4 << 20;
+/// The bytes that the reader stores for one tenant's webhooks after each read. One webhook with batches stays below it.
+const BUDGET: usize = 8 << 20;
 /// The cost of storing a request, in bytes of [`BUDGET`].
-const REQUEST_COST: usize = 8 << 10;
+const REQUEST_COST: usize = 32 << 10;
 
 /// The webhooks that are switched on, by tenant.
 type Enabled = HashMap<String, Vec<Arc<StoredWebhook>>>;
@@ -49,6 +51,7 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
             }
         };
         let reader = shared.reader.clone().starting_at(start);
+        let reader = reader.catching_up_by(MAX_READ_BYTES);
         let apply = |batches| queue_all(&shared, enabled.get(), batches);
         if let Err(error) = reader.project(READER, stop, apply).await {
             tracing::warn!(%error, name = READER, "projection of events interrupted, resuming");
