@@ -15,7 +15,7 @@ use api::internal;
 use api::v1;
 use futures_util::{FutureExt as _, StreamExt as _};
 use history::{History, HistoryError};
-use message_log::MessageLog;
+use message_log::{MessageLog, State};
 use model::{Clock, JobId, MessageId, Tenant, Timestamp};
 use prost::Message as _;
 use queue::{EventRecorder, PulledReport, QueueError, Reports};
@@ -240,12 +240,18 @@ pub(crate) async fn or_logged(
             .mail(tenant, MessageId::from_bytes(*job.as_bytes()))
             .await
             .ok()?;
-        let details = &mail.iter().find(|mail| mail.job == job)?.details;
+        let row = mail.iter().find(|mail| mail.job == job)?;
         let rests = log?.events(tenant, &mail).await.ok()?.remove(&job);
-        let whole = |rest| api::logged_event(tenant, job, details, rest);
+        let whole = |rest| api::logged_event(tenant, job, &row.details, rest);
         let mut events = rests.iter().flatten().map(|rest| whole(Some(rest)));
+        // An erasure blanks the events and keeps the state. A complaint must still count against its mail.
+        let by_state = (row.outcome.state >= State::Delivered).then(|| v1::Event {
+            kind: v1::EventKind::Delivered.into(),
+            ..whole(None)
+        });
         events
             .find(is_delivery)
+            .or(by_state)
             .or_else(|| known.clone())
             .or_else(|| Some(whole(None)))
     };
