@@ -39,7 +39,6 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
             config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()];
             config.feedback.tracking_url = "https://t.postrider.example".into();
             config.feedback.unsubscribe_listen = "127.0.0.1:0".into();
-            config.feedback.guard = true;
             config.delivery.providers = vec![
                 named("gmail", learning()),
                 named("outlook", RawProviderLimits::default()),

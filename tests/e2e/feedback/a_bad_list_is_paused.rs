@@ -32,7 +32,6 @@ fn portion() -> usize {
 #[tokio::test]
 async fn a_bad_list_is_paused() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).tenant("globex").administered();
-    let setup = setup.configured(|config| config.feedback.guard = true);
     let setup = setup
         .allowing("mail paused by the guard")
         .allowing("mail is above a line of the guard");
@@ -337,6 +336,8 @@ async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn a_campaign_is_released_for_good(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(ACME)?;
+    // A release does not end the wait after a first portion.
+    cluster.administer("guard remove").await?;
     let brief = SubmitRequest {
         lifetime_seconds: 3,
         ..campaign(ACME, "spring", "ann+brief@gmail.example")

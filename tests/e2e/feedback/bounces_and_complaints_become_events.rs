@@ -21,7 +21,8 @@ const SOFT_BOUNCES: usize = 2;
 
 #[tokio::test]
 async fn bounces_and_complaints_become_events() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).allowing("mail is above a line of the guard");
+    let setup = setup.configured(|config| {
         config.suppression.soft_bounces = SOFT_BOUNCES;
     });
     let mut cluster = setup.start_with(1).await?;

@@ -1,5 +1,7 @@
 //! By default the guard holds a bought list without labels, but neither the mail for old customers in it nor later mail.
 
+use std::collections::HashSet;
+
 use api::v1::{EventKind, GetReputationRequest, SubmitRequest};
 use postrider::local::Service;
 use tests::{PATIENCE, Setup, eventually, letter, limited, submit_all};
@@ -8,6 +10,8 @@ use crate::PROGRAM;
 
 const CALLS: usize = 3;
 const RECIPIENTS: usize = 1000;
+/// Each connection may have offered an address in a pipelined envelope, whose job was then held.
+const WITHDRAWN: usize = 20;
 
 #[tokio::test]
 async fn only_a_bad_backlog_is_held() -> anyhow::Result<()> {
@@ -56,9 +60,12 @@ async fn only_a_bad_backlog_is_held() -> anyhow::Result<()> {
         let request = GetReputationRequest::default();
         let mut found = api.reputation().get_reputation(request).await?.into_inner();
         let finding = found.tenants.remove(0).findings.pop().unwrap_or_default();
-        let rest = CALLS * (RECIPIENTS - customers.len()) - offered("+bought-")?;
+        let tried = cluster.ledger()?.into_iter().map(|entry| entry.recipient);
+        let tried: HashSet<_> = tried.filter(|to| to.contains("+bought-")).collect();
+        let rest = CALLS * (RECIPIENTS - customers.len()) - tried.len();
         let are_served = offered(customers[0])? + offered(customers[1])? == 2 * (CALLS + 1);
-        let is_shown = finding.accepted_until.is_some() && finding.waiting == rest as u64;
+        let is_shown = finding.accepted_until.is_some()
+            && (rest..=rest + WITHDRAWN).contains(&(finding.waiting as usize));
         Ok((are_served && is_shown).then_some(rest))
     })
     .await?;

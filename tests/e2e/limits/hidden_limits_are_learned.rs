@@ -12,7 +12,6 @@ use crate::PROGRAM;
 async fn start(hiding: RawProvider) -> anyhow::Result<Cluster> {
     let setup = Setup::new(PROGRAM).administered().tenant("globex");
     let setup = setup.configured(|config| {
-        config.delivery.limits.learning = true;
         config.delivery.retry_delays = vec!["1h".into()];
         config.mailsim.providers = vec![hiding];
     });

@@ -59,6 +59,8 @@ async fn a_recovered_provider_gets_its_mail_soon() -> anyhow::Result<()> {
 async fn some_421_do_not_delay_other_mail() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.retry_delays = vec!["1s".into()];
+        // This is about the circuit breaker. Learning would slow down the one sender of this test.
+        config.delivery.limits.learning = false;
         let manners = "dot each 2: close 421 4.7.28 links in this message are unwanted";
         config.mailsim.providers = vec![odd_provider("picky", Tls::Off, manners)];
     });
