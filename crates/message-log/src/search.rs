@@ -145,6 +145,21 @@ impl MessageLog {
         .await
     }
 
+    /// The row of one job. Unlike [`mail`](Self::mail), this also finds the blank row of an erased recipient.
+    pub async fn job(&self, tenant: &Tenant, job: JobId) -> Result<Option<Mail>, LogError> {
+        let query = format!(
+            "WITH found AS MATERIALIZED (SELECT {COLUMNS} FROM mail WHERE job = $2)
+             SELECT * FROM found WHERE tenant = $1"
+        );
+        let (name, job) = (tenant.as_str(), job_uuid(job));
+        self.read(Some(tenant), async |client| {
+            let rows = client.query(&query, &[&name, &job]).await?;
+            let mail = rows.first().map(|row| Mail::read(&mut Columns::of(row)));
+            mail.transpose()
+        })
+        .await
+    }
+
     /// The queued jobs that were accepted after `after` and up to `last`, for people who took mail of `tenant` before.
     pub async fn jobs_for_readers(
         &self,

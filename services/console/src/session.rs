@@ -1,6 +1,6 @@
 //! The cookies of the console: the session, which is its id and an API key, encrypted, and the notice about the last change.
 //!
-//! Keeps no list of sessions. A session ends with its lifetime, or when the API refuses its id or its key (ADR 70).
+//! Keeps no list of sessions. A session ends with its lifetime, or when the API refuses its id or its key (ADR 69).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -236,12 +236,9 @@ pub(crate) async fn or_logged(
         return known;
     }
     let logged = async {
-        let mail = log?
-            .mail(tenant, MessageId::from_bytes(*job.as_bytes()))
-            .await
-            .ok()?;
-        let row = mail.iter().find(|mail| mail.job == job)?;
-        let rests = log?.events(tenant, &mail).await.ok()?.remove(&job);
+        let row = log?.job(tenant, job).await.ok()??;
+        let rests = log?.events(tenant, std::slice::from_ref(&row)).await;
+        let rests = rests.ok()?.remove(&job);
         let whole = |rest| api::logged_event(tenant, job, &row.details, rest);
         let mut events = rests.iter().flatten().map(|rest| whole(Some(rest)));
         // An erasure blanks the events and keeps the state. A complaint must still count against its mail.

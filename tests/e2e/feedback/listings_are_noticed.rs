@@ -236,7 +236,7 @@ async fn a_listing_is_explained(cluster: &Cluster) -> anyhow::Result<()> {
     assert_eq!(printed.code, Some(1), "{printed:?}");
     for line in [
         "refused: 1 attempt by",
-        "[address] client host blocked using zen.spamhaus.org",
+        "<[address]> client host blocked using zen.spamhaus.org",
         "used by: acme, with 2 attempts",
         "ask for removal: https://lists.example/domains",
     ] {

@@ -1,4 +1,4 @@
-//! Remembers which sessions have ended (ADR 70).
+//! Remembers which sessions have ended (ADR 69).
 //!
 //! A login stores nothing, and a check reads only memory. So people can use the console while NATS is down.
 //!
