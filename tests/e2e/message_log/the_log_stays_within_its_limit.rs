@@ -95,7 +95,7 @@ async fn flood(stream: &jetstream::Context) -> anyhow::Result<()> {
         let (mut accepted, mut delivered) = (Vec::new(), Vec::new());
         for number in (first..).take(WAITING) {
             let days = 5 - (number * 5 / JOBS).cast_signed();
-            let mut one = job(&format!("{number:0300}"), days, 0);
+            let mut one = job(&format!("{number:0400}"), days, 0);
             one.accepted_at
                 .iter_mut()
                 .for_each(|at| at.seconds += number.cast_signed());

@@ -23,6 +23,8 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
     let setup = Setup::new(PROGRAM).administered().configured(|config| {
         config.mailsim.providers = vec![provider("gmail"), provider("yahoo")];
         config.delivery.providers = vec![limited("yahoo", RATE)];
+        // While all sources are at their starting rate, they send equal shares whatever their weights.
+        config.delivery.limits.learning = false;
         config.delivery.limits.connections = CONNECTIONS;
         config.delivery.limits.messages_per_connection = sized(4, 100);
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 3)];
