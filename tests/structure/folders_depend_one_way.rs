@@ -21,11 +21,11 @@ const INGEST: Arrows = &[
     ("access",      "config refusal metrics"),
     ("accept",      "config refusal metrics content access"),
     ("grpc",        "config refusal access accept"),
-    ("http",        "refusal access accept grpc"),
+    ("http",        "refusal content access accept grpc"),
     ("audit",       "refusal access grpc"),
     ("smtp",        "config refusal content access accept"),
-    ("bounce_mail", "refusal content accept"),
     ("control",     "config refusal metrics access accept"),
+    ("bounce_mail", "refusal content accept control"),
     ("service",     "config metrics access accept grpc http audit smtp bounce_mail control"),
 ];
 
@@ -37,7 +37,7 @@ const DELIVERY: Arrows = &[
     ("message",    "judge"),
     ("limiter",    "config"),
     ("connect",    "judge config"),
-    ("sources",    "config connect"),
+    ("sources",    "judge config connect"),
     ("metrics",    "job sources"),
     ("policy",     "config connect sources metrics"),
     ("site",       "config job sources"),
