@@ -77,9 +77,10 @@ impl State {
 pub struct Outcome {
     /// The state.
     pub state: State,
-    /// The [`rank`], the time and the id of the event that decided the state.
+    /// The time of the event that decided the state.
+    pub state_at: Timestamp,
+    /// The [`rank`] and the id of that event.
     pub(crate) state_rank: i32,
-    pub(crate) state_at: Timestamp,
     pub(crate) state_event: String,
     pub(crate) bounce_class: String,
     /// The [`rank`] of the event that named the provider and the source.

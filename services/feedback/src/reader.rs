@@ -244,6 +244,7 @@ pub(crate) async fn or_logged(
         // An erasure blanks the events and keeps the state. A complaint must still count against its mail.
         let by_state = (row.outcome.state >= State::Delivered).then(|| v1::Event {
             kind: v1::EventKind::Delivered.into(),
+            occurred_at: Some(api::timestamp_to_wire(row.outcome.state_at)),
             ..whole(None)
         });
         events
