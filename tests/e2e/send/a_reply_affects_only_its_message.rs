@@ -173,8 +173,8 @@ async fn a_reply_affects_only_its_message() -> anyhow::Result<()> {
         .allowing("redis does not answer, going on without histories")
         .allowing("mail waits: the server refuses this sender, not the recipient")
         .configured(|config| {
-        // This is about sessions. Learning would react to the same replies.
-        config.delivery.limits.learning = false;
+            // This is about sessions. Learning would react to the same replies.
+            config.delivery.limits.learning = false;
             config.delivery.limits.connections = 1;
             // Long enough for a busy machine, so that only a hang reaches it.
             config.nats.ack_wait = "60s".into();
