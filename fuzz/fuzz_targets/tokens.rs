@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use model::Timestamp;
-use verp::{Keys, Purpose, Token};
+use tokens::{Keys, Purpose, Token};
 
 static KEYS: LazyLock<Keys> = LazyLock::new(|| Keys::new(&[1; 32], &[[2; 32]]));
 

@@ -9,8 +9,9 @@ use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use access::secret::key_sha256;
 use anyhow::Context as _;
-use ingest::config::{ListenerTls, RawApiKey, RawListener, RawNetwork, key_sha256};
+use ingest::config::{ListenerTls, RawApiKey, RawListener, RawNetwork};
 use mailsim::config::RawProvider;
 use postrider::config::RawConfig;
 use postrider::local::{Child, RedisServer, free_ports};

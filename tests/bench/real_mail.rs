@@ -155,7 +155,7 @@ pub(crate) fn domains() -> Vec<String> {
 pub(crate) async fn submit(port: u16, messages: usize) -> anyhow::Result<()> {
     let domains = &domains();
     let sessions = (0..SESSIONS).map(async |session| {
-        let text = postrider::load::text(session as u64, ByteSize(SIZE as u64));
+        let text = cli::load::text(session as u64, ByteSize(SIZE as u64));
         let content = [&text[..], b".\r\n"].concat();
         let mut server = BufReader::new(TcpStream::connect(("127.0.0.1", port)).await?);
         server.get_ref().set_nodelay(true)?;

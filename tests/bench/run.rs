@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use cli::load;
 use model::ByteSize;
-use postrider::load;
 use postrider::local::Child;
 use serde_json::Value;
 use tests::meter;

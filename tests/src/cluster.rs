@@ -66,7 +66,7 @@ impl Setup {
 
     /// Gives the installation the admin key [`ADMIN_KEY`].
     pub fn administered(self) -> Self {
-        let digest = ingest::config::key_sha256(ADMIN_KEY);
+        let digest = access::secret::key_sha256(ADMIN_KEY);
         self.configured(|config| config.ingest.admin_key_sha256 = Some(digest))
     }
 

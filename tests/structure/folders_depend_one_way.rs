@@ -15,18 +15,16 @@ type Arrows = &'static [(&'static str, &'static str)];
 #[rustfmt::skip]
 const INGEST: Arrows = &[
     ("config",      ""),
-    ("refusal",     ""),
-    ("metrics",     "refusal"),
-    ("content",     "refusal"),
-    ("access",      "config refusal metrics"),
-    ("accept",      "config refusal metrics content access"),
-    ("grpc",        "config refusal access accept"),
-    ("http",        "refusal content access accept grpc"),
-    ("audit",       "refusal access grpc"),
-    ("smtp",        "config refusal content access accept"),
-    ("control",     "config refusal metrics access accept"),
-    ("bounce_mail", "refusal content accept control"),
-    ("service",     "config metrics access accept grpc http audit smtp bounce_mail control"),
+    ("metrics",     ""),
+    ("content",     ""),
+    ("certificate", "config metrics"),
+    ("accept",      "config metrics content"),
+    ("grpc",        "config accept"),
+    ("http",        "content accept grpc"),
+    ("audit",       "grpc"),
+    ("smtp",        "config content certificate accept"),
+    ("bounce_mail", "content accept"),
+    ("service",     "config metrics certificate accept grpc http audit smtp bounce_mail"),
 ];
 
 #[rustfmt::skip]

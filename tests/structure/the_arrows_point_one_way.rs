@@ -7,24 +7,30 @@ use crate::workspace::{Kind, Member, members};
 /// Which members alone may be built from a library that speaks to a server (ADR 1 for Redis).
 const GATES: [(&str, &[&str]); 5] = [
     ("async-nats", &["queue"]),
-    ("redis", &["history", "throttle"]),
+    ("redis", &["redis-state", "throttle"]),
     ("tokio-postgres", &["message-log"]),
     ("hickory-resolver", &["routing"]),
     ("hickory-server", &["mailsim"]),
 ];
 
+/// The crates that may use other crates, because several services would otherwise join those in the same way.
+const JOINING_CRATES: [&str; 2] = ["access", "records"];
+
 #[test]
 fn crates_depend_on_model_alone() -> anyhow::Result<()> {
     let members = members()?;
     let ours = names(&members, |_| true);
+    let crates = names(&members, |member| member.kind == Kind::Crate);
     for member in members.iter().filter(|member| member.kind == Kind::Crate) {
+        let is_joining = JOINING_CRATES.contains(&member.name.as_str());
         let used: Vec<&String> = member
             .dependencies
             .iter()
             .filter(|name| ours.contains(name.as_str()))
             .collect();
         assert!(
-            used.iter().all(|name| *name == "model"),
+            used.iter()
+                .all(|name| *name == "model" || is_joining && crates.contains(name.as_str())),
             "{} depends on {used:?}",
             member.name
         );

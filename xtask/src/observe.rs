@@ -31,6 +31,7 @@ pub fn metrics() -> Vec<(&'static str, &'static [&'static Metric])> {
         ("Every process", postrider::health_port::METRICS),
         ("The process itself", telemetry::process::METRICS),
         ("Ingest", ingest::metrics::METRICS),
+        ("Control, in the ingest process", control::metrics::METRICS),
         ("Delivery", delivery::metrics::METRICS),
         ("Feedback", feedback::metrics::METRICS),
         ("Egress", egress::metrics::METRICS),

@@ -89,5 +89,8 @@ pub mod internal {
     }
 }
 
+/// The longest name of a tag, in bytes.
+pub const TAG_NAME_LIMIT: usize = 64;
+
 /// The compiled `.proto` files of the public API, for gRPC reflection and [`json`].
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/postrider.bin"));

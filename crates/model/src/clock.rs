@@ -91,6 +91,11 @@ fn shifted(time: Timestamp, by: SignedDuration) -> Timestamp {
     time.checked_add(by).unwrap_or(time)
 }
 
+/// The day of `time`, counted from 1970-01-01 in UTC.
+pub fn day_number(time: Timestamp) -> u32 {
+    u32::try_from(time.as_second() / 86_400).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

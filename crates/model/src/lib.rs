@@ -24,7 +24,7 @@ pub use address::recipient_key::RecipientKey;
 pub use address::redaction::without_addresses;
 pub use address::{Address, AddressError, Domain};
 pub use client_network::client_network;
-pub use clock::{Clock, SystemClock};
+pub use clock::{Clock, SystemClock, day_number};
 pub use directory::api_key::{ApiKey, EscalationError, KeyName, Scope, ScopeError, parse_network};
 pub use directory::erasure::Erasure;
 pub use directory::hold::{Cohort, Cohorts, Hold};

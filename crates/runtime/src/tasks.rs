@@ -120,6 +120,17 @@ impl Tasks {
         });
     }
 
+    /// Runs `future` until shutdown, and drops it then. If it ends or panics before, that shuts the service down.
+    #[track_caller]
+    pub fn keep(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        let shutdown = self.shutdown.clone();
+        self.spawn_vital(name, async move {
+            shutdown.token().run_until_cancelled(future).await;
+            anyhow::ensure!(shutdown.is_requested(), "ended before the shutdown");
+            Ok(())
+        });
+    }
+
     /// Waits until every task has ended. After `deadline`, returns the names of the others.
     pub async fn finish(&self, deadline: Duration) -> Result<(), StillBusy> {
         self.tracker.close();

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use classify::Classifier;
-use history::History;
 use model::Clock;
 use queue::{Members, Queue};
+use redis_state::History;
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
 use signing::Sealer;
 use suppression::Suppressions;
 use telemetry::{Metrics, Traces};
 use throttle::Throttle;
+use tokens::Keys;
 use tokio::sync::Semaphore;
-use verp::Keys;
 
 use crate::background::{Background, QueueState};
 use crate::config::Config;

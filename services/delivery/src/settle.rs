@@ -15,10 +15,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use history::History;
 use model::{Body, Class, Clock, Event, EventKind, Job, JobId, Timestamp};
 use queue::{Batching, Blobs, EventRecorder, JobLease, Publisher, QueueError};
 use rand::RngExt as _;
+use redis_state::History;
 use runtime::Shutdown;
 use telemetry::Traces;
 use tokio::sync::{Semaphore, oneshot};

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use model::{Address, Domain, RecipientKey, Timestamp};
-use verp::{Invalid, Keys, Purpose, Token};
+use tokens::{Invalid, Keys, Purpose, Token};
 
 /// The role mailboxes that people read (RFC 5321 section 4.5.1, RFC 2142).
 const ROLE_MAILBOXES: [&str; 2] = ["postmaster", "abuse"];

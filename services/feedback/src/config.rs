@@ -39,9 +39,6 @@ pub struct RawConfig {
     /// The From addresses whose DMARC reports are trusted, if their domain has signed the mail. Other reports are marked, and
     /// do not decide whether `p=reject` is safe.
     pub dmarc_reporters: Vec<String>,
-    /// Whether this process runs the guard, which pauses mail with too many dead addresses or complaints. Without it,
-    /// `postrider reputation` has no figures. To keep them, use `postrider guard set --action off` instead.
-    pub guard: bool,
     /// How long after a message was sent its bounces and complaints still count. Unsubscribe links do not expire.
     pub max_age: String,
     /// Files with earlier secrets of `domains.secret_file`. Mail that was sent with them can still bounce, and its
@@ -76,7 +73,6 @@ impl Default for RawConfig {
             listen: DEFAULT_LISTEN.into(),
             feedback_loops: Vec::new(),
             dmarc_reporters: DMARC_REPORTERS.map(String::from).into(),
-            guard: true,
             max_age: "60d".into(),
             former_secret_files: Vec::new(),
             unsubscribe_url: String::new(),
@@ -100,8 +96,6 @@ pub struct Config {
     pub feedback_loops: Vec<Address>,
     /// The trusted authors of DMARC reports.
     pub dmarc_reporters: Vec<Address>,
-    /// Whether this process runs the guard.
-    pub guard: bool,
     /// The maximum age of a message whose reports still count.
     pub max_age: Duration,
     /// Files with former secrets.
@@ -175,7 +169,6 @@ impl TryFrom<RawConfig> for Config {
                 listen: listen?,
                 feedback_loops,
                 dmarc_reporters,
-                guard: raw.guard,
                 max_age: max_age?,
                 former_secret_files: raw.former_secret_files,
                 unsubscribe_url: Some(raw.unsubscribe_url).filter(|url| !url.is_empty()),

@@ -3,7 +3,7 @@
 //! Anybody can write a report. So the token identifies the recipient, not the text of the report. The token's purpose
 //! limits what the report can do: only a return path can bounce, and a link only unsubscribes.
 
-mod tokens;
+mod found_tokens;
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use classify::{Classifier, Fault};
 use model::{Address, BounceClass, EventKind, RecipientKey, Reply};
 use reports::{Action, Complaint, Kind, Recipient};
 use routing::Providers;
-use verp::{Purpose, Token};
+use tokens::{Purpose, Token};
 
-use self::tokens::Candidates;
+use self::found_tokens::Candidates;
 use crate::addressees::{Addressee, Addressees};
 
 /// The maximum bytes of a server's text in an event.

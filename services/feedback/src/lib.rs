@@ -11,7 +11,6 @@
 //!
 //! It also sums up [`dmarc`] reports, and checks sources and domains against [`blocklists`].
 //!
-//! The [`guard`] reads all events, and pauses mail that has too many dead addresses or complaints.
 //!
 //! Invariants: it never relays and never sends mail. A forged return path is refused at RCPT,
 //! before anything is stored.
@@ -20,7 +19,6 @@ mod addressees;
 mod blocklists;
 pub mod config;
 mod dmarc;
-mod guard;
 mod inbox;
 mod judge;
 mod links;

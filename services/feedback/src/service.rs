@@ -6,23 +6,22 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use axum::Router;
 use classify::Classifier;
-use history::History;
 use message_log::MessageLog;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
+use redis_state::History;
 use routing::{Providers, Records};
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks, serve_http};
 use smtp::server::{Extension, Extensions, Limits, Settings};
 use telemetry::{Metrics, Traces};
+use tokens::Keys;
 use tokio::net::TcpListener;
 use tracking::LinkKeys;
-use verp::Keys;
 
 use crate::addressees::Addressees;
 use crate::blocklists::{self, Checker, List};
 use crate::config::{Config, SourceAddress};
 use crate::dmarc::Collector;
-use crate::guard;
 use crate::inbox::Inbox;
 use crate::judge::Judge;
 use crate::links::{self, Connected, Recorder};
@@ -127,15 +126,6 @@ impl Feedback {
         let Some(tenants) = load_tenants(&deps.queue, &background).await else {
             return Ok(());
         };
-        if config.guard {
-            guard::start(
-                &deps.queue,
-                tenants.directory(),
-                deps.log.clone(),
-                &deps.clock,
-                &background,
-            );
-        }
         let addressees = Arc::new(addressees(&config, &deps, Arc::clone(&tenants)));
         let inbox = Arc::new(Inbox {
             addressees: Arc::clone(&addressees),

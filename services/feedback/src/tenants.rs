@@ -6,8 +6,8 @@ use std::sync::Arc;
 use model::{DirectoryRecord, Domain, Tenant, domain_prefix, tenant_prefix};
 use parking_lot::RwLock;
 use queue::Directory;
+use tokens::{TenantTag, Token};
 use tokio::sync::watch;
-use verp::{TenantTag, Token};
 
 /// The tenants and their sending domains.
 pub(crate) struct Tenants {

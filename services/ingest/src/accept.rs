@@ -25,22 +25,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use access::memory::Memory;
+use access::refusal::{Reason, Refusal};
 use api::v1::{SubmitRequest, SubmitResponse, SubmittedRecipient};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use history::{Claim, History};
 use model::{
     Address, Body, Clock, Event, EventKind, Job, KeyName, Packing, Sabotage, Tenant, Timestamp,
 };
 use prost::Message as _;
 use queue::{Batching, Blobs, EventRecorder, Failures, Publisher, QueueError, Stage};
+use redis_state::{Claim, History};
 use suppression::Suppressions;
 use telemetry::{OpenSpan, SpanKind, Traces};
 
 use self::alignment::Alignment;
 use self::copy_memory::{Copies, CopyMemory, size};
 use self::draft::{Draft, StoredContent};
-use self::idempotency::{Idempotency, day, separate_key};
+use self::idempotency::{Idempotency, separate_key};
 use self::kept_content::ContentKeeper;
 use self::lane_chooser::LaneChooser;
 use self::links::Links;
@@ -49,11 +51,9 @@ use self::published::{Published, answers};
 use self::quotas::QuotaMeter;
 use self::readiness::Readiness;
 use self::screening::Screened;
-use crate::access::memory::Memory;
 use crate::config::Config;
 use crate::content::options::with_options;
 use crate::metrics::Submission;
-use crate::refusal::{Reason, Refusal};
 
 /// Larger content is stored once in the object store, and not in every job.
 const INLINE_LIMIT: usize = 256 << 10;
@@ -173,7 +173,7 @@ impl Acceptor {
         origin: &Origin,
     ) -> Result<(Draft, EarlierCall), Refusal> {
         let now = self.clock.now();
-        let today = day(now);
+        let today = model::day_number(now);
         let request = match origin {
             Origin::Api => self.compute(tenant, request, with_options).await?,
             // An SMTP session has read the options already.

@@ -13,6 +13,8 @@ mod trail;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use access::calls::{self, Recording, Who};
+use access::keys::{KnownKey, forwarded_for};
 use api::v1::AuditEntry;
 use axum::Router;
 use axum::body::Body;
@@ -26,8 +28,6 @@ use prost_reflect::MethodDescriptor;
 use tonic::{Code, Status};
 
 pub(crate) use self::trail::Trail;
-use crate::access::calls::{self, Recording, Who};
-use crate::access::keys::{KnownKey, forwarded_for};
 use crate::grpc::admission::{self, Admission, FRAME_HEADER};
 
 /// A larger message is recorded without its fields. Only imports can be larger.

@@ -13,20 +13,20 @@ mod report;
 
 use std::time::Duration;
 
+use access::refusal::Refusal;
+use api::StoredWebhook;
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
 use classify::Classifier;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use history::{BounceMailClaim, History};
 use model::{Address, Class, DirectoryRecord, Event, EventKind, Failure, Reply};
 use queue::{Directory, Failures, PulledFailure, QueueError, StoredFailure};
+use redis_state::{BounceMailClaim, History};
 use runtime::Shutdown;
 use tokio::time::sleep;
 
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
-use crate::control::webhooks::Endpoints;
-use crate::refusal::Refusal;
 
 /// The number of failures in progress at once. They mostly wait for the queue.
 const CONCURRENCY: usize = 64;
@@ -44,7 +44,7 @@ pub(crate) struct Bouncer {
     pub(crate) failures: Failures,
     pub(crate) history: History,
     pub(crate) directory: Directory<DirectoryRecord>,
-    pub(crate) webhooks: Endpoints,
+    pub(crate) webhooks: Directory<StoredWebhook>,
     pub(crate) classifier: Classifier,
     pub(crate) agent: SubmissionAgent,
 }
@@ -201,7 +201,16 @@ impl Bouncer {
         let is_turned_off = self
             .directory
             .tenant(tenant, |tenant| tenant.without_bounce_mail);
-        is_turned_off == Some(true) || *class == Class::Bulk && self.webhooks.report_bounces(tenant)
+        is_turned_off == Some(true) || *class == Class::Bulk && self.has_bounce_webhook(tenant)
+    }
+
+    /// Whether `tenant` has a webhook that is switched on, and gets its bounces.
+    fn has_bounce_webhook(&self, tenant: &model::Tenant) -> bool {
+        let records = self.webhooks.list(&api::webhook_prefix(Some(tenant)));
+        let mut webhooks = records
+            .into_iter()
+            .filter_map(|(_, record)| record.value.ok());
+        webhooks.any(|webhook| webhook.is_enabled() && webhook.takes(api::v1::EventKind::Bounced))
     }
 }
 

@@ -4,18 +4,18 @@ mod admin_keys;
 mod smtp;
 mod tls;
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use access::keys::{AdminKeys, ApiKeys, ConfiguredKeys};
+use access::secret::{check_key, digest, parse_digest};
 use model::{ByteSize, Domain, Tenant, parse_duration, parse_nonzero_duration};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
-pub use self::admin_keys::{AdminKeys, RawAdminKey};
+pub use self::admin_keys::RawAdminKey;
 pub use self::smtp::{Listener, ListenerTls, RawListener, RawNetwork, RawSmtp, Smtp};
 pub use self::tls::{RawTls, Tls};
 
@@ -108,34 +108,8 @@ pub enum UnverifiedDomains {
     Refuse,
 }
 
-/// The minimum length of an API key.
-pub(crate) const MIN_KEY_LENGTH: usize = 16;
-/// The minimum number of distinct characters in an API key.
-const MIN_DISTINCT_CHARACTERS: usize = 5;
-/// Empty and placeholder keys, whose digests are refused.
-const PLACEHOLDER_KEYS: [&str; 16] = [
-    "",
-    "\n",
-    "\r\n",
-    " ",
-    "-",
-    "null",
-    "none",
-    "undefined",
-    "key",
-    "KEY",
-    "$KEY",
-    "secret",
-    "password",
-    "changeme",
-    "change-me",
-    "test",
-];
 /// The minimum of `ingest.memory`. Less is only enough for small messages.
 const MIN_MEMORY: u64 = 64 << 20;
-
-/// API keys by their SHA-256, so that the time of a lookup reveals nothing about a key.
-pub type ApiKeys = HashMap<[u8; 32], Tenant>;
 
 /// The validated configuration of ingest.
 #[derive(Debug, Clone)]
@@ -174,6 +148,21 @@ impl Config {
     /// The longest a message may be in the queue.
     pub fn longest_stay(&self) -> Duration {
         self.max_lifetime + self.max_send_ahead
+    }
+
+    /// The keys that are in the configuration.
+    pub(crate) fn keys(&self) -> ConfiguredKeys {
+        ConfiguredKeys {
+            api_keys: self.api_keys.clone(),
+            admin_keys: self.admin_keys.clone(),
+            network_tenants: self
+                .smtp
+                .networks
+                .iter()
+                .map(|(_, tenant)| tenant.clone())
+                .collect(),
+            is_trial: self.sample_domain.is_some(),
+        }
     }
 
     /// Allows `key` for `tenant`. The error says why the key is not valid.
@@ -288,37 +277,6 @@ fn key_digest(entry: &RawApiKey) -> Result<[u8; 32], &'static str> {
     }
 }
 
-/// Parses a key digest from 64 hexadecimal digits. Refuses the digests of placeholders.
-pub(crate) fn parse_digest(hex: &str) -> Result<[u8; 32], &'static str> {
-    let found = from_hex(hex).ok_or("the digest of a key must be 64 hexadecimal digits")?;
-    if PLACEHOLDER_KEYS.iter().any(|text| digest(text) == found) {
-        return Err(
-            "is the digest of an empty or placeholder key, so a variable was probably not set; create a key with \
-             `openssl rand -hex 32`, and its digest with `printf %s \"$KEY\" | sha256sum`",
-        );
-    }
-    Ok(found)
-}
-
-/// Checks that `key` is hard to guess and valid in an HTTP header.
-fn check_key(key: &str) -> Result<(), &'static str> {
-    let mut characters = key.as_bytes().to_vec();
-    characters.sort_unstable();
-    characters.dedup();
-    if key.len() < MIN_KEY_LENGTH {
-        return Err("key must have 16 characters or more");
-    }
-    if !key.bytes().all(|character| character.is_ascii_graphic()) {
-        return Err("key must be visible ASCII without spaces, because it is sent in a header");
-    }
-    if characters.len() < MIN_DISTINCT_CHARACTERS {
-        return Err(
-            "key repeats a few characters and can be guessed; create one with `openssl rand -hex 32`",
-        );
-    }
-    Ok(())
-}
-
 /// Checks that a sixteenth of the memory, the limit of one call, fits the largest message and its overhead.
 fn check_memory(message: ByteSize, memory: ByteSize, faults: &mut Faults) {
     let needed = (message.0.saturating_add(message.0 / 4)).saturating_mul(16);
@@ -331,37 +289,10 @@ fn check_memory(message: ByteSize, memory: ByteSize, faults: &mut Faults) {
     }
 }
 
-/// The text of `key_sha256` for an API key.
-pub fn key_sha256(key: &str) -> String {
-    digest(key)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
-}
-
-/// The SHA-256 of an API key.
-pub(crate) fn digest(key: &str) -> [u8; 32] {
-    Sha256::digest(key).into()
-}
-
-fn from_hex(hex: &str) -> Option<[u8; 32]> {
-    let digits: Vec<u8> = hex
-        .chars()
-        .map(|c| c.to_digit(16).map(|d| d as u8))
-        .collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits
-        .chunks(2)
-        .map(|pair| pair.iter().fold(0, |byte, digit| byte << 4 | digit))
-        .collect();
-    if digits.len() == 64 {
-        bytes.try_into().ok()
-    } else {
-        None
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use access::secret::key_sha256;
+
     use super::*;
 
     #[test]

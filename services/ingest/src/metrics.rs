@@ -1,9 +1,8 @@
 //! The metrics of ingest. docs/metrics.md, the dashboards and the alerts are generated from this list.
 
 mod capacity;
-mod guard;
-mod waiting;
 
+use access::refusal::{Reason, Refusal};
 use api::v1::{SubmitError, SubmitRequest, SubmitResponse};
 use model::{Class, Tenant};
 use telemetry::{Counter, Histogram, Kind, Metric, Metrics, Names, Unit};
@@ -14,11 +13,6 @@ pub use self::capacity::{
     CERTIFICATE_VALIDITY, DEGRADED_DOMAINS, EVENT_RETENTION, MISSING_COPIES, QUEUE_USAGE,
     READER_LAG, READER_LOSING, REDIS_MEMORY, REDIS_USAGE, STREAM_SIZE, STREAM_USAGE,
 };
-pub use self::guard::{GUARD_EXPIRY, GUARD_PAUSES, GUARD_WARNINGS};
-pub(crate) use self::guard::{PauseGauges, PauseSeries};
-pub use self::waiting::{WAITING, WAITING_ESTIMATED, WAITING_OLDEST};
-pub(crate) use self::waiting::{WaitingGauges, WaitingSeries};
-use crate::refusal::{Reason, Refusal};
 
 /// Every metric of ingest.
 pub const METRICS: &[&Metric] = &[
@@ -28,14 +22,6 @@ pub const METRICS: &[&Metric] = &[
     &ACCEPT_DURATION,
     &KEPT_CONTENT,
     &TRACKED_MESSAGES,
-    &WARM_UP_CAP,
-    &WARM_UP_DELIVERED,
-    &GUARD_PAUSES,
-    &GUARD_EXPIRY,
-    &GUARD_WARNINGS,
-    &WAITING,
-    &WAITING_OLDEST,
-    &WAITING_ESTIMATED,
     &QUEUE_USAGE,
     &STREAM_SIZE,
     &STREAM_USAGE,
@@ -57,25 +43,6 @@ pub const TRACKED_MESSAGES: Metric = Metric {
     labels: &["outcome"],
     about: "Messages for which open or click tracking was on: rewritten, or unchanged (no HTML, no link, signed, not safe to rewrite, or from an unverified domain).",
     question: "How much mail is tracked?",
-};
-/// The daily caps of warm-ups.
-pub const WARM_UP_CAP: Metric = Metric {
-    name: "postrider.warm_up.cap",
-    kind: Kind::Gauge,
-    unit: Unit::Things("message"),
-    labels: &["source", "provider"],
-    about: "The messages a day that a source in warm-up may send to a provider. Every ingest reports the same value.",
-    question: "How far has a new address come?",
-};
-/// What warm-ups have delivered today.
-pub const WARM_UP_DELIVERED: Metric = Metric {
-    name: "postrider.warm_up.delivered",
-    kind: Kind::Gauge,
-    unit: Unit::Things("message"),
-    labels: &["source", "provider"],
-    about: "The messages that a source in warm-up has delivered to a provider since midnight UTC. Every ingest reports \
-         the same value.",
-    question: "Does a new address get enough mail to advance?",
 };
 /// The outcomes of submissions.
 pub const RECIPIENTS: Metric = Metric {

@@ -5,8 +5,8 @@
 //! Invariants: only clients that have logged in over TLS, or whose address is in `ingest.smtp.networks`, can send.
 //! 250 is answered only after the queue has synced every recipient's job.
 
-mod access;
 mod guesses;
+mod login;
 mod message_memory;
 mod proxy;
 mod refusal_log;
@@ -19,6 +19,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::keys::Keys;
+use access::memory::Memory;
 use anyhow::Context as _;
 use model::{ByteSize, Domain};
 use runtime::{Shutdown, Tasks};
@@ -26,14 +28,12 @@ use rustls::ServerConfig;
 use smtp::server::{Extension, Extensions, Limits, ServeError, Settings, serve, serve_encrypted};
 use tokio::net::{TcpListener, TcpStream};
 
-use self::access::Access;
+use self::login::Access;
 use self::refusal_log::RefusalLog;
 use self::session::Session;
 use self::sessions::Sessions;
 use crate::accept::agent::SubmissionAgent;
-use crate::access::certificate::Certificate;
-use crate::access::keys::Keys;
-use crate::access::memory::Memory;
+use crate::certificate::Certificate;
 use crate::config::{Config, Listener, ListenerTls};
 
 /// The pause after `accept` fails, usually for lack of file descriptors.

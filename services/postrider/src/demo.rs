@@ -15,16 +15,16 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use api::v1::{WatchRequest, WatchResponse};
 use clap::Args;
+use cli::client::{ApiClient, ServerArgs, refuse_flags};
+use cli::print::{print, print_stderr};
 use runtime::{Shutdown, Tasks};
 
 use self::progress::Progress;
 use self::records::Records;
 use self::statistics::Statistics;
 use self::world::{SENDERS, TENANTS, world};
-use crate::client::{ApiClient, ServerArgs, refuse_flags};
 use crate::local::secrets::random_key;
 use crate::local::{Service, Stack, StackOptions, ledger_in};
-use crate::print::{print, print_stderr};
 
 /// The demo gives up if no message reaches its outcome for this long. A slow machine only takes longer.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -136,7 +136,7 @@ async fn start(args: &DemoArgs, dir: std::path::PathBuf, admin_key: &str) -> any
     let program = std::env::current_exe().context("find this program")?;
     let tenants = TENANTS.map(str::to_owned).into();
     let mut config = world();
-    config.ingest.admin_key_sha256 = Some(ingest::config::key_sha256(admin_key));
+    config.ingest.admin_key_sha256 = Some(access::secret::key_sha256(admin_key));
     let mut stack = Stack::start(StackOptions {
         program,
         dir,

@@ -13,12 +13,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use cli::client::Output;
+use cli::print::{Cell, Column, Page, Table, print};
 use model::Domain;
 use serde_json::json;
 
-use crate::client::Output;
 use crate::config::Config;
-use crate::print::{Cell, Column, Page, Table, print};
 
 /// The time limit of one check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);

@@ -16,12 +16,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use cli::client::refuse_flags;
+use cli::print::{print, print_stderr};
 use model::{Domain, Endpoint};
 
 use self::answers::Answers;
 use self::machine::Machine;
-use crate::client::refuse_flags;
-use crate::print::{print, print_stderr};
 
 /// Flags of `init`.
 #[derive(Debug, Args)]

@@ -1,6 +1,6 @@
 //! The command line: runs the services, and the client commands.
 //!
-//! The composition root: only this package reads configuration files, connects the crates, and decides exit codes.
+//! The composition root: only this package reads configuration files and joins the services.
 
 #![warn(
     clippy::print_stdout,
@@ -8,20 +8,14 @@
     reason = "they panic once nobody reads on; `print` does not"
 )]
 
-mod classify;
-mod cli;
-pub mod client;
+mod command_line;
 pub mod config;
 pub mod demo;
 mod doctor;
 mod init;
-pub mod load;
 pub mod local;
-mod print;
 mod serve;
 mod unread;
-mod untrusted_certificate;
-mod verify;
 
-pub use cli::{Additions, main, main_with};
+pub use command_line::{Additions, main, main_with};
 pub use serve::health_port;

@@ -22,7 +22,7 @@ use queue::Queue;
 use runtime::{Shutdown, Tasks};
 
 use self::health_port::Observed;
-use crate::cli::Additions;
+use crate::command_line::Additions;
 use crate::config::Config;
 use crate::local::{Embedded, Playground};
 
@@ -80,10 +80,23 @@ pub(crate) async fn ingest(
     let background = Tasks::new(Shutdown::default());
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
-    let deps = deps::ingest(&config, &queue, &suppressions, &observed, &shutdown).await?;
-    let ended = Ingest::bind(config.ingest, deps).await?.run(shutdown).await;
+    let (deps, control) = deps::api(&config, &queue, &suppressions, &observed, &shutdown).await?;
+    let ingest = Ingest::bind(config.ingest, deps).await?;
+    let ended = serve_api(ingest, control, shutdown).await;
     close(&queue, &background).await;
     ended
+}
+
+/// Runs ingest, with the calls of control on its port.
+async fn serve_api(
+    ingest: Ingest,
+    control: control::Deps,
+    shutdown: Shutdown,
+) -> anyhow::Result<()> {
+    let tasks = Tasks::new(shutdown.child());
+    let access = ingest.access(&tasks).await;
+    let routes = control::start(control, &access, &tasks).await?;
+    ingest.run(access, routes, tasks).await
 }
 
 /// Runs a delivery worker.
@@ -172,7 +185,7 @@ async fn bind_console(
     let url = config.console.api_url.clone();
     let url = url.unwrap_or_else(|| format!("http://{ingest}"));
     let deps = console::Deps {
-        api: crate::client::endpoint(&url, None).context("use console.api_url")?,
+        api: cli::client::endpoint(&url, None).context("use console.api_url")?,
         clock: Arc::new(SystemClock),
         health: observed.health.of("console"),
     };
@@ -260,7 +273,8 @@ async fn services(
         background.spawn_vital("egress", egress.run(observed.health.of("egress"), until));
     }
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
-    let ingest_deps = deps::ingest(&config, &queue, &suppressions, &observed, &shutdown).await?;
+    let (ingest_deps, control) =
+        deps::api(&config, &queue, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;
     let address = ingest.local_addr()?;
     if config.console.listen.is_some() {
@@ -277,7 +291,7 @@ async fn services(
     let events_deps = deps::events(&config, &queue, &observed)?;
     let events = events::run(config.events.clone(), events_deps, shutdown.clone());
     services.spawn_vital("events", events);
-    services.spawn_vital("ingest", ingest.run(shutdown.clone()));
+    services.spawn_vital("ingest", serve_api(ingest, control, shutdown.clone()));
     services.spawn_vital("delivery", delivery.run(shutdown.clone()));
     if let Some(feedback) = feedback {
         services.spawn_vital("feedback", feedback.run(shutdown.clone()));

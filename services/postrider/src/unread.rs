@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::internal::Report;
+use cli::print::print;
 use prost::Message as _;
 use queue::Queue;
 
 use crate::config::Config;
-use crate::print::print;
 
 /// Prints the kept messages, oldest first.
 pub(crate) async fn run(config: &Config) -> anyhow::Result<()> {

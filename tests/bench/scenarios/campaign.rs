@@ -78,7 +78,7 @@ async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Figures> {
 /// milliseconds from each call to the message's arrival.
 async fn probe(api: &Api, receivers: &Receivers, until: usize) -> anyhow::Result<Vec<f64>> {
     let (domains, mut calls) = (real_mail::domains(), Vec::new());
-    let content = postrider::load::text(0, ByteSize(SIZE as u64));
+    let content = cli::load::text(0, ByteSize(SIZE as u64));
     while receivers.sink.count()? < until {
         let to = format!(
             "probe{}@{}",

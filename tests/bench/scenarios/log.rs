@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{SetKeepContentRequest, StatisticsRequest};
+use cli::client::{ApiClient, ServerArgs};
 use model::{Clock as _, SystemClock};
-use postrider::client::{ApiClient, ServerArgs};
 use postrider::local::PostgresServer;
 use tests::meter::median;
 use tests::{ADMIN_KEY, PATIENCE, eventually};
@@ -67,7 +67,7 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Figures> {
         sink: Some(sink.port),
         configure: |config| {
             config.message_log.url = url.unwrap_or_default();
-            config.ingest.admin_key_sha256 = Some(ingest::config::key_sha256(ADMIN_KEY));
+            config.ingest.admin_key_sha256 = Some(access::secret::key_sha256(ADMIN_KEY));
         },
     };
     let mut cell = Cell::start(&dir, layout).await?;

@@ -51,7 +51,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
 async fn through(bench: &Bench, way: Way) -> anyhow::Result<Figures> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
-    let admin_key = Some(ingest::config::key_sha256(ADMIN_KEY));
+    let admin_key = Some(access::secret::key_sha256(ADMIN_KEY));
     let (proxy, password) = (free_port()?, dir.join("proxy.password"));
     std::fs::write(&password, ADMIN_KEY)?;
     let layout = Layout {

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use anyhow::Context as _;
+use cli::load;
 use ingest::config::UnverifiedDomains;
 use model::ByteSize;
-use postrider::load;
 use tests::meter::median;
 use tokio::process::Command;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{AddWebhookRequest, WebhookSettings};
+use cli::client::{ApiClient, ServerArgs};
 use model::Timestamp;
-use postrider::client::{ApiClient, ServerArgs};
 use tests::meter::median;
 use tests::{ADMIN_KEY, Api, Hook, Receiver, letter};
 
@@ -85,7 +85,7 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Run> {
         sink: Some(sink.port),
         configure: |config| {
             config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()];
-            config.ingest.admin_key_sha256 = Some(ingest::config::key_sha256(ADMIN_KEY));
+            config.ingest.admin_key_sha256 = Some(access::secret::key_sha256(ADMIN_KEY));
         },
     };
     let mut cell = Cell::start(&dir, layout).await?;

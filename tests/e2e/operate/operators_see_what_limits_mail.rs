@@ -1,7 +1,7 @@
 //! One provider is at our limit, one refuses mail and one is down: `postrider top` names the cause of each.
 
+use access::secret::key_sha256;
 use anyhow::Context as _;
-use ingest::config::key_sha256;
 use mailsim::config::{Policy, RawDownWindow, RawProvider};
 use serde_json::Value;
 use tests::{Cluster, PATIENCE, Setup, Verbs, bulk, eventually, limited, provider, submit_all};

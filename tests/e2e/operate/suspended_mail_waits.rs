@@ -1,7 +1,7 @@
 //! Suspended mail waits in every worker, until the operator resumes or cancels it.
 
+use access::secret::key_sha256;
 use api::v1::{EventKind, SubmitRequest};
-use ingest::config::key_sha256;
 use tests::{Cluster, PATIENCE, Printed, Setup, Verbs, bulk, eventually, letter, submit_all};
 
 use crate::PROGRAM;

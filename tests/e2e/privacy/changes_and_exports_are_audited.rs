@@ -1,8 +1,9 @@
 //! The audit trail has each change, export and view of content, with its key, address and result. It has no secret and
 //! no recipient, a tenant sees only its own entries, and a flood hides nothing.
 
+use access::secret::key_sha256;
 use anyhow::Context as _;
-use ingest::config::{RawAdminKey, key_sha256};
+use ingest::config::RawAdminKey;
 use serde_json::{Value, json};
 use tests::{Cluster, Http, HttpAnswer, Receiver, letter};
 

@@ -1,12 +1,12 @@
 //! An API key gives access only to its own tenant's data, and only within its scopes.
 
+use access::secret::key_sha256;
 use api::v1::{
     AddDomainRequest, AddTenantRequest, ChangeKeyRequest, CreateKeyRequest, GetDomainRequest,
     ListDomainsRequest, ListKeysRequest, ListTenantsRequest, Quotas, RemoveDomainRequest,
     RemoveTenantRequest, RevokeKeyRequest, RotateDkimRequest, Scope, SetBounceMailRequest,
     SetQuotasRequest, VerifyDomainRequest,
 };
-use ingest::config::key_sha256;
 use tests::{Api, Setup};
 use tonic::Code::{
     self, FailedPrecondition as Failed, NotFound as Gone, Ok as Done, PermissionDenied as Denied,

@@ -9,9 +9,10 @@ mod resolvers;
 mod sources;
 mod webhooks;
 
+use control::metrics::WAITING_OLDEST;
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, SOURCE_OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
-use ingest::metrics::{MISSING_COPIES, QUEUE_USAGE, RECIPIENTS, WAITING_OLDEST};
+use ingest::metrics::{MISSING_COPIES, QUEUE_USAGE, RECIPIENTS};
 use postrider::health_port::READY;
 use telemetry::Metric;
 

@@ -6,6 +6,7 @@ mod queue;
 mod sources;
 mod webhooks;
 
+use control::metrics::{GUARD_PAUSES, GUARD_WARNINGS, WAITING, WAITING_ESTIMATED};
 use delivery::metrics::{
     ATTEMPT_DURATION, CONNECTIONS, OUTCOMES, REFUSALS, SOURCE_OUTCOMES, TENANT_OUTCOMES,
 };
@@ -13,9 +14,7 @@ use feedback::metrics::{
     DMARC_REPORTS, DROPPED_CONNECTIONS, LISTED_DOMAINS, LISTED_SOURCES, REPORTS, TENANT_EVENTS,
     TRACKING_EVENTS, TRACKING_REQUESTS,
 };
-use ingest::metrics::{
-    GUARD_PAUSES, GUARD_WARNINGS, TENANT_RECIPIENTS, WAITING, WAITING_ESTIMATED,
-};
+use ingest::metrics::TENANT_RECIPIENTS;
 
 use super::grafana::Dashboard;
 use super::panel::Panel;

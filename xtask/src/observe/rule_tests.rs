@@ -7,12 +7,13 @@ mod incidents;
 
 use std::fmt::Write as _;
 
+use control::metrics::WAITING_OLDEST;
 use delivery::metrics::tls::DNSSEC_MISSING;
 use delivery::metrics::{LOCAL_LIMITS, OUTCOMES, TENANT_OUTCOMES};
 use feedback::metrics::TENANT_EVENTS;
 use ingest::metrics::{
     CERTIFICATE_VALIDITY, DEGRADED_DOMAINS, MISSING_COPIES, QUEUE_USAGE, READER_LAG, READER_LOSING,
-    RECIPIENTS, REDIS_USAGE, STREAM_USAGE, WAITING_OLDEST,
+    RECIPIENTS, REDIS_USAGE, STREAM_USAGE,
 };
 use postrider::health_port::READY;
 use telemetry::process::UPTIME;

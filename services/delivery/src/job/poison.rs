@@ -9,9 +9,9 @@
 
 use std::sync::Arc;
 
-use history::History;
 use model::Job;
 use parking_lot::Mutex;
+use redis_state::History;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A job is quarantined after this many workers died during its attempts.

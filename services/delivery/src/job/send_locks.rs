@@ -8,9 +8,9 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use history::History;
 use model::Job;
 use parking_lot::{Mutex, MutexGuard};
+use redis_state::History;
 use tokio::time::Instant;
 
 use super::ActiveJob;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use model::{Address, Job, RecipientKey, SendingDomain, Tenant};
-use verp::{Keys, Purpose, Token};
+use tokens::{Keys, Purpose, Token};
 
 use super::unsubscribe;
 

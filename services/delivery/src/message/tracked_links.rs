@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use model::{Job, RecipientKey, Tenant};
-use verp::{Keys, Purpose, Token};
+use tokens::{Keys, Purpose, Token};
 
 /// The job's own copy of `body`. It has the same size. `alias` stands for the job's tenant.
 pub(crate) fn with_token(body: Bytes, job: &Job, alias: &Tenant, keys: &Keys) -> Bytes {

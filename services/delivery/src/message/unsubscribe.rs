@@ -1,7 +1,7 @@
 //! The header fields for one-click unsubscribe in bulk mail (RFC 8058).
 
 use model::{Class, Job, SendingDomain};
-use verp::{Keys, Token};
+use tokens::{Keys, Token};
 
 /// The fields for a message with this token. The link is below `url`. Empty unless the job is bulk.
 pub(crate) fn fields(

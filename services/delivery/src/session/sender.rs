@@ -7,8 +7,8 @@ use model::Clock;
 use queue::Blobs;
 use runtime::{Shutdown, Tasks};
 use throttle::Throttle;
+use tokens::Keys;
 use tokio::sync::oneshot;
-use verp::Keys;
 
 use super::outgoing::Hook;
 use super::refusal_warnings::RefusalWarnings;

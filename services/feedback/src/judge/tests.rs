@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use model::{JobId, Timestamp};
-use verp::Keys;
+use tokens::Keys;
 
 use super::*;
 

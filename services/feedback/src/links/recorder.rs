@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1;
-use history::History;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord, EventKind, JobId, MessageId, Timestamp};
 use parking_lot::Mutex;
 use prost::Message as _;
 use queue::{Directory, EventRecorder, OptOuts};
+use redis_state::History;
 use runtime::Tasks;
 use telemetry::Counter;
+use tokens::{Keys, Purpose, TenantTag, Token};
 use tokio::time::{sleep, timeout};
 use tracking::{Link, MachineRules, Mail, Visit};
-use verp::{Keys, Purpose, TenantTag, Token};
 
 use crate::config::Config;
 use crate::metrics::TRACKING_EVENTS;

@@ -10,7 +10,7 @@ use prost::Message as _;
 use queue::QueueError;
 use reputation::dmarc::ReportError;
 use smtp::server::{Answer, Envelope, Handler, Message, Recipient, Sender, Syntax};
-use verp::Invalid;
+use tokens::Invalid;
 
 use crate::dmarc::{Transaction, Verdict};
 use crate::inbox::Inbox;

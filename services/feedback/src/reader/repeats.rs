@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use history::History;
 use model::{EventKind, JobId, Timestamp};
 use parking_lot::Mutex;
+use redis_state::History;
 
 use crate::judge::Finding;
 

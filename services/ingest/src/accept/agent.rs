@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use access::memory::Permit;
+use access::refusal::{Reason, Refusal};
 use api::v1::{SubmitRequest, SubmitResponse};
 use model::{KeyName, Tenant};
 use runtime::Tasks;
@@ -10,9 +12,7 @@ use telemetry::Traces;
 use super::Acceptor;
 use super::origin::Origin;
 use super::recipients::default_recipients;
-use crate::access::memory::Permit;
 use crate::metrics::Tally;
-use crate::refusal::{Reason, Refusal};
 
 /// Accepts messages (RFC 6409) for all protocols, each in its own task.
 ///

@@ -5,11 +5,11 @@
 
 use std::collections::HashMap;
 
+use access::refusal::{Reason, Refusal};
 use model::{DirectoryRecord, Domain, SendingDomain, Tenant, covering_domain, domain_prefix};
 use queue::{Derived, Directory, Record};
 
 use crate::config::{Config, UnverifiedDomains};
-use crate::refusal::{Reason, Refusal};
 
 /// Looks up the sending domains of tenants.
 pub(crate) struct Alignment {

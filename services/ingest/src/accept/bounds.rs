@@ -2,13 +2,13 @@
 //!
 //! This is checked first, because later steps take time and memory in proportion to the size.
 
+use access::refusal::Refusal;
+use access::refusal::violations::Violations;
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
 use prost::Message as _;
 
 use crate::config::Config;
-use crate::refusal::Refusal;
-use crate::refusal::violations::Violations;
 
 const TAGS_LIMIT: usize = 16;
 /// The maximum number of addresses in the To field, and in the Cc field.

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::refusal::Refusal;
+use access::refusal::violations::{Violations, quoted, read_time};
+use api::TAG_NAME_LIMIT;
 use api::v1::{MessageTracking, SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
@@ -23,12 +26,9 @@ use crate::content::compose::compose;
 use crate::content::raw::{Dated, canonicalise};
 use crate::content::summary::summary;
 use crate::content::tls_required::declines_tls_policies;
-use crate::refusal::Refusal;
-use crate::refusal::violations::{Violations, quoted, read_time};
 
 /// The maximum length of a campaign or list name, in bytes.
 const LABEL_LIMIT: usize = 128;
-pub(crate) const TAG_NAME_LIMIT: usize = 64;
 const TAG_VALUE_LIMIT: usize = 256;
 
 /// This sender selects the null reverse-path (RFC 5321 section 4.5.5).

@@ -1,5 +1,6 @@
 //! Decides which senders get bounce mail, and triggers it for recipients that are suppressed at submission.
 
+use access::refusal::Refusal;
 use model::{Address, Failure};
 
 use super::Acceptor;
@@ -8,7 +9,6 @@ use super::origin::Origin;
 use super::quotas::Charge;
 use super::screening::Screened;
 use crate::content::raw::{end_of_header, fields, is, value};
-use crate::refusal::Refusal;
 
 impl Acceptor {
     /// Whether the sender of `draft` gets bounce mail.

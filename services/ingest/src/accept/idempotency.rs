@@ -1,17 +1,17 @@
 //! The idempotency key of a call, and the fingerprint that distinguishes two requests with the same key.
 
+use access::refusal::violations::Violations;
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
 use bytes::Bytes;
-use history::KeyUse;
-use model::{Address, JobId, MessageId, Removal, Tenant, Timestamp};
+use model::{Address, JobId, MessageId, Removal, Tenant};
 use prost::Message as _;
+use redis_state::KeyUse;
 use sha2::{Digest as _, Sha256};
 use smtp::mime::visit_parts;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::content::raw::{fields, is, value, with_repaired_lines};
-use crate::refusal::violations::Violations;
 
 /// The maximum length of a key.
 pub(crate) const KEY_LIMIT: usize = 256;
@@ -33,11 +33,6 @@ const STABLE_FIELDS: [&str; 8] = [
 pub(crate) struct Idempotency {
     pub(crate) text: String,
     pub(crate) used: KeyUse,
-}
-
-/// The day of `time`, counted from 1970-01-01 in UTC.
-pub(crate) fn day(time: Timestamp) -> u32 {
-    u32::try_from(time.as_second() / 86_400).unwrap_or_default()
 }
 
 /// Makes the key of `request` differ from the same key of a removed tenant with the same name. So its ids differ too.

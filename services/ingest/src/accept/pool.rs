@@ -1,11 +1,11 @@
 //! Checks the pool that a message names. Workers choose the pool, so that changes apply to waiting mail.
 
+use access::refusal::Refusal;
+use access::refusal::violations::Violations;
 use model::DirectoryRecord;
 use queue::Directory;
 
 use super::draft::Draft;
-use crate::refusal::Refusal;
-use crate::refusal::violations::Violations;
 
 /// Refuses a pool that the tenant may not name.
 pub(super) fn check(directory: &Directory<DirectoryRecord>, draft: &Draft) -> Result<(), Refusal> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use access::refusal::{Reason, Refusal};
 use api::v1::SubmittedRecipient;
 use model::{Address, JobId, Tenant};
 use queue::QueueError;
@@ -9,7 +10,6 @@ use suppression::Suppressed;
 
 use super::readiness::STORAGE_FULL;
 use super::suppressed;
-use crate::refusal::{Reason, Refusal};
 
 /// The suggested retry delay when the queue is full or unavailable.
 pub(crate) const RETRY_HINT: Duration = Duration::from_secs(5);

@@ -9,19 +9,19 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::refusal::{Reason, Refusal};
 use api::v1::SubmittedRecipient;
-use history::{History, Spending, Spent};
+use model::day_number;
 use model::{Clock, DirectoryRecord, MessageId, Quotas, Sabotage, Tenant, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use queue::Directory;
+use redis_state::{History, Spending, Spent};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(crate) use self::smtp::Allowance;
 use self::smtp::Waiters;
 use super::draft::Draft;
-use super::idempotency::day;
-use crate::refusal::{Reason, Refusal};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -130,7 +130,7 @@ impl QuotaMeter {
             tenant: self.directory.alias(&draft.tenant),
             count,
             paid: 0,
-            day: day(now),
+            day: day_number(now),
             repeatable: draft.idempotency.is_some().then_some(draft.id),
             quotas,
             fallback_ingests: None,

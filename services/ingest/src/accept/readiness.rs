@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::refusal::{Reason, Refusal};
 use futures_util::future::join;
 use parking_lot::RwLock;
 use queue::{ClusterStatus, Publisher, Queue, SetupError};
@@ -10,8 +11,6 @@ use runtime::{ServiceHealth, Shutdown};
 use telemetry::Gauge;
 use tokio::time::Instant;
 use tonic_health::server::HealthReporter;
-
-use crate::refusal::{Reason, Refusal};
 
 /// How often the nats-servers are checked. A reconnect also triggers a check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -94,11 +93,6 @@ impl Readiness {
             ),
         };
         Err(Refusal::new(reason, problem).retry(CHECK_INTERVAL))
-    }
-
-    /// The reason why mail is refused, for operators.
-    pub(crate) fn problem(&self) -> Option<&'static str> {
-        self.get().problem()
     }
 
     /// Waits until the state is one of `states`.

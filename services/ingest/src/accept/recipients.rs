@@ -4,13 +4,13 @@
 
 use std::collections::HashMap;
 
+use access::refusal::violations::{Violations, quoted};
+use access::refusal::{Reason, Refusal};
 use api::v1::submit_request::Content;
 use api::v1::{MessageParts, SubmitRequest, SubmittedRecipient};
 use model::{Address, AddressError};
 
 use crate::content::compose::{named_recipient, to_field};
-use crate::refusal::violations::{Violations, quoted};
-use crate::refusal::{Reason, Refusal};
 
 /// The bytes of detailed errors for one message. Further addresses get a short text, because
 /// clients cannot read a very large answer.

@@ -1,10 +1,9 @@
 //! The submission result for a suppressed recipient.
 
+use access::refusal::{Reason, Refusal};
 use api::v1::SubmittedRecipient;
 use model::Address;
 use suppression::Suppressed;
-
-use crate::refusal::{Reason, Refusal};
 
 /// Builds the result for a suppressed recipient.
 pub(crate) fn refused(recipient: &Address, found: Suppressed) -> SubmittedRecipient {

@@ -125,7 +125,7 @@ mod tests {
     use prost_reflect::Kind;
 
     use super::*;
-    use crate::access::calls::{Recording, rules};
+    use access::calls::{Recording, rules};
 
     /// A message with `text` in every string, at every depth.
     fn filled(descriptor: &MessageDescriptor, text: &str) -> DynamicMessage {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::keys::Keys;
+use access::refusal::violations::status_with_retry;
 use api::v1::{AuditEntry, Event, EventKind};
 use model::{ApiKey, Clock, MessageId};
 use parking_lot::Mutex;
@@ -14,8 +16,6 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::budget::{self, Budgets, Kind};
-use crate::access::keys::Keys;
-use crate::refusal::violations::status_with_retry;
 
 /// How often omitted calls are summarised.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,13 +1,13 @@
 //! The admin keys: `ingest.admin_key_sha256` and `ingest.admin_keys`.
 
-use std::collections::HashMap;
-
+use access::keys::{AdminKeys, ApiKeys};
+use access::secret::parse_digest;
 use model::KeyName;
 use runtime::Faults;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ApiKeys, RawConfig, parse_digest};
+use super::RawConfig;
 
 /// The name of the key in `ingest.admin_key_sha256`.
 const DEFAULT_NAME: &str = "admin";
@@ -21,9 +21,6 @@ pub struct RawAdminKey {
     /// The SHA-256 of the key, 64 hexadecimal digits.
     pub key_sha256: String,
 }
-
-/// The names of the admin keys, by the keys' SHA-256.
-pub type AdminKeys = HashMap<[u8; 32], KeyName>;
 
 /// Every key must have a secret and a name of its own, or the audit trail could name the wrong one.
 pub(super) fn check(raw: &RawConfig, api_keys: &ApiKeys, faults: &mut Faults) -> AdminKeys {
@@ -62,7 +59,8 @@ pub(super) fn check(raw: &RawConfig, api_keys: &ApiKeys, faults: &mut Faults) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, key_sha256};
+    use crate::config::Config;
+    use access::secret::key_sha256;
 
     #[test]
     fn admin_keys_share_neither_a_name_nor_a_secret() {

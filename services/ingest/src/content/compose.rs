@@ -8,6 +8,7 @@ mod invitation;
 mod names;
 mod own_fields;
 
+use access::refusal::violations::Violations;
 use api::v1::MessageParts;
 use lettre::message::header::HeaderName;
 use model::{Address, MessageId, Timestamp};
@@ -20,7 +21,6 @@ pub(crate) use self::names::{QUOTED_LIMIT, phrase, unquoted};
 use self::own_fields::{own_fields, text_field};
 use super::CheckedContent;
 use super::raw::{check_lines, date_field, into_crlf, message_id_field};
-use crate::refusal::violations::Violations;
 
 /// The maximum bytes of a name, subject or other value. Postfix truncates a field at 100 KiB, and
 /// encoding can double the length.

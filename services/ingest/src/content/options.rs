@@ -4,6 +4,8 @@
 
 use std::collections::HashSet;
 
+use access::refusal::Refusal;
+use access::refusal::violations::{Violations, quoted};
 use api::v1::submit_request::Content;
 use api::v1::{Class, HeaderField, SubmitRequest};
 use mail_parser::DateTime;
@@ -11,8 +13,6 @@ use model::Timestamp;
 
 use super::compose::{decoded, unfolded};
 use super::raw::{fields, is, repaired_header, value};
-use crate::refusal::Refusal;
-use crate::refusal::violations::{Violations, quoted};
 
 const PREFIX: &str = "X-Postrider-";
 /// The maximum bytes of all such fields together.

@@ -9,6 +9,10 @@ mod entries;
 
 use std::sync::Arc;
 
+use access::caller::Caller;
+use access::calls::{self, Who};
+use access::keys::{ApiKeyError, Keys, VerifiedKey};
+use access::memory::{Memory, MessagePermits, Permit, busy, or_busy};
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -27,10 +31,6 @@ pub(crate) use self::body::{FRAME_HEADER, Framing, JsonBody};
 use self::compression::Compression;
 use self::entries::Shape;
 use super::connections::{Call, Peer};
-use crate::access::caller::Caller;
-use crate::access::calls::{self, Who};
-use crate::access::keys::{ApiKeyError, Keys, VerifiedKey};
-use crate::access::memory::{Memory, MessagePermits, Permit, busy, or_busy};
 use crate::config::Config;
 
 /// Our own services need an API key. Health and reflection are public.

@@ -6,6 +6,10 @@ mod unreadable;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
+use access::keys::{VerifiedKey, tenant_of};
+use access::memory::{MessagePermits, Permit};
+use access::refusal::Refusal;
+use access::refusal::violations::{Violations, status};
 use api::v1::submission_server::Submission;
 use api::v1::submit_result::Outcome;
 use api::v1::{
@@ -22,10 +26,6 @@ pub(crate) use self::unreadable::Unreadable;
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
 use crate::accept::recipients::default_recipients;
-use crate::access::keys::{VerifiedKey, tenant_of};
-use crate::access::memory::{MessagePermits, Permit};
-use crate::refusal::Refusal;
-use crate::refusal::violations::{Violations, status};
 
 /// The maximum number of messages in progress for one batch or stream.
 const MAX_IN_PROGRESS: usize = 256;

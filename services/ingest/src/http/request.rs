@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use access::keys::FORWARDED_FOR;
+use access::refusal::Refusal;
+use access::refusal::violations::{Violations, quoted};
 use api::json::{JsonError, read_message};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
@@ -12,12 +15,9 @@ use tonic::Status;
 use super::problem::Problem;
 use super::routes::{self, Endpoint, Exchange};
 use crate::accept::idempotency::KEY_LIMIT;
-use crate::access::keys::FORWARDED_FOR;
 use crate::content::raw::without_bom;
 use crate::grpc::admission::{Framing, JsonBody};
 use crate::grpc::submission::{BATCH_LIMIT, Unreadable};
-use crate::refusal::Refusal;
-use crate::refusal::violations::{Violations, quoted};
 
 /// The headers that the call keeps.
 const FORWARDED: [HeaderName; 3] = [

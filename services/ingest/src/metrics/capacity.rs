@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join3;
-use history::History;
 use model::{DirectoryRecord, DomainState, domain_prefix};
 use queue::{Directory, Queue, Usage};
+use redis_state::History;
 use telemetry::{Kind, Metric, Metrics, Names, Unit};
 use tokio::time::sleep;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use access::memory::Memory;
 use anyhow::Context as _;
 use api::v1::submission_server::SubmissionServer;
 use classify::Classifier;
@@ -22,10 +23,8 @@ use crate::accept::links::Links;
 use crate::accept::quotas::QuotaMeter;
 use crate::accept::readiness::{Readiness, Reporter};
 use crate::accept::{Acceptor, large_bodies, readiness};
-use crate::access::memory::Memory;
 use crate::bounce_mail::Bouncer;
 use crate::config::Config;
-use crate::control::webhooks::Endpoints;
 use crate::grpc::submission::SubmissionService;
 use crate::metrics::{QUEUE_USAGE, Tally, measure_capacity};
 
@@ -55,17 +54,12 @@ pub(super) async fn agent(
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
     let until = tasks.shutdown().token();
     tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
-    let contents = match deps.log {
-        Some(_) => Some(deps.queue.open_contents().await?),
-        None => None,
+    let contents = match deps.has_log {
+        true => Some(deps.queue.open_contents().await?),
+        false => None,
     };
     let keep = |stream| ContentKeeper::start(stream, directory.clone(), &deps.metrics, tasks);
     let contents = contents.map(keep);
-    let links = deps
-        .domains
-        .tracking_url
-        .clone()
-        .zip(deps.link_keys.clone());
     let acceptor = Acceptor {
         config: Arc::new(config),
         memory: Arc::clone(memory),
@@ -82,9 +76,12 @@ pub(super) async fn agent(
         readiness,
         alignment,
         quotas,
-        suppressions: deps.suppressions.known.clone(),
+        suppressions: deps.suppressions.clone(),
         traces: deps.traces.clone(),
-        links: links.map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
+        links: deps
+            .links
+            .clone()
+            .map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
         directory,
     };
     Ok(SubmissionAgent {
@@ -113,12 +110,19 @@ pub(super) fn submission(
 }
 
 /// Builds the sender of bounce mail.
-pub(super) fn bouncer(
+pub(super) async fn bouncer(
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
-    webhooks: Endpoints,
     agent: SubmissionAgent,
+    tasks: &Tasks,
 ) -> anyhow::Result<Bouncer> {
+    let (webhooks, follow) = deps.queue.webhooks(api::read_webhook);
+    tasks.keep("follow webhooks", follow);
+    tasks
+        .shutdown()
+        .token()
+        .run_until_cancelled(webhooks.loaded())
+        .await;
     Ok(Bouncer {
         failures: deps.queue.failures(),
         history: deps.history.clone(),

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use access::memory::{CALL_OVERHEAD, Memory, Permit, busy, or_busy};
+use access::refusal::Refusal;
 use model::{Address, Tenant};
-
-use crate::access::memory::{CALL_OVERHEAD, Memory, Permit, busy, or_busy};
-use crate::refusal::Refusal;
 
 /// The bytes of a recipient without its address.
 const RECIPIENT_OVERHEAD: usize = 128;
@@ -74,7 +73,7 @@ mod tests {
     use model::ByteSize;
 
     use super::*;
-    use crate::refusal::Reason;
+    use access::refusal::Reason;
 
     /// A client that only sends recipients is limited like any other.
     #[tokio::test(start_paused = true)]

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use access::memory::or_busy;
+use access::refusal::Refusal;
 use api::v1::SubmitRequest;
 use api::v1::submit_request::Content;
 use model::{Address, Domain, EnhancedCode, KeyName, Reply, Tenant};
@@ -10,16 +12,14 @@ use smtp::server::{
     Answer, Credentials, Envelope, Handler, Hello, Message, Recipient, Sender, Syntax, TlsFacts,
 };
 
-use super::access::LoginError;
+use super::login::LoginError;
 use super::message_memory::MessageMemory;
 use super::sessions::OpenSession;
 use super::{SmtpServer, submit};
 use crate::accept::origin::{Origin, SmtpOrigin};
 use crate::accept::quotas::Allowance;
-use crate::access::memory::or_busy;
 use crate::content::options::with_options;
 use crate::content::received::Received;
-use crate::refusal::Refusal;
 
 /// The number of failed logins that end a session.
 const MAX_FAILED_LOGINS: u32 = 3;

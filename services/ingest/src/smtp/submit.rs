@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use access::memory::Permit;
 use api::v1::{SubmitRequest, SubmitResponse, SubmittedRecipient};
 use model::{EnhancedCode, Reply, Tenant};
 use smtp::server::Answer;
@@ -11,7 +12,6 @@ use uuid::Uuid;
 
 use crate::accept::agent::SubmissionAgent;
 use crate::accept::origin::Origin;
-use crate::access::memory::Permit;
 
 /// How long to retry recipients that the queue did not accept. The client waits meanwhile, because
 /// SMTP has one reply for all recipients.

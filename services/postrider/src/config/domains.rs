@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ingest::Publishing;
+use control::Publishing;
 use model::parse_nonzero_duration;
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;

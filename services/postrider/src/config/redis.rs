@@ -58,7 +58,7 @@ impl TryFrom<RawRedis> for Redis {
             let problem = format!("must begin with one of {}", schemes.join(", "));
             faults.add("url", problem);
         } else {
-            faults.check("url", history::check_url(&raw.url));
+            faults.check("url", redis_state::check_url(&raw.url));
         }
         let name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if raw.cell.is_empty() || !raw.cell.chars().all(name) {

@@ -5,12 +5,12 @@ use std::fmt;
 use std::path::Path;
 
 use api::v1::EventKind;
+use cli::verify::reconcile::{Findings, Reconciliation};
 use hdrhistogram::Histogram;
 use mailsim::ledger;
 
 use super::records::Records;
 use super::world::{PROVIDERS, expected_report};
-use crate::verify::reconcile::{Findings, Reconciliation};
 
 /// One provider's row.
 #[derive(Debug, Default, Clone)]

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cli::client::ApiClient;
+use cli::client::flow::limit;
 use model::describe_rate;
 use tokio::sync::mpsc::Sender;
 
 use super::world::HIDDEN_RATE;
-use crate::client::ApiClient;
-use crate::client::flow::limit;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 

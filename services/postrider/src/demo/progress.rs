@@ -3,12 +3,12 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use cli::print::{print_stderr, print_stderr_unescaped};
 use tokio::time::Instant;
 
 use super::balance;
 use super::records::Records;
 use super::world::PROVIDERS;
-use crate::print::{print_stderr, print_stderr_unescaped};
 
 /// The width of a bar, in characters.
 const BAR_WIDTH: usize = 32;

@@ -4,9 +4,8 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use api::v1::{Event, EventKind};
+use cli::verify::reconcile::{Reconciler, Reconciliation};
 use jiff::Timestamp;
-
-use crate::verify::reconcile::{Reconciler, Reconciliation};
 
 /// The record of one job.
 #[derive(Debug, Default)]

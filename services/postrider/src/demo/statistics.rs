@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{Counts, Dimension, StatisticsRequest, StatisticsResponse};
+use cli::client::ApiClient;
+use cli::client::log::stats::{By, page};
+use cli::print::print;
 use mailsim::ledger::{self, Outcome};
 use tokio::time::Instant;
 
 use super::traffic::CAMPAIGN;
 use super::world::expected_report;
-use crate::client::ApiClient;
-use crate::client::log::stats::{By, page};
-use crate::print::print;
 
 /// How long the log may take to catch up. It usually needs a second.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);

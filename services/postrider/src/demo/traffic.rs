@@ -3,11 +3,11 @@
 use anyhow::Context as _;
 use api::v1::submit_request::Content;
 use api::v1::{Class, MessageParts, SubmitRequest};
+use cli::client::ApiClient;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc::Sender;
 
 use super::world::{PROVIDERS, recipient};
-use crate::client::ApiClient;
 
 /// The campaign of all messages.
 pub(super) const CAMPAIGN: &str = "demo";

@@ -86,8 +86,6 @@ pub(crate) fn world() -> RawConfig {
     config.delivery.retry_delays = ["4s", "6s", "8s", "10s"].map(String::from).into();
     config.delivery.limits.start_rate = START_RATE.into();
     config.delivery.ehlo_name = "mail.postrider.example".into();
-    // The demo causes enough bounces and complaints to be paused.
-    config.feedback.guard = false;
     config.mailsim.providers = vec![
         RawProvider {
             unauthenticated_bulk: UnauthenticatedBulk::Refuse,

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use cli::print::plural;
 use delivery::Probe;
 use model::{Clock, SystemClock};
 
 use super::{Finding, Grade};
 use crate::config::Config;
-use crate::print::plural;
 use crate::serve::deps;
 
 /// A certificate should be renewed this long before it expires.

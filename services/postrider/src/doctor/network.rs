@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cli::print::plural;
 use delivery::config::DaneMode;
 use delivery::{Obstacle, Probe};
 use model::{Clock, Domain, SystemClock};
@@ -11,7 +12,6 @@ use routing::{Answer, Records, Route};
 
 use super::{CHECK_TIMEOUT, Finding, Grade};
 use crate::config::Config;
-use crate::print::plural;
 use crate::serve::deps;
 
 /// Each step has its own time limit, so that a slow one does not hide the results of the others.

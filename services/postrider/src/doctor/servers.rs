@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use history::{History, HistoryError, Persistence};
+use cli::untrusted_certificate::{explain, refused_certificate};
 use queue::{ClusterStatus, Queue, ReplicaStatus, SetupError};
+use redis_state::{History, HistoryError, Persistence};
 
 use super::{Finding, Grade};
 use crate::config::Config;
 use crate::serve::deps;
-use crate::untrusted_certificate::{explain, refused_certificate};
 
 /// The default address of the nats-server.
 const DEFAULT_NATS: &str = "127.0.0.1:4222";
@@ -200,10 +200,10 @@ fn memory(fullness: f64) -> Option<Finding> {
 /// How Redis stores its data, and how full it is. Asks on a connection of its own: only the first call that fails
 /// learns the cause.
 async fn state(url: &str) -> Result<(Persistence, f64), HistoryError> {
-    let settings = history::Settings {
+    let settings = redis_state::Settings {
         connect_timeout: REDIS_TIMEOUT,
         deadline: REDIS_TIMEOUT,
-        ..history::Settings::default()
+        ..redis_state::Settings::default()
     };
     let history = History::connect(url, settings)?;
     Ok((history.persistence().await?, history.fullness().await?))

@@ -2,8 +2,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use access::secret::key_sha256;
 use anyhow::{Context as _, ensure};
-use ingest::config::key_sha256;
 use model::ByteSize;
 
 use super::answers::Answers;

@@ -7,8 +7,10 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use access::secret::key_sha256;
 use anyhow::{Context as _, anyhow, bail};
-use ingest::config::{Listener, ListenerTls, key_sha256};
+use cli::print::print_stderr;
+use ingest::config::{Listener, ListenerTls};
 use model::{ByteSize, Tenant};
 use rustix::fs::{FlockOperation, flock};
 use tokio::time::Instant;
@@ -16,7 +18,6 @@ use tokio::time::Instant;
 use super::certificate::own_certificate;
 use super::{Child, NatsServer, PostgresServer, RedisServer, disk, nats, postgres, redis, secrets};
 use crate::config::Config;
-use crate::print::print_stderr;
 
 /// After this many exits of the servers within [`EXIT_WINDOW`], they are not restarted.
 const MAX_EXITS: usize = 5;

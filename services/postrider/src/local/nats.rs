@@ -6,10 +6,9 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use model::ByteSize;
 use serde::Deserialize;
 use tokio::process::Command;
-
-use model::ByteSize;
 
 use super::child::Child;
 use super::disk;

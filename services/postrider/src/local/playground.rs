@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 use api::v1::SetKeepContentRequest;
 use api::v1::{SetTrackingRequest, TrackingMode, TrackingSettings};
-use ingest::Publishing;
+use cli::client::{ApiClient, ServerArgs};
+use cli::print::print_stderr;
+use control::Publishing;
 
 use super::senders::{RETURN_PATH_HOST, SPF_INCLUDE, add_domain};
 use super::{Embedded, free_port};
-use crate::client::{ApiClient, ServerArgs};
 use crate::config::{Config, Log, RawLog};
-use crate::print::print_stderr;
 
 /// The sending domain of the README's first message.
 const SAMPLE_DOMAIN: &str = "shop.example";

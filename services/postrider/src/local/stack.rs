@@ -5,8 +5,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use access::secret::key_sha256;
 use anyhow::{Context as _, bail, ensure};
-use ingest::config::{ListenerTls, RawApiKey, Tls, key_sha256};
+use cli::client::{ApiClient, ServerArgs};
+use ingest::config::{ListenerTls, RawApiKey, Tls};
 use rand::RngExt as _;
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -14,7 +16,6 @@ use tokio::process::Command;
 use super::certificate::own_certificate;
 use super::secrets::random_key;
 use super::{Child, NatsServer, PostgresServer, RedisServer, disk, secrets, senders};
-use crate::client::{ApiClient, ServerArgs};
 use crate::config::RawConfig;
 
 /// How long a process may take until it listens. Generous, because the machine may be busy.

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use history::{History, Persistence};
-use ingest::{DomainDeps, SuppressionDeps};
+use control::{DomainDeps, SuppressionDeps};
 use message_log::MessageLog;
 use model::{Domain, SystemClock};
 use queue::{Queue, SetupError};
+use redis_state::{History, Persistence};
 use routing::Records;
 use runtime::{Shutdown, Tasks};
 use signing::Sealer;
 use suppression::Suppressions;
 use throttle::Throttle;
+use tokens::Keys;
 use tracking::LinkKeys;
-use verp::Keys;
 
 use super::health_port::Observed;
 use crate::config::Config;
@@ -116,9 +116,9 @@ where
 /// Connects to Redis. Does not wait for an unreachable server. Refuses one that is too old or that
 /// evicts keys.
 pub(crate) async fn history(config: &Config) -> anyhow::Result<History> {
-    let settings = history::Settings {
+    let settings = redis_state::Settings {
         retention: config.redis.retention,
-        ..history::Settings::for_cell(config.redis.cell.clone())
+        ..redis_state::Settings::for_cell(config.redis.cell.clone())
     };
     let history = History::connect(&config.redis.url, settings).context("use redis.url")?;
     if let Ok(Some(version)) = history.outdated_version().await {
@@ -180,33 +180,47 @@ pub(crate) fn throttle(config: &Config, tasks: &Tasks) -> anyhow::Result<Throttl
     Ok(throttle)
 }
 
-/// The dependencies of ingest.
-pub(crate) async fn ingest(
+/// The dependencies of ingest and control, which share a process.
+pub(crate) async fn api(
     config: &Config,
     queue: &Queue,
     suppressions: &Suppressions,
     observed: &Observed,
     shutdown: &Shutdown,
-) -> anyhow::Result<ingest::Deps> {
+) -> anyhow::Result<(ingest::Deps, control::Deps)> {
     let history = history(config).await?;
     await_keys(&history, shutdown).await;
-    Ok(ingest::Deps {
+    let ingest = ingest::Deps {
+        queue: queue.clone(),
+        history: history.clone(),
+        has_log: config.message_log.is_some(),
+        clock: Arc::new(SystemClock),
+        links: config
+            .feedback
+            .tracking_url
+            .clone()
+            .zip(link_keys(config, &[])?),
+        suppressions: suppressions.clone(),
+        health: observed.health.of("ingest"),
+        metrics: observed.metrics.clone(),
+        traces: observed.traces.clone(),
+    };
+    let control = control::Deps {
         queue: queue.clone(),
         history,
         log: message_log(config),
         clock: Arc::new(SystemClock),
         domains: domains(config)?,
-        link_keys: link_keys(config, &[])?,
         suppressions: SuppressionDeps {
             known: suppressions.clone(),
             rules: config.suppression,
         },
         webhook_addresses: config.events.webhooks.dialable(),
         has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),
-        health: observed.health.of("ingest"),
+        longest_stay: config.ingest.longest_stay(),
         metrics: observed.metrics.clone(),
-        traces: observed.traces.clone(),
-    })
+    };
+    Ok((ingest, control))
 }
 
 /// The dependencies for sending domains. Their records are checked with delivery's DNS servers.

@@ -1,6 +1,6 @@
 //! The alerts of the guard.
 
-use ingest::metrics::{GUARD_EXPIRY, GUARD_PAUSES, GUARD_WARNINGS};
+use control::metrics::{GUARD_EXPIRY, GUARD_PAUSES, GUARD_WARNINGS};
 
 use super::series;
 use crate::observe::query::of;

@@ -1,10 +1,10 @@
 //! The dashboard Overview: the state now, what waits, totals for the chosen time, and graphs.
 
+use control::metrics::{WAITING, WAITING_ESTIMATED, WAITING_OLDEST};
 use delivery::metrics::{LATENCY, OUTCOMES, REFUSALS};
 use feedback::metrics::REPORTS;
 use ingest::metrics::{
-    ACCEPT_DURATION, QUEUE_USAGE, READER_LAG, RECIPIENTS, REDIS_USAGE, STREAM_USAGE, WAITING,
-    WAITING_ESTIMATED, WAITING_OLDEST,
+    ACCEPT_DURATION, QUEUE_USAGE, READER_LAG, RECIPIENTS, REDIS_USAGE, STREAM_USAGE,
 };
 use postrider::health_port::READY;
 

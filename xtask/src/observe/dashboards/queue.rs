@@ -1,10 +1,11 @@
 //! The dashboard Queue and brokers: waiting mail, room in NATS and Redis, and the processes.
 
+use control::metrics::{WAITING, WAITING_OLDEST};
 use delivery::metrics::{ACTIVE_JOBS, LOCAL_LIMITS};
 use events::metrics::{LOG_LAG, LOG_LIMIT, LOG_SIZE};
 use ingest::metrics::{
     EVENT_RETENTION, MISSING_COPIES, QUEUE_USAGE, READER_LAG, REDIS_MEMORY, STREAM_SIZE,
-    STREAM_USAGE, WAITING, WAITING_OLDEST,
+    STREAM_USAGE,
 };
 use postrider::health_port::READY;
 use telemetry::process::{CPU_TIME, MEMORY};

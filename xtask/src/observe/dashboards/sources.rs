@@ -1,8 +1,8 @@
 //! The panels of the Sources dashboard that show outages, warm-ups and proxies.
 
+use control::metrics::{WARM_UP_CAP, WARM_UP_DELIVERED};
 use delivery::metrics::{SOURCE_CONNECTIONS, SOURCE_UP};
 use egress::metrics::{CONNECTIONS, OPEN_CONNECTIONS};
-use ingest::metrics::{WARM_UP_CAP, WARM_UP_DELIVERED};
 
 use super::{COUNT, PER_SECOND, SHARE, nonzero};
 use crate::observe::panel::Panel;

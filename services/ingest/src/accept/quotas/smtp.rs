@@ -6,14 +6,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::refusal::Refusal;
+use model::day_number;
 use model::{ByteSize, EnhancedCode, Quotas, Reply, Tenant, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Charge, QuotaMeter, check_message, day_is_full};
 use crate::accept::draft::Draft;
-use crate::accept::idempotency::day;
-use crate::refusal::Refusal;
 
 /// How long a message waits for the quota per second. Some clients wait only a little longer for their reply.
 const MAX_SLOWDOWN: Duration = Duration::from_secs(5);
@@ -80,7 +80,7 @@ impl QuotaMeter {
         };
         let known_at = self.clock.now();
         let used_today = match quotas.messages_per_day {
-            Some(_) => self.history.spent(tenant, day(known_at)).await.ok(),
+            Some(_) => self.history.spent(tenant, day_number(known_at)).await.ok(),
             None => None,
         };
         Allowance {

@@ -1,10 +1,10 @@
 //! Parses addresses with names, as people and programs write them, and formats them for a header.
 
+use access::refusal::violations::{Violations, quoted};
 use model::{Address, mailboxes};
 
 use super::names::{phrase, unquoted};
 use super::{check_length, readable};
-use crate::refusal::violations::{Violations, quoted};
 
 /// An address with its display name.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! Builds the body: text, HTML with its images, and attached files.
 
+use access::refusal::violations::{Violations, quoted};
 use api::v1::{Attachment, MessageParts};
 use lettre::message::header::{
     ContentDisposition, ContentId, ContentTransferEncoding, ContentType,
@@ -10,7 +11,6 @@ use super::files::{Shown, content_id};
 use super::invitation::{FILE_NAME, FILE_TYPE, invitation};
 use super::{check_line, readable};
 use crate::content::raw::{LINE_LIMIT, with_crlf, without_bom};
-use crate::refusal::violations::{Violations, quoted};
 
 /// A MIME body, without the header section of the message.
 pub(super) enum Content {

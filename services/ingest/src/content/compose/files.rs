@@ -2,11 +2,10 @@
 
 use std::collections::HashSet;
 
+use access::refusal::violations::quoted;
 use api::v1::{Attachment, MessageParts};
 use memchr::memchr_iter;
 use percent_encoding::percent_decode_str;
-
-use crate::refusal::violations::quoted;
 
 /// The scheme of a URL that refers to a part of the message (RFC 2392). Its case does not matter.
 const SCHEME: &str = "cid:";

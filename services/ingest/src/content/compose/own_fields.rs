@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
+use access::refusal::violations::Violations;
 use api::v1::HeaderField;
 use lettre::message::header::{HeaderName, HeaderValue, Headers};
 use model::mailboxes;
@@ -17,7 +18,6 @@ use super::names::{phrase, unquoted};
 use super::{check_length, check_line, unfolded};
 use crate::content::options::is_option;
 use crate::content::raw::is_blank;
-use crate::refusal::violations::Violations;
 
 /// Fields that are refused, each with the reason and the remedy.
 const RESERVED: [(&[&str], &str); 5] = [

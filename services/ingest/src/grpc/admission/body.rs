@@ -5,6 +5,9 @@ mod json;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::memory::{Memory, MessagePermits, Permit, or_busy};
+use access::refusal::Refusal;
+use access::refusal::violations::status;
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, future, stream};
@@ -17,9 +20,6 @@ pub(crate) use self::json::{Framing, JsonBody};
 use super::KeyInvalidated;
 use super::compression::Compression;
 use super::entries::{self, Shape};
-use crate::access::memory::{Memory, MessagePermits, Permit, or_busy};
-use crate::refusal::Refusal;
-use crate::refusal::violations::status;
 
 /// The size of the gRPC prefix of each message: a compression flag and the length.
 pub(crate) const FRAME_HEADER: usize = 5;

@@ -2,12 +2,12 @@
 
 use std::io::{self, Read};
 
+use access::refusal::violations::status;
 use axum::http::{HeaderMap, HeaderValue};
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use tonic::{Code, Status};
 
 use super::body::FRAME_HEADER;
-use crate::refusal::violations::status;
 
 /// The log2 of the largest zstd window: 8 MiB, as RFC 8878 recommends.
 const ZSTD_WINDOW: u32 = 23;

@@ -3,10 +3,9 @@
 //! An entry can take two bytes in the request and hundreds in memory. So a message with more entries than any valid
 //! message is refused before it is decoded. Other messages are charged for their entries.
 
+use access::refusal::Refusal;
+use access::refusal::violations::Violations;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-
-use crate::refusal::Refusal;
-use crate::refusal::violations::Violations;
 
 /// The maximum entries in all fields together. This is several times those of the largest batch
 /// whose answer a client can read.

@@ -5,11 +5,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use access::refusal::Refusal;
 use api::v1::SubmitRequest;
 use parking_lot::Mutex;
 use tonic::Request;
-
-use crate::refusal::Refusal;
 
 /// A request extension with the refusal of each such message, by its position in the call.
 #[derive(Clone, Default)]

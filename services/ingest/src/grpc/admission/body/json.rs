@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use access::memory::{Permit, or_busy};
+use access::refusal::violations::status;
 use axum::body::HttpBody as _;
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -10,8 +12,6 @@ use tonic::{Code, Status};
 
 use super::super::entries::MAX_ENTRIES;
 use super::{BodyReader, FRAME_HEADER, Messages, framed, read_timeout, too_slow};
-use crate::access::memory::{Permit, or_busy};
-use crate::refusal::violations::status;
 
 /// A longer text is parsed on a blocking thread. A text of unknown length is first charged this much.
 const SMALL_BYTES: usize = 64 << 10;

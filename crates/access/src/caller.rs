@@ -1,0 +1,110 @@
+//! Identifies the caller: the administrator of the installation, or a tenant.
+
+use model::{Issuer, Tenant};
+use tonic::{Code, Request, Status};
+
+use crate::refusal::violations::{Violations, status};
+
+/// The owner of the call's key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Caller {
+    /// Has access to everything.
+    Admin,
+    /// Has access to its own data.
+    Tenant(Tenant),
+    /// Has no access.
+    Nobody,
+}
+
+impl Caller {
+    /// The caller that admission has authenticated.
+    pub fn of<T>(request: &Request<T>) -> Self {
+        let caller = request.extensions().get::<Self>().cloned();
+        caller.unwrap_or(Self::Nobody)
+    }
+
+    /// The issuer of the orders that this caller gives.
+    pub fn issuer(&self) -> Issuer {
+        match self {
+            Self::Admin => Issuer::Administrator,
+            Self::Tenant(_) | Self::Nobody => Issuer::Tenant,
+        }
+    }
+
+    /// Refuses every caller except the administrator.
+    pub fn check_admin(&self) -> Result<(), Status> {
+        match self {
+            Self::Admin => Ok(()),
+            Self::Tenant(_) => Err(status(
+                Code::PermissionDenied,
+                "ADMIN_KEY_NEEDED",
+                "this needs an admin key of the installation (ingest.admin_key_sha256 or ingest.admin_keys)",
+            )),
+            Self::Nobody => Err(missing_key()),
+        }
+    }
+
+    /// Resolves the tenant of a request that names `asked`. `None`: all tenants.
+    pub fn tenant(&self, asked: &str) -> Result<Option<Tenant>, Status> {
+        let asked: Option<Tenant> = match asked {
+            "" => None,
+            text => {
+                let mut violations = Violations::default();
+                let tenant = violations.check("tenant", text.parse());
+                Some(violations.finish(tenant)?)
+            }
+        };
+        match self {
+            Self::Admin => Ok(asked),
+            Self::Tenant(own) if asked.as_ref().is_none_or(|asked| asked == own) => {
+                Ok(Some(own.clone()))
+            }
+            Self::Tenant(own) => Err(status(
+                Code::PermissionDenied,
+                "OTHER_TENANT",
+                &format!("tenant: this API key is only for the tenant {own}; use the admin key"),
+            )),
+            Self::Nobody => Err(missing_key()),
+        }
+    }
+
+    /// Like [`tenant`](Self::tenant), but requires exactly one tenant.
+    pub fn one_tenant(&self, asked: &str) -> Result<Tenant, Status> {
+        let tenant = self.tenant(asked)?;
+        tenant.ok_or_else(|| {
+            let problem = "is missing; with the admin key, name the tenant (--tenant)";
+            let mut violations = Violations::default();
+            violations.add("tenant", problem);
+            violations.into_refusal().into()
+        })
+    }
+}
+
+fn missing_key() -> Status {
+    let problem = "the call carries no API key";
+    status(Code::Unauthenticated, "API_KEY_MISSING", problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_can_access_only_its_own_records() {
+        let acme = Caller::Tenant("acme".parse().unwrap());
+        let own: Tenant = "acme".parse().unwrap();
+        assert_eq!(acme.tenant("").unwrap(), Some(own.clone()));
+        assert_eq!(acme.one_tenant("acme").unwrap(), own);
+        let refused = acme.tenant("globex").unwrap_err();
+        assert_eq!(refused.code(), Code::PermissionDenied);
+        assert_eq!(Caller::Admin.tenant("").unwrap(), None);
+        assert_eq!(Caller::Admin.one_tenant("acme").unwrap(), own);
+        let refused = Caller::Admin.one_tenant("").unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidArgument);
+        assert!(Caller::Nobody.tenant("acme").is_err());
+        assert!(Caller::Admin.check_admin().is_ok());
+        for caller in [acme, Caller::Nobody] {
+            assert!(caller.check_admin().is_err(), "{caller:?}");
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Decides who may make a call, limits the memory of calls, and words refusals. Ingest and control share it.
+//!
+//! Never listens, and never stores mail.
+
+pub mod caller;
+pub mod calls;
+pub mod keys;
+pub mod memory;
+pub mod refusal;
+pub mod secret;
+
+use std::sync::Arc;
+
+use model::DirectoryRecord;
+use queue::Directory;
+use runtime::ServiceHealth;
+
+/// The state that all calls on the API's port share.
+#[derive(Clone)]
+pub struct Access {
+    /// Tenants, keys and sending domains, loaded and kept up to date.
+    pub directory: Directory<DirectoryRecord>,
+    /// The API keys.
+    pub keys: Arc<keys::Keys>,
+    /// The memory for open calls.
+    pub memory: Arc<memory::Memory>,
+    /// Whether the port accepts mail.
+    pub health: ServiceHealth,
+}

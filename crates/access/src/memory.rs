@@ -1,0 +1,322 @@
+//! Limits what calls can use of this process: memory, and threads for long work.
+//!
+//! Everything that a client can make ingest keep in memory is reserved here first. No tenant gets more than half, so
+//! other tenants can always send. If nothing is free, a call waits.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{ByteSize, Tenant};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::refusal::{Reason, Refusal};
+
+/// How long a call waits for a permit: no longer than most clients wait for an answer.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_HINT: Duration = Duration::from_secs(2);
+
+/// Semaphores count KiB, because a `u32` is too small for bytes.
+const UNIT: usize = 1 << 10;
+/// The fixed bytes of a call: its task, headers and buffers.
+pub const CALL_OVERHEAD: usize = 16 << 10;
+/// A message is in memory this many times while it is checked, built and stored.
+const COPIES: usize = 4;
+/// The maximum bytes of a decoded entry of a repeated field, without its text.
+const ENTRY_OVERHEAD: usize = 256;
+/// The smallest entry in valid mail: a short address.
+const MIN_ENTRY_BYTES: usize = 8;
+/// The maximum memory for an answer to `Messages.Get`, until the client has read it.
+const ANSWER_BYTES: usize = 4 << 20;
+/// The memory of a `Messages.Watch`: events that were read and not sent yet.
+const WATCH_BYTES: usize = 1 << 20;
+
+/// The parts of `ingest.memory`, in sixteenths. The rest is for the process itself.
+const ARRIVING: u64 = 4;
+const IN_PROGRESS: u64 = 6;
+const ANSWERS: u64 = 1;
+const WATCHES: u64 = 1;
+const CONNECTIONS: u64 = 2;
+const COPIES_TO_STORE: u64 = 1;
+/// Suppression imports that may collect addresses at once. Each uses up to 32 MiB.
+const IMPORTS: u32 = 2;
+
+/// A semaphore with a total limit and a limit for each tenant.
+pub struct TenantSemaphore {
+    all: Arc<Semaphore>,
+    /// The maximum units of one tenant.
+    per_tenant: u32,
+    tenants: Mutex<HashMap<Tenant, Arc<Semaphore>>>,
+}
+
+/// Units of a [`TenantSemaphore`]. Dropping the permit releases them.
+#[derive(Debug)]
+pub struct Permit([Option<OwnedSemaphorePermit>; 2]);
+
+impl Permit {
+    /// Releases all but `units`.
+    fn shrink_to(&mut self, units: u32) {
+        for permit in self.0.iter_mut().flatten() {
+            let excess = permit.num_permits().saturating_sub(units as usize);
+            drop(permit.split(excess));
+        }
+    }
+}
+
+/// The memory permits for the messages of a call, in the order of arrival.
+#[derive(Debug, Clone, Default)]
+pub struct MessagePermits(Arc<Mutex<VecDeque<Permit>>>);
+
+impl MessagePermits {
+    /// Keeps `permit` until the answer has been sent, or [`next`](Self::next) hands it out.
+    pub fn push(&self, permit: Permit) {
+        let mut permits = self.0.lock();
+        permits.push_back(permit);
+    }
+
+    /// Takes the permit of the next message. Permits that are not taken last until the call ends.
+    pub fn next(&self) -> Option<Permit> {
+        let mut permits = self.0.lock();
+        permits.pop_front()
+    }
+}
+
+impl TenantSemaphore {
+    fn new(all: u32) -> Self {
+        Self {
+            all: Arc::new(Semaphore::new(all as usize)),
+            per_tenant: (all / 2).max(1),
+            tenants: Mutex::default(),
+        }
+    }
+
+    /// Waits for `units`, capped at the tenant's limit. First come, first served.
+    async fn acquire(&self, tenant: &Tenant, units: u32) -> Permit {
+        let units = units.clamp(1, self.per_tenant);
+        // Neither fails, unless the semaphore were closed.
+        let own = self.for_tenant(tenant).acquire_many_owned(units).await.ok();
+        let all = Arc::clone(&self.all).acquire_many_owned(units).await.ok();
+        Permit([own, all])
+    }
+
+    fn for_tenant(&self, tenant: &Tenant) -> Arc<Semaphore> {
+        let mut tenants = self.tenants.lock();
+        let own = tenants
+            .entry(tenant.clone())
+            .or_insert_with(|| Arc::new(Semaphore::new(self.per_tenant as usize)));
+        Arc::clone(own)
+    }
+}
+
+/// Waits for a permit. Refuses with [`Reason::Busy`] after [`ACQUIRE_TIMEOUT`].
+pub async fn or_busy(acquiring: impl Future<Output = Permit>) -> Result<Permit, Refusal> {
+    let acquired = tokio::time::timeout(ACQUIRE_TIMEOUT, acquiring).await;
+    acquired.map_err(|_| busy())
+}
+
+/// The refusal when no memory is available to a tenant.
+pub fn busy() -> Refusal {
+    let problem = "calls in progress use all the memory that is available to this tenant, and nothing was queued; \
+                   try again with fewer at once, or raise ingest.memory";
+    Refusal::new(Reason::Busy, problem).retry(RETRY_HINT)
+}
+
+/// The budget `ingest.memory`, divided by purpose.
+///
+/// A message acquires `arriving` before `in_progress`, and `threads` last. The fixed order prevents
+/// deadlocks.
+pub struct Memory {
+    budget: ByteSize,
+    arriving: TenantSemaphore,
+    in_progress: TenantSemaphore,
+    answers: TenantSemaphore,
+    watches: TenantSemaphore,
+    calls: TenantSemaphore,
+    imports: TenantSemaphore,
+    threads: Arc<TenantSemaphore>,
+}
+
+impl Memory {
+    /// Divides `budget`, which is `ingest.memory`.
+    pub fn new(budget: ByteSize) -> Self {
+        let part = |sixteenths| units(share_of(budget, sixteenths));
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            budget,
+            arriving: TenantSemaphore::new(part(ARRIVING)),
+            in_progress: TenantSemaphore::new(part(IN_PROGRESS)),
+            answers: TenantSemaphore::new(part(ANSWERS)),
+            watches: TenantSemaphore::new(part(WATCHES)),
+            // A waiting call uses little memory, but many of them add up.
+            calls: TenantSemaphore::new(part(2) / units(CALL_OVERHEAD)),
+            imports: TenantSemaphore::new(IMPORTS),
+            threads: Arc::new(TenantSemaphore::new(
+                u32::try_from(threads.max(2)).unwrap_or(2),
+            )),
+        }
+    }
+
+    /// The maximum size of one gRPC message, in bytes.
+    pub fn largest_call(budget: ByteSize) -> usize {
+        share_of(budget, 1)
+    }
+
+    /// The bytes of unread data that all connections together may buffer.
+    pub fn connection_budget(&self) -> usize {
+        share_of(self.budget, CONNECTIONS)
+    }
+
+    /// The bytes for all publishes in flight.
+    pub fn copy_budget(&self) -> usize {
+        share_of(self.budget, COPIES_TO_STORE)
+    }
+
+    /// A permit for one call. Refuses without waiting if none is free.
+    pub fn call(&self, tenant: &Tenant) -> Result<Permit, Refusal> {
+        let own = self.calls.for_tenant(tenant).try_acquire_owned();
+        let all = Arc::clone(&self.calls.all).try_acquire_owned();
+        match (own, all) {
+            (Ok(own), Ok(all)) => Ok(Permit([Some(own), Some(all)])),
+            _ => Err(busy()),
+        }
+    }
+
+    /// Waits for memory to receive `bytes` of a message.
+    pub async fn arriving(&self, tenant: &Tenant, bytes: usize) -> Permit {
+        self.arriving.acquire(tenant, units(bytes)).await
+    }
+
+    /// Waits for memory to accept a message of `bytes`, with `entries` in its repeated fields.
+    pub async fn in_progress(&self, tenant: &Tenant, bytes: usize, entries: usize) -> Permit {
+        self.in_progress
+            .acquire(tenant, weight(bytes, entries))
+            .await
+    }
+
+    /// Like [`in_progress`](Self::in_progress), before the entries are counted. Assumes the worst
+    /// case for valid mail.
+    pub async fn in_progress_uncounted(&self, tenant: &Tenant, bytes: usize) -> Permit {
+        self.in_progress(tenant, bytes, bytes / MIN_ENTRY_BYTES)
+            .await
+    }
+
+    /// Shrinks a message's permit after its entries are counted.
+    pub fn release_excess(permit: &mut Permit, bytes: usize, entries: usize) {
+        permit.shrink_to(weight(bytes, entries));
+    }
+
+    /// Waits for memory for a large answer.
+    pub async fn answer(&self, tenant: &Tenant) -> Permit {
+        self.answers.acquire(tenant, units(ANSWER_BYTES)).await
+    }
+
+    /// Waits for memory for one `Messages.Watch`.
+    pub async fn watch(&self, tenant: &Tenant) -> Permit {
+        self.watches.acquire(tenant, units(WATCH_BYTES)).await
+    }
+
+    /// Waits for a permit to collect the addresses of a suppression import.
+    pub async fn import(&self, tenant: &Tenant) -> Permit {
+        self.imports.acquire(tenant, 1).await
+    }
+
+    /// Runs slow `work` on a blocking thread, so that it does not delay other calls.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        tenant: &Tenant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let thread = self.threads.acquire(tenant, 1).await;
+        let working = tokio::task::spawn_blocking(move || {
+            let _until_done = thread;
+            work()
+        });
+        working.await.map_err(|error| {
+            tracing::error!(%error, "blocking task failed, refusing the message");
+            let problem = "the message could not be processed, and nothing was queued";
+            Refusal::new(Reason::Internal, problem)
+        })
+    }
+}
+
+fn share_of(budget: ByteSize, sixteenths: u64) -> usize {
+    usize::try_from(budget.0 / 16 * sixteenths).unwrap_or(usize::MAX)
+}
+
+fn weight(bytes: usize, entries: usize) -> u32 {
+    let text = bytes.saturating_mul(COPIES);
+    units(CALL_OVERHEAD + text.max(entries.saturating_mul(ENTRY_OVERHEAD)))
+}
+
+fn units(bytes: usize) -> u32 {
+    u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tenant(name: &str) -> Tenant {
+        name.parse().unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_tenant_leaves_room_for_others() {
+        let memory = Memory::new(ByteSize(512 << 20));
+        let (acme, globex) = (tenant("acme"), tenant("globex"));
+        let largest = Memory::largest_call(ByteSize(512 << 20));
+        let permit = memory.in_progress(&acme, largest, 0).await;
+        let refused = or_busy(memory.in_progress(&acme, largest, 0)).await;
+        assert_eq!(refused.unwrap_err().reason(), Reason::Busy);
+        assert!(
+            or_busy(memory.in_progress(&globex, largest, 0))
+                .await
+                .is_ok()
+        );
+        drop(permit);
+        assert!(or_busy(memory.in_progress(&acme, largest, 0)).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn surplus_memory_is_given_back() {
+        let memory = Memory::new(ByteSize(512 << 20));
+        let acme = tenant("acme");
+        let mut permit = memory.in_progress_uncounted(&acme, 8 << 20).await;
+        Memory::release_excess(&mut permit, 8 << 20, 10);
+        assert!(
+            or_busy(memory.in_progress(&acme, 8 << 20, 10))
+                .await
+                .is_ok()
+        );
+    }
+
+    #[tokio::test]
+    async fn a_message_that_takes_long_to_build_delays_no_other() {
+        let memory = Memory::new(ByteSize(512 << 20));
+        let (acme, globex) = (tenant("acme"), tenant("globex"));
+        let (built, waits) = std::sync::mpsc::channel::<()>();
+        let long = memory.compute(&acme, move || waits.recv_timeout(Duration::from_secs(10)));
+        tokio::pin!(long);
+        tokio::select! {
+            biased;
+            _ = &mut long => panic!("the thread that serves all calls was busy"),
+            short = memory.compute(&globex, || "short") => assert_eq!(short.unwrap(), "short"),
+        }
+        drop(built);
+        assert!(long.await.is_ok());
+    }
+
+    #[test]
+    fn all_parts_fit_into_the_whole() {
+        let parts = [
+            ARRIVING,
+            IN_PROGRESS,
+            ANSWERS,
+            WATCHES,
+            CONNECTIONS,
+            COPIES_TO_STORE,
+        ];
+        assert!(parts.iter().sum::<u64>() < 16);
+    }
+}

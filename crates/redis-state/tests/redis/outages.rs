@@ -1,0 +1,111 @@
+//! While Redis is down, calls fail fast.
+
+use std::time::Duration;
+
+use model::JobId;
+use redis_state::{History, HistoryError, Settings};
+use tokio::time::Instant;
+
+use crate::server::RedisServer;
+
+const PAUSE: Duration = Duration::from_millis(300);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+fn history(server: &RedisServer) -> History {
+    let settings = Settings {
+        pause: PAUSE,
+        ..Settings::for_cell("test")
+    };
+    History::connect(&server.url(), settings).unwrap()
+}
+
+/// Waits until a call succeeds.
+async fn wait_for_redis(history: &History) {
+    let answers = async {
+        while let Err(error) = history.done(JobId::fresh()).await {
+            assert!(error.is_transient(), "{error}");
+            tokio::time::sleep(PAUSE / 10).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, answers)
+        .await
+        .expect("it never came back");
+}
+
+#[tokio::test]
+async fn a_history_works_once_redis_is_there() {
+    let mut server = RedisServer::absent();
+    let history = history(&server);
+    let start = Instant::now();
+    for _ in 0..100 {
+        assert!(
+            history
+                .done(JobId::fresh())
+                .await
+                .unwrap_err()
+                .is_transient()
+        );
+    }
+    assert!(
+        start.elapsed() < Duration::from_millis(200),
+        "{:?}",
+        start.elapsed()
+    );
+    server.launch();
+    wait_for_redis(&history).await;
+}
+
+#[tokio::test]
+async fn a_killed_redis_is_found_again_when_it_returns() {
+    let mut server = RedisServer::start();
+    let history = history(&server);
+    wait_for_redis(&history).await;
+    server.kill();
+    assert!(history.done(JobId::fresh()).await.is_err());
+    assert!(matches!(
+        history.done(JobId::fresh()).await,
+        Err(HistoryError::Unavailable)
+    ));
+    server.launch();
+    wait_for_redis(&history).await;
+}
+
+#[tokio::test]
+async fn a_frozen_redis_delays_one_call() {
+    let server = RedisServer::start();
+    let history = history(&server);
+    wait_for_redis(&history).await;
+    server.freeze();
+    assert!(matches!(
+        history.done(JobId::fresh()).await,
+        Err(HistoryError::Timeout)
+    ));
+    let start = Instant::now();
+    for _ in 0..100 {
+        assert!(matches!(
+            history.done(JobId::fresh()).await,
+            Err(HistoryError::Unavailable)
+        ));
+    }
+    assert!(
+        start.elapsed() < Duration::from_millis(200),
+        "{:?}",
+        start.elapsed()
+    );
+    server.thaw();
+    wait_for_redis(&history).await;
+}
+
+#[tokio::test]
+async fn callers_that_come_before_the_first_connection_share_it() {
+    let server = RedisServer::start();
+    let history = history(&server);
+    let (first, second) = tokio::join!(history.done(JobId::fresh()), history.done(JobId::fresh()));
+    assert!(first.is_ok() && second.is_ok());
+}
+
+#[test]
+fn a_malformed_redis_address_is_refused() {
+    let refused = History::connect("not an address", Settings::default());
+    assert!(matches!(refused, Err(HistoryError::Address(_))));
+}

@@ -1,0 +1,283 @@
+//! A connection to the API that carries the API key.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::v1::{
+    ApiKey, ListDomainsRequest, ListKeysRequest, ListTenantsRequest, ListWebhooksRequest,
+    SendingDomain, Tenant, Webhook,
+};
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tonic::{Code, Request, Status};
+use tonic_types::StatusExt as _;
+
+use super::args::ServerArgs;
+use crate::print::{EXIT_LATER, EXIT_REFUSED, Failure};
+use crate::untrusted_certificate::{explain, refused_certificate};
+
+/// The histories of a thousand recipients exceed gRPC's default limit of 4 MiB.
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+
+/// Without pings, a client that only listens would never notice a lost connection.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Adds the API key to every call.
+#[derive(Clone)]
+pub struct WithKey(MetadataValue<Ascii>);
+
+impl Interceptor for WithKey {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request
+            .metadata_mut()
+            .insert("authorization", self.0.clone());
+        Ok(request)
+    }
+}
+
+/// A connection to the API; cheap to clone.
+#[derive(Clone)]
+pub struct ApiClient {
+    channel: Channel,
+    key: WithKey,
+}
+
+macro_rules! services {
+    ($($name:ident: $module:ident::$client:ident,)*) => {
+        impl ApiClient {$(
+            /// The client of this service of `postrider.v1`.
+            pub fn $name(&self) -> api::v1::$module::$client<InterceptedService<Channel, WithKey>> {
+                api::v1::$module::$client::with_interceptor(self.channel.clone(), self.key.clone())
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
+            }
+        )*}
+    };
+}
+
+services! {
+    admin: admin_client::AdminClient,
+    audit: audit_client::AuditClient,
+    blocklists: blocklists_client::BlocklistsClient,
+    contents: contents_client::ContentsClient,
+    dmarc: dmarc_reports_client::DmarcReportsClient,
+    erasure: erasure_client::ErasureClient,
+    identity: identity_client::IdentityClient,
+    limits: limits_client::LimitsClient,
+    log: log_client::LogClient,
+    messages: messages_client::MessagesClient,
+    operations: operations_client::OperationsClient,
+    reputation: reputation_client::ReputationClient,
+    sources: sources_client::SourcesClient,
+    submission: submission_client::SubmissionClient,
+    suppressions: suppressions_client::SuppressionsClient,
+    tls: tls_client::TlsClient,
+    tracking: tracking_client::TrackingClient,
+    warm_ups: warm_ups_client::WarmUpsClient,
+    webhooks: webhooks_client::WebhooksClient,
+}
+
+impl ApiClient {
+    /// Connects when the first call is made.
+    pub fn new(args: &ServerArgs) -> anyhow::Result<Self> {
+        let endpoint = endpoint(&args.server, args.ca.as_deref())
+            .with_context(|| format!("use --server {}", args.server))?;
+        let header = format!("Bearer {}", args.api_key.trim());
+        let key = header
+            .parse()
+            .context("the API key contains control characters")?;
+        Ok(Self {
+            channel: endpoint.connect_lazy(),
+            key: WithKey(key),
+        })
+    }
+
+    /// All webhooks of a tenant. An empty name stands for all tenants.
+    pub(crate) async fn all_webhooks(&self, tenant: &str) -> Result<Vec<Webhook>, Status> {
+        all_pages(async |page_token| {
+            let request = ListWebhooksRequest {
+                tenant: tenant.to_owned(),
+                page_token,
+                page_size: 0,
+            };
+            let page = self.webhooks().list(request).await?.into_inner();
+            Ok((page.webhooks, page.next_page_token))
+        })
+        .await
+    }
+
+    /// All sending domains of a tenant. An empty name stands for all tenants.
+    pub(crate) async fn domains(&self, tenant: &str) -> Result<Vec<SendingDomain>, Status> {
+        all_pages(async |page_token| {
+            let request = ListDomainsRequest {
+                tenant: tenant.to_owned(),
+                page_token,
+                page_size: 0,
+            };
+            let page = self.admin().list_domains(request).await?.into_inner();
+            Ok((page.domains, page.next_page_token))
+        })
+        .await
+    }
+
+    /// All API keys of a tenant. An empty name stands for all tenants.
+    pub(crate) async fn keys(&self, tenant: &str) -> Result<Vec<ApiKey>, Status> {
+        all_pages(async |page_token| {
+            let request = ListKeysRequest {
+                tenant: tenant.to_owned(),
+                page_token,
+                page_size: 0,
+            };
+            let page = self.admin().list_keys(request).await?.into_inner();
+            Ok((page.keys, page.next_page_token))
+        })
+        .await
+    }
+
+    /// All tenants.
+    pub(crate) async fn tenants(&self) -> Result<Vec<Tenant>, Status> {
+        all_pages(async |page_token| {
+            let request = ListTenantsRequest {
+                page_token,
+                page_size: 0,
+            };
+            let page = self.admin().list_tenants(request).await?.into_inner();
+            Ok((page.tenants, page.next_page_token))
+        })
+        .await
+    }
+}
+
+/// The entries of all pages. `ask` gets the token of a page, and returns its entries and the token of the next page.
+async fn all_pages<T>(
+    mut ask: impl AsyncFnMut(String) -> Result<(Vec<T>, String), Status>,
+) -> Result<Vec<T>, Status> {
+    let (mut all, mut token) = (Vec::new(), String::new());
+    loop {
+        let (page, next) = ask(token).await?;
+        all.extend(page);
+        if next.is_empty() {
+            return Ok(all);
+        }
+        token = next;
+    }
+}
+
+/// The API at `url`. `ca` is the certificate of its authority, in PEM.
+pub fn endpoint(url: &str, ca: Option<&str>) -> Result<Endpoint, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(url.to_owned())?
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_while_idle(true);
+    with_tls(endpoint, ca)
+}
+
+/// Trusts `ca`. Without it, trusts this machine's authorities and the public ones, since a machine may have no list.
+fn with_tls(endpoint: Endpoint, ca: Option<&str>) -> Result<Endpoint, tonic::transport::Error> {
+    if endpoint.uri().scheme_str() != Some("https") {
+        return Ok(endpoint);
+    }
+    if let Some(ca) = ca {
+        let ca = Certificate::from_pem(ca);
+        return endpoint.tls_config(ClientTlsConfig::new().ca_certificate(ca));
+    }
+    let public = ClientTlsConfig::new().with_webpki_roots();
+    let trusted = endpoint
+        .clone()
+        .tls_config(public.clone().with_native_roots());
+    trusted.or_else(|_| endpoint.tls_config(public))
+}
+
+/// Prints an error in the flags, and returns exit code 2.
+pub fn refuse_flags(error: &anyhow::Error) -> ExitCode {
+    Failure::new(EXIT_REFUSED, error).print()
+}
+
+/// Prints why a call failed. The exit code says whether to try again: 2 no, 75 later.
+pub(crate) fn report(server: &str, status: &Status) -> ExitCode {
+    failure(server, status).print()
+}
+
+fn failure(server: &str, status: &Status) -> Failure {
+    // Temporary, so that a script keeps its mail until somebody has corrected the certificate.
+    if let Some((problem, remedy)) = refused_certificate(status).map(explain) {
+        let message = format!("the certificate of {server} is not trusted: {problem}");
+        return Failure {
+            hint: Some(format!("{remedy} or --ca-file")),
+            ..Failure::new(EXIT_LATER, message)
+        };
+    }
+    let problem = model::escape_line(status.message());
+    let (label, exit_code) = match status.code() {
+        Code::Unavailable | Code::DeadlineExceeded | Code::Unknown
+            if status.metadata().is_empty() && status.details().is_empty() =>
+        {
+            let hint = match server.starts_with("https:") {
+                true => "is it running? if it does not use TLS, write --server http://host:port",
+                false => "is it running? give its address with --server or POSTRIDER_SERVER",
+            };
+            return Failure {
+                hint: Some(hint.to_owned()),
+                ..Failure::new(EXIT_LATER, format!("no answer from {server}: {problem}"))
+            };
+        }
+        // The server says when to try again, unless waiting cannot help.
+        Code::ResourceExhausted if status.get_details_retry_info().is_none() => {
+            ("refused", EXIT_REFUSED)
+        }
+        Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Aborted => {
+            ("temporary failure", EXIT_LATER)
+        }
+        // Only a broken connection cancels a call.
+        Code::Internal | Code::Cancelled => ("outcome unknown, try again", EXIT_LATER),
+        _ => ("refused", EXIT_REFUSED),
+    };
+    Failure {
+        label,
+        reason: status.get_details_error_info().map(|info| info.reason),
+        ..Failure::new(exit_code, problem)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use rustls::CertificateError;
+
+    use super::*;
+
+    #[test]
+    fn an_untrusted_certificate_is_a_temporary_failure() {
+        let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        let failed = io::Error::new(io::ErrorKind::InvalidData, unknown);
+        let status = Status::from_error(Box::new(failed));
+        let problem = refused_certificate(&status);
+        assert_eq!(problem, Some(&CertificateError::UnknownIssuer));
+        let exit = report("https://127.0.0.1:1", &status);
+        assert_eq!(exit, ExitCode::from(EXIT_LATER));
+    }
+
+    #[test]
+    fn a_broken_connection_is_worth_another_try() {
+        for code in [Code::Unavailable, Code::Internal, Code::Cancelled] {
+            let exit = report("http://127.0.0.1:1", &Status::new(code, "cut"));
+            assert_eq!(exit, ExitCode::from(EXIT_LATER), "{code:?}");
+        }
+        let exit = report("http://127.0.0.1:1", &Status::invalid_argument("no"));
+        assert_eq!(exit, ExitCode::from(EXIT_REFUSED));
+    }
+
+    #[tokio::test]
+    async fn a_list_has_the_entries_of_all_pages() {
+        // The second page is empty, although another one follows.
+        let listed = all_pages(async |token| match token.as_str() {
+            "" => Ok((vec![1, 2], "second".to_owned())),
+            "second" => Ok((vec![], "third".to_owned())),
+            _ => Ok((vec![3], String::new())),
+        });
+        assert_eq!(listed.await.unwrap(), [1, 2, 3]);
+    }
+}

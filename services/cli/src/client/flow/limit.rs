@@ -1,0 +1,182 @@
+//! `postrider limit`: shows and changes how fast mail is sent to each provider.
+
+mod print;
+
+use std::process::ExitCode;
+
+use api::json::to_json;
+use api::v1::{
+    LimitSettings, ListLimitsRequest, ListLimitsResponse, RemoveLimitsRequest, SetLimitsRequest,
+};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use model::Rates;
+use serde_json::json;
+use tonic::Status;
+
+pub(crate) use self::print::settings_line;
+use crate::client::api_client::{ApiClient, refuse_flags, report};
+use crate::client::args::{Output, ServerArgs};
+use crate::print::print;
+
+/// Flags of `limit`.
+#[derive(Debug, Args)]
+pub struct LimitArgs {
+    #[command(subcommand)]
+    command: LimitCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum LimitCommand {
+    /// List the limits in force, and what was learned.
+    List(ListArgs),
+    /// Change the limits of a provider. Values that you do not give stay the same.
+    Set(SetArgs),
+    /// Remove the limits that were set for a provider. The configuration and the defaults apply again.
+    Remove(RemoveArgs),
+}
+
+#[derive(Debug, Args)]
+struct ListArgs {
+    /// Only this provider.
+    #[arg(default_value = "")]
+    provider: String,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("values").required(true).multiple(true)))]
+struct SetArgs {
+    /// The provider, as `postrider top` names it, or all.
+    provider: String,
+
+    /// The most messages: 50/s, 20000/h, 100000/d, or none. Repeat it for several windows. A figure per hour or day is a cap.
+    #[arg(long, value_name = "RATE", group = "values")]
+    rate: Vec<String>,
+
+    /// The rate at which learning starts: 10/s.
+    #[arg(long, value_name = "RATE", group = "values")]
+    start_rate: Option<String>,
+
+    /// The most open connections from one source.
+    #[arg(long, value_name = "COUNT", group = "values")]
+    connections: Option<u32>,
+
+    /// The most messages on one connection.
+    #[arg(long, value_name = "COUNT", group = "values")]
+    messages_per_connection: Option<u32>,
+
+    /// Whether refusals change the limits.
+    #[arg(long, value_enum, group = "values")]
+    learning: Option<Switch>,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
+
+#[derive(Debug, Args)]
+struct RemoveArgs {
+    /// The provider, or all.
+    provider: String,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct CommonArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+
+    /// The output format.
+    #[arg(long, short, value_enum, default_value = "text")]
+    output: Output,
+}
+
+/// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
+pub async fn run(args: &LimitArgs) -> anyhow::Result<ExitCode> {
+    let (LimitCommand::List(ListArgs { provider, common })
+    | LimitCommand::Set(SetArgs {
+        provider, common, ..
+    })
+    | LimitCommand::Remove(RemoveArgs { provider, common })) = &args.command;
+    let client = ApiClient::new(&common.server)?;
+    let printed = match &args.command {
+        LimitCommand::List(_) => list(&client, provider)
+            .await
+            .map(|listed| match common.output {
+                Output::Text => print::page(&listed).print(),
+                Output::Json => print(to_json(&listed)?),
+            }),
+        LimitCommand::Set(args) => {
+            let rates = (!args.rate.is_empty()).then(|| args.rate.join(",").parse());
+            let rates = match rates.transpose() {
+                Ok(rates) => rates,
+                Err(error) => return Ok(refuse_flags(&anyhow::anyhow!("--rate: {error}"))),
+            };
+            set(&client, args, rates)
+                .await
+                .map(|set| match common.output {
+                    Output::Text => print(format!(
+                        "{}\nWorkers follow within 5 seconds.",
+                        settings_line(&set)
+                    )),
+                    Output::Json => print(to_json(&set)?),
+                })
+        }
+        LimitCommand::Remove(_) => {
+            let request = RemoveLimitsRequest {
+                provider: provider.clone(),
+            };
+            client
+                .limits()
+                .remove_limits(request)
+                .await
+                .map(|_| match common.output {
+                    Output::Text => print(format!("removed the limits of {provider}")),
+                    Output::Json => print(json!({ "removed": provider })),
+                })
+        }
+    };
+    match printed {
+        Ok(printed) => printed.map(|()| ExitCode::SUCCESS),
+        Err(status) => Ok(report(&common.server.server, &status)),
+    }
+}
+
+/// The limits of `provider`, or of all if it is empty.
+pub async fn list(client: &ApiClient, provider: &str) -> Result<ListLimitsResponse, Status> {
+    let request = ListLimitsRequest {
+        provider: provider.to_owned(),
+    };
+    Ok(client.limits().list_limits(request).await?.into_inner())
+}
+
+/// Applies the given flags to the provider's settings.
+async fn set(
+    client: &ApiClient,
+    args: &SetArgs,
+    rates: Option<Rates>,
+) -> Result<LimitSettings, Status> {
+    let settings = LimitSettings {
+        provider: args.provider.clone(),
+        rate: rates.map(|rates| rates.to_string()),
+        start_rate: args.start_rate.clone(),
+        connections: args.connections,
+        messages_per_connection: args.messages_per_connection,
+        learning: args.learning.map(|switch| switch == Switch::On),
+    };
+    let request = SetLimitsRequest {
+        settings: Some(settings),
+        validate_only: false,
+        merge: true,
+    };
+    Ok(client.limits().set_limits(request).await?.into_inner())
+}

@@ -1,0 +1,57 @@
+//! Starts the tasks that keep sending domains up to date.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{Clock, DirectoryRecord};
+use queue::{Directory, Queue};
+use routing::Records;
+use runtime::Tasks;
+use signing::Sealer;
+use tracking::BaseUrl;
+
+use super::recheck;
+use crate::domains::{Domains, Publishing};
+
+/// The dependencies for managing sending domains.
+#[derive(Clone)]
+pub struct DomainDeps {
+    /// Encrypts the DKIM keys of new domains.
+    pub sealer: Option<Arc<Sealer>>,
+    /// The names that their DNS records refer to.
+    pub publishing: Option<Publishing>,
+    /// The installation's address for tracked links. Tracking hosts are aliases of it.
+    pub tracking_url: Option<BaseUrl>,
+    /// The resolver for these records.
+    pub dns: Arc<Records>,
+    /// How often each domain's records are checked.
+    pub check_interval: Duration,
+}
+
+/// Starts the regular checks of the sending domains in `directory`, which must be loaded.
+pub(crate) fn start(
+    deps: DomainDeps,
+    queue: &Queue,
+    directory: Directory<DirectoryRecord>,
+    clock: Arc<dyn Clock>,
+    tasks: &Tasks,
+) -> Arc<Domains> {
+    let (events, record_events) = queue.event_recorder(api::encode_batch);
+    // This task ends when the last recorder is dropped.
+    tasks.spawn("record events of domains", record_events);
+    let domains = Arc::new(Domains {
+        directory,
+        sealer: deps.sealer,
+        publishing: deps.publishing,
+        tracking_url: deps.tracking_url,
+        dns: deps.dns,
+        events,
+        clock,
+        tasks: tasks.clone(),
+    });
+    domains.check_secret();
+    let until = tasks.shutdown().clone();
+    let rechecking = recheck::run(Arc::clone(&domains), deps.check_interval, until);
+    tasks.spawn("check domains", rechecking);
+    domains
+}

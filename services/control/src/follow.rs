@@ -1,0 +1,6 @@
+//! The tasks that follow the stream of events, and keep something up to date from it.
+
+pub(crate) mod guard;
+pub(crate) mod suppressions;
+pub(crate) mod timelines;
+pub(crate) mod warm_ups;

@@ -1,0 +1,220 @@
+//! Moves warm-ups on, by the events of their sources.
+//!
+//! A record holds its counts together with the position in EVENTS that they reach to, and is replaced only by the
+//! process that has read its latest revision. So each batch counts once and each day is judged once, however many
+//! ingest processes run, and wherever one is killed. Reads no events while there is no warm-up.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use api::v1::{self, BounceClass, EventKind};
+use futures_util::TryStreamExt as _;
+use model::{Clock, DEFAULT_NAME, DirectoryRecord, Provider, SourcePlan, Timestamp};
+use prost::Message as _;
+use queue::{ChangeError, Cursor, Directory, EventReader, EventRecorder, RecordedBatch, Since};
+use reputation::{Change, Day, Outcome, WarmUp};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::follow::timelines;
+
+/// The pause between two rounds.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// A round stores what it has counted after this time, and gives up after three times as long.
+const ROUND_TIME: Duration = Duration::from_secs(20);
+/// How long after midnight a day is judged, if no event of the next day has come. Events are stored a little late.
+const DAY_GRACE: Duration = Duration::from_secs(60);
+
+/// Counts the results of all warm-ups.
+pub(crate) struct Counter {
+    pub(crate) warm_ups: Directory<WarmUp>,
+    pub(crate) directory: Directory<DirectoryRecord>,
+    pub(crate) reader: EventReader,
+    pub(crate) events: EventRecorder,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+/// One warm-up during a round.
+struct Tally {
+    revision: u64,
+    stored: Arc<WarmUp>,
+    /// The position of `stored`.
+    from: Cursor,
+    warm_up: WarmUp,
+    changes: Vec<Change>,
+}
+
+/// By the name of the source.
+type Tallies = HashMap<String, Tally>;
+
+impl Counter {
+    /// Runs forever. A process skips its round if another one has just written, so one of them does the work.
+    pub(crate) async fn run(self) {
+        let changes = self.warm_ups.changes();
+        loop {
+            let seen = *changes.borrow();
+            sleep(INTERVAL).await;
+            if *changes.borrow() != seen {
+                continue;
+            }
+            let round = timeout(ROUND_TIME * 3, self.round()).await;
+            if let Err(error) = round.context("no answer in time").flatten() {
+                let error = format!("{error:#}");
+                tracing::warn!(error, "results of warm-ups not counted, trying again");
+            }
+        }
+    }
+
+    async fn round(&self) -> anyhow::Result<()> {
+        let mut tallies = self.load();
+        let Some(from) = tallies.values().map(|tally| tally.from).min() else {
+            return Ok(());
+        };
+        let now = self.clock.now();
+        let end = self.reader.end().await.context("find the last event")?;
+        let reached = self.count(&mut tallies, from, end).await?;
+        for (source, mut tally) in tallies {
+            tally.warm_up.cursor = reached.max(tally.from).to_string();
+            if reached >= end {
+                let today = Day::of(now.checked_sub(DAY_GRACE)?);
+                tally.changes.extend(tally.warm_up.begin(today));
+            }
+            self.store(&source, &tally, now).await?;
+        }
+        Ok(())
+    }
+
+    /// The warm-ups that this build can read.
+    fn load(&self) -> Tallies {
+        let records = self.warm_ups.list("").into_iter();
+        let tallies = records.filter_map(|(source, record)| {
+            let stored = record.value.ok()?;
+            let tally = Tally {
+                revision: record.revision,
+                from: stored.cursor.parse().ok()?,
+                warm_up: WarmUp::clone(&stored),
+                stored,
+                changes: Vec::new(),
+            };
+            Some((source, tally))
+        });
+        tallies.collect()
+    }
+
+    /// Counts the events after `from`, until `end` or until the round's time is up. Returns how far it has come.
+    async fn count(
+        &self,
+        tallies: &mut Tallies,
+        from: Cursor,
+        end: Cursor,
+    ) -> anyhow::Result<Cursor> {
+        if from >= end {
+            return Ok(from);
+        }
+        // Lost events count for nothing, which holds the stage.
+        let since = match self.reader.reaches_back_to(Since::Cursor(from)).await? {
+            true => Since::Cursor(from),
+            false => Since::Time(Timestamp::UNIX_EPOCH),
+        };
+        let (plan, _) = self.directory.source_plan().map_err(anyhow::Error::msg)?;
+        let mut batches = Box::pin(self.reader.recorded(since).await?);
+        let (deadline, mut reached) = (Instant::now() + ROUND_TIME, from);
+        while let Some(batch) = batches.try_next().await.context("read events")? {
+            reached = batch.cursor;
+            count_batch(tallies, batch, &plan, self.clock.now());
+            if Instant::now() >= deadline {
+                return Ok(reached);
+            }
+        }
+        Ok(reached.max(end))
+    }
+
+    /// Records the events first, so that none is lost. A process that repeats the round gives them the same ids.
+    async fn store(&self, source: &str, tally: &Tally, now: Timestamp) -> anyhow::Result<()> {
+        if tally.warm_up == *tally.stored {
+            return Ok(());
+        }
+        for change in &tally.changes {
+            let event = event(source, &tally.warm_up, change, now);
+            let recorded = self.events.record(event.encode_to_vec()).await?;
+            recorded.await.context("record an event")?;
+        }
+        let bytes = tally.warm_up.encode();
+        match self.warm_ups.put(source, bytes, Some(tally.revision)).await {
+            Ok(_) => {}
+            Err(ChangeError::Outdated) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        }
+        for change in &tally.changes {
+            let (provider, stage, step) = (&change.provider, change.stage, change.step);
+            tracing::info!(source, provider, stage, %step, "warm-up stage changed");
+        }
+        Ok(())
+    }
+}
+
+fn count_batch(tallies: &mut Tallies, batch: RecordedBatch, plan: &SourcePlan, now: Timestamp) {
+    for event in timelines::events(batch.payload) {
+        let (Some(hop), Some(outcome)) = (&event.hop, outcome(&event)) else {
+            continue;
+        };
+        // Events name the default source by `delivery.source`.
+        let source = match plan.has_source(&hop.source) {
+            true => hop.source.as_str(),
+            false => DEFAULT_NAME,
+        };
+        if let Some(tally) = tallies.get_mut(source)
+            && tally.from < batch.cursor
+        {
+            let at = event.occurred_at.as_ref();
+            let day = Day::of(
+                at.and_then(api::timestamp_from_wire)
+                    .unwrap_or(now)
+                    .min(now),
+            );
+            let provider = Provider::new(&hop.provider);
+            let changes = tally.warm_up.count(&provider, outcome, day);
+            tally.changes.extend(changes);
+        }
+    }
+}
+
+/// What an event says about the reputation of its source. A failure without a reply says nothing.
+fn outcome(event: &v1::Event) -> Option<Outcome> {
+    Some(match event.kind() {
+        EventKind::Delivered => Outcome::Delivered,
+        EventKind::Complained => Outcome::Complaint,
+        _ if !event.report_id.is_empty() => {
+            return event.is_dead_address.then_some(Outcome::LateDeadAddress);
+        }
+        EventKind::Bounced | EventKind::Deferred if event.reply.is_some() => {
+            match event.bounce_class() {
+                _ if event.is_dead_address => Outcome::DeadAddress,
+                BounceClass::Reputation => Outcome::Blocked,
+                _ => Outcome::Refused,
+            }
+        }
+        _ => return None,
+    })
+}
+
+fn event(source: &str, warm_up: &WarmUp, change: &Change, now: Timestamp) -> v1::Event {
+    let (provider, stage, step) = (&change.provider, change.stage, change.step);
+    let state = match warm_up.schedule.cap(stage) {
+        Some(cap) => format!("stage {stage}, {cap} messages a day"),
+        None => "warm, without a cap".to_owned(),
+    };
+    v1::Event {
+        id: format!("{source}:{provider}:{}:{stage}", change.day),
+        kind: EventKind::WarmUpChanged.into(),
+        occurred_at: Some(api::timestamp_to_wire(now)),
+        detail: format!("{step}; now {state}"),
+        hop: Some(v1::Hop {
+            provider: provider.clone(),
+            source: source.to_owned(),
+            ..v1::Hop::default()
+        }),
+        ..v1::Event::default()
+    }
+}

@@ -1,0 +1,493 @@
+//! The gRPC service `Messages`: timelines from Redis or from the message log, and events as they happen.
+
+mod job_status;
+mod logged;
+pub(crate) mod look_up;
+mod watch_filter;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use access::caller::Caller;
+use access::keys::tenant_of;
+use access::memory::{Memory, MessagePermits, or_busy};
+use access::refusal::violations::{Violations, quoted, status, status_with_retry};
+use api::v1::messages_server::Messages;
+use api::v1::{
+    CancelRequest, CancelResponse, GetRequest, GetResponse, JobStatus, WatchRequest, WatchResponse,
+};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
+use message_log::MessageLog;
+use model::{Class, Clock, DirectoryRecord, Domain, JobId, MessageId, Tenant, Timestamp};
+use prost::Message as _;
+use queue::{Canceller, Directory, Erasures, EventReader, QueueError};
+use redis_state::{History, Timeline};
+use runtime::Shutdown;
+use tokio::time::Instant;
+use tonic::{Code, Request, Response, Status};
+
+pub(crate) use self::job_status::decisive;
+use self::job_status::job_status;
+use self::look_up::{MessageJobs, look_up, unknown_id};
+use self::watch_filter::WatchFilter;
+
+/// The maximum bytes of a page. By default, clients read at most 4 MiB.
+pub(crate) const MAX_PAGE_BYTES: usize = 3 << 20;
+/// The number of timelines that are read at once. Each can have 400 KiB.
+const READ_CONCURRENCY: usize = 10;
+/// The usual maximum delay until an accepted message has a history, and the interval to poll for
+/// it.
+const LAG: Duration = Duration::from_secs(3);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The unknown ids that a tenant may cancel within a day, and when to try again after that.
+const MAX_UNKNOWN_IDS: u64 = 1000;
+const UNKNOWN_IDS_RETRY: Duration = Duration::from_secs(3600);
+
+/// The service `postrider.v1.Messages`.
+pub(crate) struct MessagesService {
+    pub(crate) history: History,
+    pub(crate) log: Option<MessageLog>,
+    pub(crate) directory: Directory<DirectoryRecord>,
+    pub(crate) reader: EventReader,
+    pub(crate) erasures: Erasures,
+    pub(crate) canceller: Canceller,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) shutdown: Shutdown,
+}
+
+type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl Messages for MessagesService {
+    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
+        let permits = request.extensions().get::<MessagePermits>().cloned();
+        let GetRequest { id, page_token, .. } = request.into_inner();
+        let id = message_id(&id)?;
+        let log_token = page_token.strip_prefix(logged::TOKEN_PREFIX);
+        let found = match log_token {
+            Some(_) => Ok(None),
+            None => self.find_recent(&tenant, id).await,
+        };
+        if self.log.is_some() || matches!(found, Ok(Some(_))) {
+            self.acquire_answer_memory(&tenant, permits).await?;
+        }
+        let recent = match found {
+            Ok(Some(found)) => {
+                let page = self.recent(&tenant, &found, &page_token).await?;
+                if !page_token.is_empty() || logged::is_whole(&page, found.jobs.len()) {
+                    return Ok(Response::new(page));
+                }
+                Ok(Some(page))
+            }
+            other => other.map(|_| None),
+        };
+        match (
+            self.logged(&tenant, id, log_token.unwrap_or_default())
+                .await,
+            recent,
+        ) {
+            (Ok(Some(page)), _) | (_, Ok(Some(page))) => Ok(Response::new(page)),
+            (_, Err(status)) | (Err(status), _) => Err(status),
+            (Ok(None), Ok(None)) => Err(unknown_id(&self.history, id).await),
+        }
+    }
+
+    async fn cancel(
+        &self,
+        request: Request<CancelRequest>,
+    ) -> Result<Response<CancelResponse>, Status> {
+        let tenant = tenant_of(&request)?;
+        let permits = request.extensions().get::<MessagePermits>().cloned();
+        let id = message_id(&request.into_inner().id)?;
+        let Some(found) = self.find(&tenant, id).await? else {
+            return Err(self.cancel_unknown(&tenant, id).await);
+        };
+        self.acquire_answer_memory(&tenant, permits).await?;
+        let (now, mut response) = (Instant::now(), CancelResponse::default());
+        let mut unreadable = None;
+        if found.message == id {
+            // Also for jobs whose events are not projected yet.
+            let cancelled = self.canceller.cancel_message(&tenant, id).await;
+            cancelled.map_err(|error| not_cancelled(&error))?;
+        }
+        for jobs in found.jobs.chunks(READ_CONCURRENCY) {
+            let timelines = self
+                .history
+                .timelines(&tenant, jobs)
+                .await
+                .map_err(history_unavailable)?;
+            for (job, timeline) in timelines {
+                match cancellable(job, &timeline) {
+                    Ok(Some((class, destination))) => {
+                        let cancelled = self
+                            .canceller
+                            .cancel_job(&tenant, class, &destination, job, now)
+                            .await;
+                        cancelled.map_err(|error| not_cancelled(&error))?;
+                        response.cancelling_job_ids.push(job.to_string());
+                    }
+                    Ok(None) => response.ended_job_ids.push(job.to_string()),
+                    // Still cancel the other jobs.
+                    Err(problem) => unreadable = Some(problem),
+                }
+            }
+        }
+        if let Some(problem) = unreadable {
+            // Workers need no events to find the cancellation.
+            let cancelled = self.canceller.cancel_unknown(&tenant, id).await;
+            cancelled.map_err(|error| not_cancelled(&error))?;
+            return Err(problem);
+        }
+        Ok(Response::new(response))
+    }
+
+    type WatchStream = WatchStream;
+
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
+        let WatchRequest { kinds, tenant, .. } = request.get_ref();
+        let caller = Caller::of(&request);
+        let tenant = match is_about_sources(kinds, &caller, tenant) {
+            true => caller.check_admin().map(|()| None)?,
+            // An admin key may follow the audit trail of all tenants.
+            false if *kinds == [i32::from(api::v1::EventKind::Audit)] => caller.tenant(tenant)?,
+            false => Some(caller.one_tenant(tenant)?),
+        };
+        let request = request.into_inner();
+        let until_now = request.until_now;
+        let (mut filter, since) = WatchFilter::check(request, tenant)?;
+        let is_whole = self.reader.reaches_back_to(since).await;
+        if !is_whole.map_err(|error| interrupted(&error))? {
+            let problem = "start.after_cursor: some events after this cursor are no longer kept (nats.event_age, \
+                           nats.event_bytes, or a nats-server that lost its data); begin with start.since, which returns the remaining events";
+            return Err(status(Code::OutOfRange, "CURSOR_TOO_OLD", problem));
+        }
+        let batches = match until_now {
+            true => self.reader.recorded(since).await.map(StreamExt::boxed),
+            false => self.reader.tail(since).await.map(StreamExt::boxed),
+        };
+        let batches = batches.map_err(|error| interrupted(&error))?;
+        let (directory, erasures) = (self.directory.clone(), self.erasures.clone());
+        let events = batches
+            .map(move |batch| filter.select(batch, &directory, &erasures))
+            .map_ok(|events| stream::iter(events.into_iter().map(Ok)))
+            .try_flatten();
+        let shutdown = self.shutdown.clone();
+        let ended = async move { shutdown.requested().await };
+        let events = events.take_until(Box::pin(ended));
+        let shutdown = self.shutdown.clone();
+        let final_status = async move {
+            let is_complete = until_now && !shutdown.is_requested();
+            (!is_complete).then(|| {
+                let problem = "the server is shutting down; watch another one from the last cursor";
+                Err(status(Code::Unavailable, "SHUTTING_DOWN", problem))
+            })
+        };
+        let final_status = stream::once(final_status).filter_map(future::ready);
+        Ok(Response::new(Box::pin(events.chain(final_status))))
+    }
+}
+
+impl MessagesService {
+    /// Finds a message or a job by its `id`. Waits if it may just have been accepted.
+    async fn find(&self, tenant: &Tenant, id: MessageId) -> Result<Option<MessageJobs>, Status> {
+        let until = Instant::now() + remaining_lag(id, self.clock.now());
+        loop {
+            let found = look_up(&self.history, &self.directory, tenant, id).await?;
+            if found.is_some() || Instant::now() >= until {
+                return Ok(found);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Like [`find`](Self::find), but does not wait for a message that is already in the log.
+    async fn find_recent(
+        &self,
+        tenant: &Tenant,
+        id: MessageId,
+    ) -> Result<Option<MessageJobs>, Status> {
+        match look_up(&self.history, &self.directory, tenant, id).await? {
+            None if !self.is_logged(tenant, id).await => self.find(tenant, id).await,
+            found => Ok(found),
+        }
+    }
+
+    /// The page of the timelines of `found` that follows `token`.
+    async fn recent(
+        &self,
+        tenant: &Tenant,
+        found: &MessageJobs,
+        token: &str,
+    ) -> Result<GetResponse, Status> {
+        let jobs = jobs_after(&found.jobs, token)?;
+        let (jobs, next_page_token) = page(&self.history, tenant, jobs).await?;
+        Ok(GetResponse {
+            message_id: found.message.to_string(),
+            jobs,
+            next_page_token,
+        })
+    }
+
+    /// Waits for memory for a large answer. The call keeps it until the answer has been sent.
+    async fn acquire_answer_memory(
+        &self,
+        tenant: &Tenant,
+        permits: Option<MessagePermits>,
+    ) -> Result<(), Status> {
+        if let Some(permits) = permits {
+            permits.push(or_busy(self.memory.answer(tenant)).await?);
+        }
+        Ok(())
+    }
+
+    /// Stores a cancellation for an id without a history, because Redis may have lost it. Returns
+    /// the status for the client.
+    ///
+    /// The number of such ids is limited: every worker keeps them for as long as mail may wait.
+    async fn cancel_unknown(&self, tenant: &Tenant, id: MessageId) -> Status {
+        match self
+            .history
+            .count_unknown(&self.directory.alias(tenant))
+            .await
+        {
+            Ok(..=MAX_UNKNOWN_IDS) => {}
+            Ok(_) => {
+                let problem = "id: unknown, and 1000 unknown ids were already cancelled within 24 hours; if the message is yours and still queued, it will be sent";
+                return status_with_retry(
+                    Code::ResourceExhausted,
+                    "TOO_MANY_UNKNOWN",
+                    problem,
+                    UNKNOWN_IDS_RETRY,
+                );
+            }
+            Err(error) => return history_unavailable(error),
+        }
+        if let Err(error) = self.canceller.cancel_unknown(tenant, id).await {
+            return not_cancelled(&error);
+        }
+        let problem = "id: unknown, older than redis.retention, or of another tenant; if the message is yours and still queued, it will not be sent";
+        status(Code::NotFound, "MESSAGE_UNKNOWN", problem)
+    }
+}
+
+/// The status of as many `jobs` as fit in a page, and the token of the next page.
+pub(crate) async fn page(
+    history: &History,
+    tenant: &Tenant,
+    jobs: &[JobId],
+) -> Result<(Vec<JobStatus>, String), Status> {
+    let (mut page, mut bytes) = (Vec::<JobStatus>::new(), 0);
+    for part in jobs.chunks(READ_CONCURRENCY) {
+        let timelines = history
+            .timelines(tenant, part)
+            .await
+            .map_err(history_unavailable)?;
+        for (job, timeline) in timelines {
+            let status = job_status(job, timeline);
+            bytes += status.encoded_len();
+            if bytes > MAX_PAGE_BYTES
+                && let Some(last) = page.last()
+            {
+                let token = last.job_id.clone();
+                return Ok((page, token));
+            }
+            page.push(status);
+        }
+    }
+    Ok((page, String::new()))
+}
+
+/// How much longer the history of `id` may take to appear. An id that derives from an idempotency
+/// key has no timestamp, so it gets the full [`LAG`].
+pub(crate) fn remaining_lag(id: MessageId, now: Timestamp) -> Duration {
+    let id = uuid::Uuid::from_bytes(*id.as_bytes());
+    match (id.get_version_num(), id.get_timestamp()) {
+        (8, _) => LAG,
+        (7, Some(made)) => {
+            let (seconds, _) = made.to_unix();
+            let age = u64::try_from(now.as_second()).map_or(0, |now| now.saturating_sub(seconds));
+            LAG.saturating_sub(Duration::from_secs(age))
+        }
+        _ => Duration::ZERO,
+    }
+}
+
+/// The jobs after the one that `token` names, or all if it is empty.
+fn jobs_after<'a>(jobs: &'a [JobId], token: &str) -> Result<&'a [JobId], Status> {
+    if token.is_empty() {
+        return Ok(jobs);
+    }
+    let last = jobs.iter().position(|job| job.to_string() == token);
+    last.map(|last| &jobs[last + 1..]).ok_or_else(|| {
+        let mut violations = Violations::default();
+        let problem =
+            "is not the next_page_token of an earlier answer for this id; begin again without it";
+        violations.add("page_token", problem);
+        violations.into_refusal().into()
+    })
+}
+
+/// Parses the message id or job id of a request.
+pub(crate) fn message_id(id: &str) -> Result<MessageId, Status> {
+    id.parse().or_else(|_| {
+        let mut violations = Violations::default();
+        violations.add("id", not_an_id(id));
+        Ok(violations.finish(None)?)
+    })
+}
+
+/// Explains what an id is, and where to get one.
+fn not_an_id(text: &str) -> String {
+    let (problem, remedy) = match text.contains('@') {
+        true => (
+            "is an email address, not an id",
+            "to find the ids for a recipient, use postrider log --to ADDRESS, or postrider events --since 1h",
+        ),
+        false => (
+            "is not an id",
+            "the API, `postrider send` and the SMTP reply \"queued as\" return one for each message",
+        ),
+    };
+    let text = quoted(text);
+    format!("{text} {problem}. Ids look like 0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f; {remedy}")
+}
+
+fn not_cancelled(error: &QueueError) -> Status {
+    tracing::warn!(%error, "message not cancelled");
+    status(
+        Code::Unavailable,
+        "QUEUE_UNAVAILABLE",
+        "the queue cannot be reached, and the message may still be sent; cancel it again",
+    )
+}
+
+pub(crate) fn history_unavailable(error: redis_state::HistoryError) -> Status {
+    tracing::warn!(%error, "timeline not read");
+    status(
+        Code::Unavailable,
+        "HISTORY_UNAVAILABLE",
+        "Redis is not responding, so message status is unavailable; mail is still being sent",
+    )
+}
+
+pub(crate) fn interrupted(error: &QueueError) -> Status {
+    tracing::warn!(%error, "watch interrupted");
+    status(
+        Code::Unavailable,
+        "QUEUE_UNAVAILABLE",
+        "events cannot be read at the moment; try again from the last cursor",
+    )
+}
+
+/// The class and destination of a job, unless it has ended; an error if this build can read none of its events.
+fn cancellable(job: JobId, timeline: &Timeline) -> Result<Option<(Class, Domain)>, Status> {
+    let decode = |event: &Bytes| api::decode_event(event).ok();
+    let events: Vec<model::Event> = timeline.events.iter().filter_map(decode).collect();
+    let Some(first) = events.first() else {
+        let problem = format!(
+            "id: the events of job {job} cannot be read; upgrade ingest. If the job still waits, it will not be sent"
+        );
+        return Err(status(
+            Code::FailedPrecondition,
+            "RECORD_UNREADABLE",
+            &problem,
+        ));
+    };
+    let has_ended = events.iter().any(model::Event::is_terminal);
+    Ok((!has_ended).then(|| (first.class, first.recipient.domain().clone())))
+}
+
+/// Whether a watch is for the events of sources, which belong to no tenant. The listing of a domain has one.
+fn is_about_sources(kinds: &[i32], caller: &Caller, tenant: &str) -> bool {
+    use api::v1::EventKind::{BlocklistDelisted, BlocklistListed, WarmUpChanged};
+    let is_about_source = |kind: &i32| match api::v1::EventKind::try_from(*kind) {
+        Ok(WarmUpChanged) => true,
+        Ok(BlocklistListed | BlocklistDelisted) => {
+            tenant.is_empty() && caller.check_admin().is_ok()
+        }
+        _ => false,
+    };
+    !kinds.is_empty() && kinds.iter().all(is_about_source)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1;
+
+    use super::*;
+
+    #[test]
+    fn a_lookup_waits_only_for_ids_that_may_be_new() {
+        let now = "2026-01-01T00:00:00Z".parse::<Timestamp>().unwrap();
+        let made = |second: u64| {
+            let time = uuid::Timestamp::from_unix(uuid::NoContext, second, 0);
+            MessageId::from_bytes(uuid::Uuid::new_v7(time).into_bytes())
+        };
+        let second = u64::try_from(now.as_second()).unwrap();
+        assert_eq!(remaining_lag(made(second), now), LAG);
+        assert_eq!(remaining_lag(made(second - 60), now), Duration::ZERO);
+        assert_eq!(remaining_lag(MessageId::derived(&[b"key"]), now), LAG);
+        assert_eq!(
+            remaining_lag(MessageId::from_bytes([0; 16]), now),
+            Duration::ZERO
+        );
+    }
+
+    #[test]
+    fn a_job_whose_events_cannot_be_read_is_not_called_ended() {
+        let event = |kind: i32| v1::Event {
+            kind,
+            occurred_at: Some(prost_types::Timestamp::default()),
+            accepted_at: Some(prost_types::Timestamp::default()),
+            tenant: "acme".into(),
+            class: v1::Class::Bulk.into(),
+            message_id: MessageId::fresh().to_string(),
+            job_id: JobId::fresh().to_string(),
+            recipient: "ann@gmail.example".into(),
+            ..v1::Event::default()
+        };
+        let job = JobId::fresh();
+        let cancellable = |kinds: &[i32]| {
+            let events = kinds
+                .iter()
+                .map(|kind| Bytes::from(event(*kind).encode_to_vec()));
+            let timeline = Timeline {
+                message: MessageId::fresh(),
+                events: events.collect(),
+            };
+            cancellable(job, &timeline)
+        };
+        let (accepted, delivered) = (v1::EventKind::Accepted, v1::EventKind::Delivered);
+        let unknown = 1000;
+        let waiting = Some((Class::Bulk, "gmail.example".parse::<Domain>().unwrap()));
+        assert_eq!(cancellable(&[accepted.into(), unknown]).unwrap(), waiting);
+        assert_eq!(cancellable(&[unknown, delivered.into()]).unwrap(), None);
+        let refused = cancellable(&[unknown]).unwrap_err();
+        assert!(refused.message().contains(&job.to_string()), "{refused:?}");
+        assert!(refused.message().contains("upgrade ingest"), "{refused:?}");
+    }
+
+    #[test]
+    fn an_address_in_place_of_an_id_is_told_where_to_find_ids() {
+        let refused = |id| message_id(id).unwrap_err().message().to_owned();
+        let address = refused("ann@gmail.example");
+        assert!(address.contains("is an email address"), "{address}");
+        assert!(address.contains("postrider events"), "{address}");
+        let other = refused("4711");
+        assert!(other.starts_with("id: \"4711\" is not an id"), "{other}");
+        assert!(other.contains("postrider send"), "{other}");
+    }
+
+    #[test]
+    fn pages_follow_one_another() {
+        let jobs = [JobId::fresh(), JobId::fresh(), JobId::fresh()];
+        assert_eq!(jobs_after(&jobs, "").unwrap(), jobs);
+        assert_eq!(jobs_after(&jobs, &jobs[0].to_string()).unwrap(), &jobs[1..]);
+        assert!(jobs_after(&jobs, &jobs[2].to_string()).unwrap().is_empty());
+        assert!(jobs_after(&jobs, "2").is_err());
+    }
+}

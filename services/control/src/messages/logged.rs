@@ -1,0 +1,105 @@
+//! Answers `Messages.Get` from the message log, if Redis no longer has the whole history.
+
+use std::time::Duration;
+
+use api::v1::{Event, GetResponse, JobStatus};
+use message_log::{Mail, MessageLog, State};
+use model::{JobId, MessageId, Tenant};
+use prost::Message as _;
+use tonic::Status;
+
+use super::job_status::status_of;
+use super::{MAX_PAGE_BYTES, MessagesService, READ_CONCURRENCY, jobs_after};
+use crate::log;
+
+/// The start of the tokens of pages from the log, whose jobs can have another order than those in Redis.
+pub(super) const TOKEN_PREFIX: &str = "log:";
+/// How long a message that may be new waits for the log, before it waits for its history in Redis.
+const QUICK: Duration = Duration::from_millis(500);
+
+impl MessagesService {
+    /// Whether the log has `id`, if the id does not tell its age.
+    pub(super) async fn is_logged(&self, tenant: &Tenant, id: MessageId) -> bool {
+        let Some(log) = self.log.as_ref().filter(|_| id.made_at().is_none()) else {
+            return false;
+        };
+        let mail = tokio::time::timeout(QUICK, log.mail(tenant, id)).await;
+        matches!(mail, Ok(Ok(mail)) if !mail.is_empty())
+    }
+
+    /// The page of a message or a job that follows `token`. `None` if the log does not have it.
+    pub(super) async fn logged(
+        &self,
+        tenant: &Tenant,
+        id: MessageId,
+        token: &str,
+    ) -> Result<Option<GetResponse>, Status> {
+        let Some(log) = &self.log else {
+            return Ok(None);
+        };
+        let mut mail = log.mail(tenant, id).await.map_err(log::status)?;
+        mail.retain(|it| {
+            let (recipient, at) = (it.details.recipient_key, it.details.accepted_at);
+            !self.directory.was_removed_since(tenant, at)
+                && !self.erasures.erased_since(tenant, recipient, at)
+        });
+        let Some(first) = mail.first() else {
+            return Ok(None);
+        };
+        let mut page = GetResponse {
+            message_id: first.details.message_id.to_string(),
+            ..GetResponse::default()
+        };
+        let jobs: Vec<JobId> = mail.iter().map(|mail| mail.job).collect();
+        let (skipped, mut bytes) = (jobs.len() - jobs_after(&jobs, token)?.len(), 0);
+        for part in mail[skipped..].chunks(READ_CONCURRENCY) {
+            for status in self.statuses(log, tenant, part).await? {
+                bytes += status.encoded_len();
+                if let Some(last) = page.jobs.last().filter(|_| bytes > MAX_PAGE_BYTES) {
+                    page.next_page_token = format!("{TOKEN_PREFIX}{}", last.job_id);
+                    return Ok(Some(page));
+                }
+                page.jobs.push(status);
+            }
+        }
+        Ok(Some(page))
+    }
+
+    /// The log can be behind, so the events that Redis has are added.
+    async fn statuses(
+        &self,
+        log: &MessageLog,
+        tenant: &Tenant,
+        mail: &[Mail],
+    ) -> Result<Vec<JobStatus>, Status> {
+        let jobs: Vec<JobId> = mail.iter().map(|mail| mail.job).collect();
+        let (logged, recent) = tokio::join!(
+            log.events(tenant, mail),
+            self.history.timelines(tenant, &jobs)
+        );
+        let (logged, recent) = (logged.map_err(log::status)?, recent.unwrap_or_default());
+        let status = |mail: &Mail| {
+            let accepted = (mail.outcome.state != State::NotQueued).then_some(None);
+            let rests = logged.get(&mail.job).into_iter().flatten();
+            let rests = accepted.into_iter().chain(rests.map(|it| Some(&it[..])));
+            let whole = |rest| api::logged_event(tenant, mail.job, &mail.details, rest);
+            let mut events: Vec<Event> = rests.map(whole).collect();
+            let timelines = recent.iter().filter(|(job, _)| *job == mail.job);
+            for event in timelines.flat_map(|(_, timeline)| &timeline.events) {
+                let event = Event::decode(event.clone()).ok();
+                let new = event.filter(|new| events.iter().all(|known| known.id != new.id));
+                events.extend(new);
+            }
+            events.sort_by_key(|event| event.occurred_at.map(|at| (at.seconds, at.nanos)));
+            status_of(mail.job, events)
+        };
+        Ok(mail.iter().map(status).collect())
+    }
+}
+
+/// Whether a first `page` from Redis has all `jobs`, each from its first event on.
+pub(super) fn is_whole(page: &GetResponse, jobs: usize) -> bool {
+    let has_start = |job: &JobStatus| job.events.iter().any(|event| event.message.is_some());
+    let has_all = page.jobs.len() == jobs || !page.next_page_token.is_empty();
+    has_all && page.jobs.iter().all(has_start)
+}

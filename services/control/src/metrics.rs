@@ -1,0 +1,43 @@
+//! The metrics of control. docs/metrics.md, the dashboards and the alerts are generated from this list.
+
+mod guard;
+mod waiting;
+
+use telemetry::{Kind, Metric, Unit};
+
+pub use self::guard::{GUARD_EXPIRY, GUARD_PAUSES, GUARD_WARNINGS};
+pub(crate) use self::guard::{PauseGauges, PauseSeries};
+pub use self::waiting::{WAITING, WAITING_ESTIMATED, WAITING_OLDEST};
+pub(crate) use self::waiting::{WaitingGauges, WaitingSeries};
+
+/// Every metric of control.
+pub const METRICS: &[&Metric] = &[
+    &WARM_UP_CAP,
+    &WARM_UP_DELIVERED,
+    &GUARD_PAUSES,
+    &GUARD_EXPIRY,
+    &GUARD_WARNINGS,
+    &WAITING,
+    &WAITING_OLDEST,
+    &WAITING_ESTIMATED,
+];
+
+/// The daily caps of warm-ups.
+pub const WARM_UP_CAP: Metric = Metric {
+    name: "postrider.warm_up.cap",
+    kind: Kind::Gauge,
+    unit: Unit::Things("message"),
+    labels: &["source", "provider"],
+    about: "The messages a day that a source in warm-up may send to a provider. Every ingest reports the same value.",
+    question: "How far has a new address come?",
+};
+/// What warm-ups have delivered today.
+pub const WARM_UP_DELIVERED: Metric = Metric {
+    name: "postrider.warm_up.delivered",
+    kind: Kind::Gauge,
+    unit: Unit::Things("message"),
+    labels: &["source", "provider"],
+    about: "The messages that a source in warm-up has delivered to a provider since midnight UTC. Every ingest reports \
+         the same value.",
+    question: "Does a new address get enough mail to advance?",
+};

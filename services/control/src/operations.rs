@@ -1,0 +1,251 @@
+//! The gRPC service `Operations`: shows why mail waits, and suspends or cancels it.
+//!
+//! Stores nothing itself. It counts the mail in the queue, and asks the workers about theirs.
+//! Orders are in the directory, which every process follows.
+
+mod explain;
+mod forecast;
+mod jobs;
+mod orders;
+mod paused;
+mod problems;
+mod resume;
+mod retry;
+mod selection;
+mod snapshots;
+mod top;
+mod waiting;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use access::caller::Caller;
+use access::refusal::violations::{Violations, status};
+use api::v1::operations_server::Operations;
+use api::v1::{
+    CancelSelectedRequest, CancelSelectedResponse, ExplainRequest, ExplainResponse, Grouping,
+    ListSuspensionsRequest, ListSuspensionsResponse, ResumeRequest, ResumeResponse, RetryRequest,
+    RetryResponse, SuspendRequest, Suspension, TopOrder, TopRequest, TopResponse, TopRow,
+};
+use model::{Action, Order, Tenant, Timestamp};
+use queue::QueueError;
+use runtime::ServiceHealth;
+use tonic::{Code, Request, Response, Status};
+
+pub(crate) use self::jobs::Jobs;
+pub(crate) use self::orders::Orders;
+pub(crate) use self::paused::Paused;
+use self::problems::problems;
+use self::selection::{SuspendOrder, cancelled, check_provider, selection, suspension, visible};
+use self::snapshots::NO_MAIL;
+pub(crate) use self::snapshots::Snapshots;
+use self::top::TopQuery;
+
+/// The maximum and the default number of rows in a response.
+const MAX_ROWS: u32 = 1000;
+const DEFAULT_ROWS: u32 = 50;
+/// The period that the workers' traffic counts cover: a minute, in steps of 5 seconds.
+const TRAFFIC_AGE: Duration = Duration::from_secs(65);
+
+/// Validates and authorises requests.
+pub(crate) struct OperationsService {
+    pub(crate) snapshots: Snapshots,
+    pub(crate) health: ServiceHealth,
+    pub(crate) orders: Orders,
+    pub(crate) jobs: Jobs,
+}
+
+#[tonic::async_trait]
+impl Operations for OperationsService {
+    async fn top(&self, request: Request<TopRequest>) -> Result<Response<TopResponse>, Status> {
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
+        let tenant = caller.tenant(&request.tenant)?;
+        // The only tenant may see everything, because all mail is its own.
+        let tenant = tenant.filter(|own| !self.is_only_tenant(own));
+        let mut violations = Violations::default();
+        let by = violations.check("by", Grouping::try_from(request.by));
+        let order = violations.check("order", TopOrder::try_from(request.order));
+        let (by, order) = violations.finish(by.zip(order))?;
+        let problems = problems(&self.health, &self.jobs.history);
+        let (found, problems) = tokio::join!(self.snapshots.current(), problems);
+        let found = found.map_err(|error| not_counted(&error))?;
+        let query = TopQuery {
+            by,
+            order,
+            filter: request.filter.to_lowercase(),
+            rows: match request.limit {
+                0 => DEFAULT_ROWS,
+                limit => limit.min(MAX_ROWS),
+            },
+            suspensions: self.suspensions(&caller),
+            tenant,
+        };
+        let mut answer = query.answer(&found);
+        if self.may_count_removed_tenant(&caller, found.as_of, answer.total.as_ref()) {
+            (answer.rows, answer.more_rows) = (Vec::new(), 0);
+            answer.total = Some(TopRow::default());
+        }
+        answer.suspensions = query
+            .suspensions
+            .iter()
+            .map(|order| suspension(order))
+            .collect();
+        answer.problems = problems;
+        Ok(Response::new(answer))
+    }
+
+    async fn explain(
+        &self,
+        request: Request<ExplainRequest>,
+    ) -> Result<Response<ExplainResponse>, Status> {
+        let caller = Caller::of(&request);
+        let ExplainRequest { id, tenant } = request.into_inner();
+        let tenant = caller.tenant(&tenant)?;
+        let suspensions = self.suspensions(&caller);
+        let explained = self
+            .jobs
+            .explain(&id, tenant, &caller, &suspensions, &self.snapshots);
+        Ok(Response::new(explained.await?))
+    }
+
+    async fn suspend(
+        &self,
+        request: Request<SuspendRequest>,
+    ) -> Result<Response<Suspension>, Status> {
+        let caller = Caller::of(&request);
+        let requested = SuspendOrder::check(&caller, request.into_inner())?;
+        if let Some(provider) = &requested.selection.provider {
+            check_provider(&self.jobs.queue, provider).await?;
+        }
+        let now = self.orders.clock.now();
+        let order = Order {
+            action: Action::Suspend,
+            selection: requested.selection,
+            at: now,
+            until: now
+                .saturating_add(requested.duration)
+                .unwrap_or(Timestamp::MAX),
+            issuer: caller.issuer(),
+            by: requested.by,
+            reason: requested.reason,
+            hold: None,
+        };
+        // The snapshot is optional: the order is carried out without it.
+        let found = self.snapshots.current().await.ok();
+        let providers = || {
+            let known = found.as_ref().map(|found| found.providers());
+            known.unwrap_or_default()
+        };
+        self.orders.suspend(&order, providers()).await?;
+        tracing::info!(by = order.by, reason = order.reason, until = %order.until, selection = ?order.selection, "mail suspended");
+        let selection = &order.selection;
+        let doubt = found.as_ref().and_then(|found| found.doubt(selection));
+        let warning = match doubt {
+            Some(doubt) => doubt,
+            None => match self.orders.selects_nothing(selection, providers()).await {
+                true => NO_MAIL.to_owned(),
+                false => String::new(),
+            },
+        };
+        Ok(Response::new(Suspension {
+            warning,
+            ..suspension(&order)
+        }))
+    }
+
+    async fn resume(
+        &self,
+        request: Request<ResumeRequest>,
+    ) -> Result<Response<ResumeResponse>, Status> {
+        let caller = Caller::of(&request);
+        let resumed = self.end_suspension(&caller, request.into_inner()).await?;
+        Ok(Response::new(resumed))
+    }
+
+    async fn retry(
+        &self,
+        request: Request<RetryRequest>,
+    ) -> Result<Response<RetryResponse>, Status> {
+        let caller = Caller::of(&request);
+        let selection = selection(&caller, request.into_inner().selection.unwrap_or_default())?;
+        let found = self.snapshots.current().await;
+        let found = found.map_err(|error| not_counted(&error))?;
+        if let Caller::Tenant(tenant) = &caller {
+            self.claim_retry(tenant).await?;
+        }
+        let due = self.make_due(&selection, &found.providers()).await?;
+        tracing::info!(?selection, due, "deferred mail made due");
+        Ok(Response::new(RetryResponse { due }))
+    }
+
+    async fn list_suspensions(
+        &self,
+        request: Request<ListSuspensionsRequest>,
+    ) -> Result<Response<ListSuspensionsResponse>, Status> {
+        let orders = self.suspensions(&Caller::of(&request));
+        let suspensions = orders.iter().map(|order| suspension(order)).collect();
+        Ok(Response::new(ListSuspensionsResponse { suspensions }))
+    }
+
+    async fn cancel_selected(
+        &self,
+        request: Request<CancelSelectedRequest>,
+    ) -> Result<Response<CancelSelectedResponse>, Status> {
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
+        let selection = cancelled(&caller, &request)?;
+        let now = self.orders.clock.now();
+        let stay = self.orders.longest_stay;
+        let order = Order {
+            action: Action::Cancel,
+            selection,
+            at: now,
+            until: now.saturating_add(stay).unwrap_or(Timestamp::MAX),
+            issuer: caller.issuer(),
+            by: request.by,
+            reason: request.reason,
+            hold: None,
+        };
+        let cancelling = self.orders.cancel(&order).await?;
+        tracing::info!(by = order.by, selection = ?order.selection, cancelling, "mail cancelled");
+        Ok(Response::new(CancelSelectedResponse { cancelling }))
+    }
+}
+
+impl OperationsService {
+    /// Whether there is no other tenant.
+    fn is_only_tenant(&self, tenant: &Tenant) -> bool {
+        let tenants = self.jobs.tenants.list(None);
+        tenants.iter().all(|known| known.name == tenant.as_str())
+    }
+
+    /// Whether the `total` at `time` may include mail of a removed tenant that had the caller's name.
+    fn may_count_removed_tenant(
+        &self,
+        caller: &Caller,
+        time: Timestamp,
+        total: Option<&TopRow>,
+    ) -> bool {
+        let since = time.saturating_sub(TRAFFIC_AGE).unwrap_or(Timestamp::MIN);
+        let oldest = total.and_then(|total| api::timestamp_from_wire(total.oldest.as_ref()?));
+        let since = oldest.map_or(since, |oldest| oldest.min(since));
+        let directory = &self.jobs.tenants.directory;
+        matches!(caller, Caller::Tenant(own) if directory.was_removed_since(own, since))
+    }
+
+    /// The suspensions that `caller` may see, sorted by their end.
+    fn suspensions(&self, caller: &Caller) -> Vec<Arc<Order>> {
+        let all = self.orders.suspensions().into_iter();
+        all.filter_map(|order| visible(order, caller)).collect()
+    }
+}
+
+fn not_counted(error: &QueueError) -> Status {
+    tracing::warn!(%error, "waiting mail not counted");
+    status(
+        Code::Unavailable,
+        "QUEUE_UNAVAILABLE",
+        "the queue cannot be reached, so the waiting mail is not known; check the nats-servers",
+    )
+}

@@ -1,0 +1,237 @@
+//! Finds jobs in the queue and in workers.
+
+use std::sync::Arc;
+
+use access::caller::Caller;
+use access::refusal::violations::status;
+use api::internal::{HeldJob, ProviderTraffic, WorkerQuestion};
+use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit, TopRow};
+use classify::Classifier;
+use model::{Clock, Event, JobId, Order, Provider, Selectable, Tenant};
+use queue::{Publisher, Queue, QueueError};
+use redis_state::History;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use super::explain::Case;
+use super::forecast::Forecast;
+use super::snapshots::{Snapshot, Snapshots, WorkerReports, ask};
+use super::top;
+use crate::messages;
+use crate::messages::look_up::{MessageJobs, look_up, unknown_id};
+use crate::reputation::GuardRecords;
+use crate::tenants::Tenants;
+
+/// The maximum number of jobs that one response explains.
+const MAX_JOBS: usize = 100;
+
+/// Explains why jobs wait.
+pub(crate) struct Jobs {
+    pub(crate) queue: Queue,
+    pub(crate) publisher: Publisher,
+    pub(crate) history: History,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) classifier: Classifier,
+    /// The tenants to search if a request names none.
+    pub(crate) tenants: Tenants,
+    pub(crate) guard: GuardRecords,
+}
+
+impl Jobs {
+    /// Explains the jobs of `id`. `snapshots` is asked for the waiting mail only if a worker has a backlog.
+    pub(super) async fn explain(
+        &self,
+        id: &str,
+        tenant: Option<Tenant>,
+        caller: &Caller,
+        suspensions: &[Arc<Order>],
+        snapshots: &Snapshots,
+    ) -> Result<ExplainResponse, Status> {
+        let (tenant, found) = self.find(id, tenant).await?;
+        let shown = &found.jobs[..found.jobs.len().min(MAX_JOBS)];
+        let (statuses, _) = messages::page(&self.history, &tenant, shown).await?;
+        let reports = self.ask_workers(&statuses).await;
+        let reports = reports.map_err(|error| not_asked(&error))?;
+        // Only an estimate behind a backlog needs the count of all waiting mail.
+        let is_limited = |provider: &ProviderTraffic| {
+            provider.waiting > 0 || provider.limit() != Limit::Unspecified
+        };
+        let snapshot = match reports.providers.values().any(is_limited) {
+            true => snapshots.current().await.ok(),
+            false => None,
+        };
+        let backlogs = snapshot.as_deref().map(top::providers).unwrap_or_default();
+        let mut jobs = Vec::new();
+        for status in &statuses {
+            let explained = self
+                .explain_one(
+                    status,
+                    caller,
+                    suspensions,
+                    &reports,
+                    snapshot.as_deref(),
+                    &backlogs,
+                )
+                .await;
+            jobs.extend(explained.map_err(|error| not_asked(&error))?);
+        }
+        Ok(ExplainResponse {
+            message_id: found.message.to_string(),
+            more_jobs: (found.jobs.len() - statuses.len()) as u32,
+            jobs,
+        })
+    }
+
+    /// Finds a message and its tenant. Waits if it may just have been accepted.
+    async fn find(
+        &self,
+        id: &str,
+        tenant: Option<Tenant>,
+    ) -> Result<(Tenant, MessageJobs), Status> {
+        let id = messages::message_id(id)?;
+        let until = Instant::now() + messages::remaining_lag(id, self.clock.now());
+        let all = || {
+            let known = self.tenants.list(None).into_iter();
+            known
+                .filter_map(|tenant| tenant.name.parse().ok())
+                .collect()
+        };
+        let tenants: Vec<Tenant> = tenant.map_or_else(all, |tenant| vec![tenant]);
+        loop {
+            for tenant in &tenants {
+                let found = look_up(&self.history, &self.tenants.directory, tenant, id).await?;
+                if let Some(found) = found {
+                    return Ok((tenant.clone(), found));
+                }
+            }
+            if Instant::now() >= until {
+                return Err(unknown_id(&self.history, id).await);
+            }
+            tokio::time::sleep(messages::POLL_INTERVAL).await;
+        }
+    }
+
+    async fn ask_workers(&self, statuses: &[JobStatus]) -> Result<WorkerReports, QueueError> {
+        let domain = |status: &JobStatus| {
+            let (_, domain) = status.recipient.rsplit_once('@')?;
+            Some(domain.to_owned())
+        };
+        let question = WorkerQuestion {
+            traffic: false,
+            domains: statuses.iter().filter_map(domain).collect(),
+            job_ids: statuses
+                .iter()
+                .map(|status| status.job_id.clone())
+                .collect(),
+            runnable: None,
+            limits: None,
+        };
+        ask(&self.queue, &question).await
+    }
+
+    async fn explain_one(
+        &self,
+        status: &JobStatus,
+        caller: &Caller,
+        suspensions: &[Arc<Order>],
+        reports: &WorkerReports,
+        snapshot: Option<&Snapshot>,
+        backlogs: &[TopRow],
+    ) -> Result<Option<Explanation>, QueueError> {
+        let last = messages::decisive(&status.events).cloned();
+        let last = last.and_then(|event: WireEvent| api::event_from_wire(event).ok());
+        let (Some(last), Ok(job)) = (last, status.job_id.parse::<JobId>()) else {
+            return Ok(None);
+        };
+        let provider = provider(&last, reports);
+        let mail = Selectable::of_event(&last, provider.as_ref());
+        // Suspensions are sorted by their end, and the job waits for the last one.
+        let suspension = suspensions.iter().rfind(|order| order.selects(&mail));
+        let held = reports
+            .jobs
+            .iter()
+            .find(|held| held.job_id == status.job_id);
+        let pending = match held.is_some() || last.kind.is_terminal() {
+            true => None,
+            false => {
+                let to = last.recipient.domain();
+                self.publisher.pending_schedule(last.class, to, job).await?
+            }
+        };
+        let job = pending
+            .as_ref()
+            .map(|pending| api::decode_job(pending.payload.clone()));
+        let held_until = held.and_then(|held| held.expires_at.as_ref());
+        let expires_at = held_until.and_then(api::timestamp_from_wire);
+        let name = provider.as_ref().map(Provider::as_str);
+        let traffic = name.and_then(|name| reports.providers.get(name));
+        let traffic = traffic.map(|traffic| as_seen_by(held, traffic.clone()));
+        let case = Case {
+            status,
+            last: &last,
+            suspension: suspension.map(Arc::clone),
+            held,
+            due_at: pending.and_then(|pending| pending.due_at),
+            expires_at: expires_at.or_else(|| Some(job?.ok()?.expires_at)),
+            provider: traffic.as_ref(),
+            backlog: backlogs.iter().find(|row| Some(row.name.as_str()) == name),
+            has_workers: reports.workers + reports.silent > 0,
+            has_silent_workers: reports.silent > 0,
+            is_tenant: *caller != Caller::Admin,
+            now: self.clock.now(),
+        };
+        let mut explanation = case.explain(&self.classifier);
+        if explanation.cause() == Cause::Turn
+            && let Some(provider) = case.provider.filter(|provider| is_warming_up(provider))
+        {
+            // The pace of the last seconds says nothing under a daily cap.
+            explanation.expected_at = None;
+            if let Some(forecast) = snapshot.and_then(|all| Forecast::of(&last, provider, all)) {
+                let sentence = forecast.sentence(case.expires_at, case.now);
+                explanation.waits_for += &format!(" {sentence}");
+            }
+        }
+        if explanation.cause() == Cause::Turn
+            && let Some(due_at) = case.due_at
+            && self.guard.holds_back(&last, due_at, case.now)
+        {
+            "The results of the first portion of its campaign."
+                .clone_into(&mut explanation.waits_for);
+            "None is needed. It goes on by itself if the results are good."
+                .clone_into(&mut explanation.remedy);
+            explanation.expected_at = Some(api::timestamp_to_wire(due_at));
+        }
+        Ok(Some(explanation))
+    }
+}
+
+fn is_warming_up(provider: &ProviderTraffic) -> bool {
+    provider.limit() == Limit::WarmUp
+}
+
+/// The recipient's provider, according to the workers or else to the last attempt.
+fn provider(last: &Event, reports: &WorkerReports) -> Option<Provider> {
+    let domain = last.recipient.domain().as_str();
+    let mut known = reports.traffic.iter().filter(|row| row.domain == domain);
+    let known = known.find(|row| !row.provider.is_empty());
+    known
+        .map(|row| Provider::new(&row.provider))
+        .or_else(|| last.hop.as_ref().map(|hop| hop.provider.clone()))
+}
+
+fn not_asked(error: &QueueError) -> Status {
+    tracing::warn!(%error, "queue unreachable, cannot explain why a message waits");
+    status(
+        Code::Unavailable,
+        "QUEUE_UNAVAILABLE",
+        "the queue cannot be reached, so the reason for the wait is unknown; check the nats-servers",
+    )
+}
+
+/// The provider's `traffic` with the limit of the job's own pool, if a worker has named one.
+fn as_seen_by(held: Option<&HeldJob>, mut traffic: ProviderTraffic) -> ProviderTraffic {
+    if let Some(held) = held.filter(|held| held.limit() != Limit::Unspecified) {
+        (traffic.limit, traffic.detail) = (held.limit, held.detail.clone());
+    }
+    traffic
+}

@@ -1,0 +1,124 @@
+//! Ends a suspension, and says what the guard will do with its mail.
+
+use access::caller::Caller;
+use access::refusal::violations::{Violations, status};
+use api::v1::{ResumeRequest, ResumeResponse};
+use model::{Action, Class, Issuer, Order, Selection, Timestamp, order_key};
+use tonic::{Code, Status};
+
+use super::orders::not_changed;
+use super::selection::{MAX_DURATION, selection, suspension, visible};
+use super::{OperationsService, not_counted};
+
+impl OperationsService {
+    pub(super) async fn end_suspension(
+        &self,
+        caller: &Caller,
+        request: ResumeRequest,
+    ) -> Result<ResumeResponse, Status> {
+        let selection = selection(caller, request.selection.unwrap_or_default())?;
+        let selection = self.orders.with_suspended_class(selection)?;
+        let found = self.snapshots.next().await;
+        let found = found.map_err(|error| not_counted(&error))?;
+        // This comes first, so that the guard judges none of the resumed mail.
+        let has_changed_release = match request.for_good {
+            true => self.release(caller, &selection).await.map(|()| true)?,
+            false => *caller == Caller::Admin && self.end_release(&selection).await?,
+        };
+        let (plan, _) = self
+            .jobs
+            .tenants
+            .directory
+            .source_plan()
+            .unwrap_or_default();
+        let providers = found.providers().without_relays(&plan, &selection);
+        let ended = self
+            .orders
+            .resume(&selection, caller.issuer(), providers)
+            .await?;
+        if ended.is_empty() && !has_changed_release {
+            let problem = "selection: there is no suspension of exactly this mail; `postrider suspend list` shows all \
+                 suspensions";
+            return Err(status(Code::NotFound, "NOT_SUSPENDED", problem));
+        }
+        let (due, still_suspended) = found.released(&ended, &self.orders.suspensions());
+        tracing::info!(
+            ?selection,
+            due,
+            for_good = request.for_good,
+            "suspended mail resumed"
+        );
+        let was_paused = ended
+            .iter()
+            .any(|order| order.is_by_guard() && order.hold.is_none());
+        let last = ended
+            .last()
+            .and_then(|order| visible(order.clone(), caller));
+        Ok(ResumeResponse {
+            suspension: last.map(|order| suspension(&order)),
+            due,
+            still_suspended,
+            estimated: found.count.is_estimated,
+            guard_pauses_again: (was_paused || has_changed_release)
+                && !request.for_good
+                && self.jobs.guard.may_pause(&selection),
+        })
+    }
+
+    /// Exempts mail from the guard.
+    async fn release(&self, caller: &Caller, selection: &Selection) -> Result<(), Status> {
+        if *caller != Caller::Admin {
+            let problem = "for_good: only the admin key can exempt mail from the guard; ask the operator of this installation";
+            return Err(status(
+                Code::PermissionDenied,
+                "SUSPENDED_BY_ADMINISTRATOR",
+                problem,
+            ));
+        }
+        let mut violations = Violations::default();
+        let is_of_guard = selection.domain.is_none() && selection.provider.is_none();
+        let tenant = selection.tenant.as_ref().filter(|_| is_of_guard);
+        let tenant = tenant.ok_or(
+            "needs a tenant, and no domain or provider: the guard judges campaigns and classes",
+        );
+        let tenant = violations.check("for_good", tenant);
+        self.jobs.tenants.check_exists(violations.finish(tenant)?)?;
+        let now = self.orders.clock.now();
+        let release = Order {
+            action: Action::Release,
+            selection: selection.clone(),
+            at: now,
+            until: now.saturating_add(MAX_DURATION).unwrap_or(Timestamp::MAX),
+            issuer: Issuer::Administrator,
+            by: String::new(),
+            reason: String::new(),
+            hold: None,
+        };
+        self.orders.put(&release).await
+    }
+
+    /// Lets the guard judge a released campaign again. Returns whether it was released.
+    async fn end_release(&self, selection: &Selection) -> Result<bool, Status> {
+        let mut was_released = false;
+        if selection.campaign.is_none() || self.orders.is_suspended(selection) {
+            return Ok(was_released);
+        }
+        let classes = Class::ALL.map(Some).into_iter().chain([None]);
+        for class in classes.filter(|class| selection.class.is_none() || *class == selection.class)
+        {
+            let key = order_key(
+                Action::Release,
+                &Selection {
+                    class,
+                    ..selection.clone()
+                },
+            );
+            if let Some(record) = self.orders.known.get(&key) {
+                let removed = self.orders.known.remove(&key, record.revision).await;
+                removed.map_err(|error| not_changed(&error))?;
+                was_released = true;
+            }
+        }
+        Ok(was_released)
+    }
+}

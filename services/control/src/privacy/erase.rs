@@ -1,0 +1,260 @@
+//! Erases recipients from a tenant's data.
+//!
+//! The tombstones come first. From then on no reader shows the recipients, and no worker sends their mail. The other
+//! steps delete what can be deleted, and each can be repeated.
+//!
+//! Invariant: the receipt says "gone" only for a store that has confirmed it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use access::caller::Caller;
+use access::refusal::violations::{Violations, status};
+use api::v1::erasure_server;
+use api::v1::{EraseRequest, ErasureReceipt};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use message_log::MessageLog;
+use model::{Address, Erasure, JobId, RecipientKey, Suppression, Tenant};
+use prost::Message as _;
+use queue::{Erasures, Publisher, Queue};
+use redis_state::History;
+use runtime::Tasks;
+use tokio::sync::Mutex;
+use tonic::{Code, Request, Response, Status};
+
+use super::receipt::{self, Log, Timelines};
+use crate::suppressions::Writer;
+use crate::tenants::Tenants;
+
+const MAX_ADDRESSES: usize = 100;
+/// The tombstones that a tenant's own keys may cause. Every process keeps them in memory.
+const MAX_TOMBSTONES: usize = 100_000;
+/// The time until every process knows of a tombstone, and has written what it had read before.
+const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
+/// The time limit of the search for timelines, including the wait for other searches.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The service `postrider.v1.Erasure`.
+pub(crate) struct ErasureService {
+    pub(crate) tenants: Tenants,
+    pub(crate) erasures: Erasures,
+    pub(crate) log: Option<MessageLog>,
+    pub(crate) publisher: Publisher,
+    pub(crate) suppressions: Arc<Writer>,
+    /// Hides the timelines of erased recipients.
+    pub(crate) history: History,
+    /// Searches of Redis take turns, so that erasures cannot overload it.
+    pub(crate) search_turn: Mutex<()>,
+    pub(crate) scans: SharedScans,
+}
+
+/// Lets one scan of the waiting mail serve all erasures since the last scan began.
+#[derive(Default)]
+pub(crate) struct SharedScans {
+    /// The number of erasures so far.
+    asked: AtomicU64,
+    /// The number of the last erasure that a complete scan has served. Locked during a scan.
+    served: Mutex<u64>,
+}
+
+impl SharedScans {
+    /// Numbers an erasure whose tombstones are stored.
+    fn ask(&self) -> u64 {
+        self.asked.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    /// Runs `scan`, unless one that began after the erasure `number` has been completed.
+    async fn serve<E>(
+        &self,
+        number: u64,
+        scan: impl Future<Output = Result<u64, E>>,
+    ) -> Result<(), E> {
+        let mut served = self.served.lock().await;
+        if *served < number {
+            let asked = self.asked.load(Ordering::SeqCst);
+            scan.await?;
+            *served = asked;
+        }
+        Ok(())
+    }
+}
+
+/// Loads the tombstones, and keeps them up to date. Also returns `history` without the timelines that they cover.
+pub(crate) async fn follow_erasures(
+    queue: &Queue,
+    history: History,
+    tasks: &Tasks,
+) -> (Erasures, History) {
+    let (erasures, follow) = queue.erasures();
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "follow erasures",
+        until.clone().run_until_cancelled_owned(follow),
+    );
+    until.run_until_cancelled(erasures.loaded()).await;
+    let known = erasures.clone();
+    let history = history.hiding(move |event| {
+        let event = api::v1::Event::decode(event.clone());
+        event.is_ok_and(|event| api::is_erased(&event, |tenant, key| known.erased_at(tenant, key)))
+    });
+    (erasures, history)
+}
+
+#[tonic::async_trait]
+impl erasure_server::Erasure for ErasureService {
+    async fn erase(
+        &self,
+        request: Request<EraseRequest>,
+    ) -> Result<Response<ErasureReceipt>, Status> {
+        let caller = Caller::of(&request);
+        let tenant = caller.one_tenant(&request.get_ref().tenant)?;
+        let keys = keys_of(&request.get_ref().addresses)?;
+        self.check_tenant(&tenant, &caller, &keys)?;
+        let at = self.tenants.clock.now();
+        let erasure = |recipient: &RecipientKey| Erasure {
+            tenant: tenant.clone(),
+            recipient: *recipient,
+            at,
+        };
+        let erasures: Vec<Erasure> = keys.iter().map(erasure).collect();
+
+        let stored = try_join_all(erasures.iter().map(|one| self.erasures.add(one))).await;
+        stored.map_err(|error| interrupted(&error))?;
+        tokio::time::sleep(PROPAGATION_DELAY).await;
+        let number = self.scans.ask();
+        try_join_all(
+            keys.iter()
+                .map(|key| self.suppressions.unname(&tenant, *key)),
+        )
+        .await?;
+        let (log, jobs) = self.erase_from_log(&tenant, &erasures).await;
+        let timelines = self.delete_timelines(&tenant, &jobs).await;
+        self.hasten_waiting_mail(number).await?;
+
+        let kept = (self.erasures.retention(), self.history.retention());
+        Ok(Response::new(ErasureReceipt {
+            tenant: tenant.to_string(),
+            erased_at: Some(api::timestamp_to_wire(at)),
+            recipient_keys: keys.iter().map(ToString::to_string).collect(),
+            stores: receipt::stores(at, log, timelines, kept),
+        }))
+    }
+}
+
+impl ErasureService {
+    /// Refuses a misspelt tenant, for which every store would say "gone", and a tenant with too many tombstones.
+    fn check_tenant(
+        &self,
+        tenant: &Tenant,
+        caller: &Caller,
+        keys: &[RecipientKey],
+    ) -> Result<(), Status> {
+        if *caller == Caller::Admin {
+            return self.tenants.check_exists(tenant);
+        }
+        let is_new =
+            |key: &&RecipientKey| self.erasures.erased_at(tenant.as_str(), **key).is_none();
+        let new = keys.iter().filter(is_new).count();
+        if new == 0 || self.erasures.list(Some(tenant)).len() + new <= MAX_TOMBSTONES {
+            return Ok(());
+        }
+        let problem = format!(
+            "addresses: the tenant has erased {MAX_TOMBSTONES} addresses in the last months, the maximum; use an admin key"
+        );
+        Err(status(
+            Code::ResourceExhausted,
+            "TOO_MANY_ERASURES",
+            &problem,
+        ))
+    }
+
+    /// Also returns the jobs that the log knew.
+    async fn erase_from_log(&self, tenant: &Tenant, erasures: &[Erasure]) -> (Log, Vec<JobId>) {
+        let Some(log) = &self.log else {
+            return (Log::None, Vec::new());
+        };
+        match log.erase(tenant, erasures).await {
+            Ok(jobs) => (Log::Erased, jobs),
+            Err(error) => {
+                tracing::warn!(%tenant, %error, "recipients not erased from the message log yet");
+                (Log::Unreachable, Vec::new())
+            }
+        }
+    }
+
+    /// Deletes the timelines of `jobs` first, because the search for the others may not end in time.
+    async fn delete_timelines(&self, tenant: &Tenant, jobs: &[JobId]) -> Timelines {
+        let deleting = async {
+            self.history.delete_timelines(tenant, jobs).await?;
+            let _turn = self.search_turn.lock().await;
+            self.history.delete_erased(tenant).await
+        };
+        match tokio::time::timeout(SEARCH_TIMEOUT, deleting).await {
+            Ok(Ok(())) => Timelines::Deleted,
+            Ok(Err(error)) => {
+                tracing::warn!(%tenant, %error, "timelines of erased recipients not deleted");
+                Timelines::Unreachable
+            }
+            Err(_) => Timelines::TooMany,
+        }
+    }
+
+    /// Makes the deferred and scheduled jobs of all tombstones due, so that workers cancel them now.
+    async fn hasten_waiting_mail(&self, number: u64) -> Result<(), Status> {
+        let is_erased =
+            |job: &Bytes| api::decode_job(job.clone()).is_ok_and(|job| self.erasures.covers(&job));
+        let scan = async {
+            let now = self.tenants.clock.now();
+            self.publisher.hasten_selected(&is_erased, now).await
+        };
+        let served = self.scans.serve(number, scan).await;
+        served.map_err(|error| interrupted(&error))
+    }
+}
+
+fn keys_of(addresses: &[String]) -> Result<Vec<RecipientKey>, Status> {
+    let mut violations = Violations::default();
+    if !(1..=MAX_ADDRESSES).contains(&addresses.len()) {
+        violations.add("addresses", format!("give 1 to {MAX_ADDRESSES} addresses"));
+    }
+    let mut keys = Vec::new();
+    for (index, text) in addresses.iter().enumerate() {
+        let field = format!("addresses[{index}]");
+        match violations.check(&field, Address::accept(text)) {
+            Some(address) if address.local() == Suppression::WILDCARD => {
+                violations.add(field, "a whole domain cannot be erased; name each address");
+            }
+            address => keys.extend(address.as_ref().map(RecipientKey::of)),
+        }
+    }
+    Ok(violations.finish(Some(keys))?)
+}
+
+fn interrupted(error: &dyn std::error::Error) -> Status {
+    tracing::warn!(%error, "erasure carried out only in part");
+    let problem = "the queue cannot be reached, and the erasure is not complete; repeat it";
+    status(Code::Unavailable, "QUEUE_UNAVAILABLE", problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn erasures_during_a_scan_share_the_next_that_succeeds() {
+        let (scans, begun) = (SharedScans::default(), AtomicU64::new(0));
+        let scan = async || {
+            let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
+            tokio::task::yield_now().await;
+            if number == 2 { Err(()) } else { Ok(0) }
+        };
+        let erase = async |_| scans.serve(scans.ask(), scan()).await;
+        let results = join_all((0..20).map(erase)).await;
+        let failed = results.iter().filter(|result| result.is_err()).count();
+        assert_eq!((begun.into_inner(), failed), (3, 1));
+    }
+}

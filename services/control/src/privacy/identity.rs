@@ -1,0 +1,76 @@
+//! Describes the key of a call, and begins and ends sessions.
+
+use access::keys::KnownKey;
+use access::refusal::violations::status;
+use api::v1::identity_server::Identity;
+use api::v1::{Caller, LogInRequest, LogOutRequest, LogOutResponse, WhoAmIRequest};
+use tonic::{Code, Request, Response, Status};
+
+use super::sessions::{Logouts, Session};
+use crate::answer::change::not_changed;
+use crate::tenants::Tenants;
+
+/// The service `postrider.v1.Identity`. Admission has checked the key already.
+pub(crate) struct IdentityService {
+    pub(crate) tenants: Tenants,
+    pub(crate) logouts: Logouts,
+}
+
+#[tonic::async_trait]
+impl Identity for IdentityService {
+    async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<Caller>, Status> {
+        let (key, session) = (key_of(&request)?, &request.get_ref().session);
+        let now = self.tenants.clock.now();
+        if !session.is_empty() && self.logouts.has_ended(key, &Session::parse(session, now)?) {
+            let problem = "session: it has ended; log in again";
+            return Err(status(Code::Unauthenticated, "SESSION_ENDED", problem));
+        }
+        Ok(Response::new(describe(key)))
+    }
+
+    async fn log_in(&self, request: Request<LogInRequest>) -> Result<Response<Caller>, Status> {
+        Ok(Response::new(Caller {
+            session: Session::begin(self.tenants.clock.now()).into_id(),
+            ..describe(key_of(&request)?)
+        }))
+    }
+
+    async fn log_out(
+        &self,
+        request: Request<LogOutRequest>,
+    ) -> Result<Response<LogOutResponse>, Status> {
+        let session = Session::parse(&request.get_ref().session, self.tenants.clock.now())?;
+        let ended = self.logouts.end(key_of(&request)?, &session, &self.tenants);
+        ended
+            .await
+            .map_err(|error| not_changed("the session", &error))?;
+        Ok(Response::new(LogOutResponse {}))
+    }
+}
+
+fn key_of<T>(request: &Request<T>) -> Result<&KnownKey, Status> {
+    let key = request.extensions().get();
+    key.ok_or_else(|| Status::unavailable("the API key is too new; try again"))
+}
+
+fn describe(key: &KnownKey) -> Caller {
+    match key {
+        KnownKey::Admin(name) => Caller {
+            is_admin: true,
+            key_name: name.to_string(),
+            ..Caller::default()
+        },
+        KnownKey::Tenant(key) => Caller {
+            is_admin: false,
+            tenant: key.tenant.to_string(),
+            key_name: key.name.to_string(),
+            scopes: key
+                .scopes
+                .iter()
+                .map(|scope| api::key_scope_to_wire(*scope).into())
+                .collect(),
+            expires_at: key.expires_at.map(api::timestamp_to_wire),
+            session: String::new(),
+        },
+    }
+}

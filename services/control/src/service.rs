@@ -1,0 +1,293 @@
+//! Builds the gRPC services, and starts their tasks.
+
+mod kept;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use access::Access;
+use access::memory::Memory;
+use anyhow::Context as _;
+use api::v1::admin_server::AdminServer;
+use api::v1::blocklists_server::BlocklistsServer;
+use api::v1::dmarc_reports_server::DmarcReportsServer;
+use api::v1::limits_server::LimitsServer;
+use api::v1::messages_server::MessagesServer;
+use api::v1::operations_server::OperationsServer;
+use api::v1::reputation_server::ReputationServer;
+use api::v1::sources_server::SourcesServer;
+use api::v1::suppressions_server::SuppressionsServer;
+use api::v1::tls_server::TlsServer;
+use api::v1::tracking_server::TrackingServer;
+use api::v1::warm_ups_server::WarmUpsServer;
+use api::v1::webhooks_server::WebhooksServer;
+use classify::Classifier;
+use message_log::MessageLog;
+use model::{Clock, DirectoryRecord};
+use queue::{Directory, Erasures, Queue};
+use redis_state::History;
+use runtime::{ServiceHealth, Tasks};
+use telemetry::Metrics;
+use tonic::codec::CompressionEncoding;
+use tonic::service::Routes;
+
+use crate::admin::AdminService;
+use crate::domains::DomainDeps;
+use crate::follow::{guard, timelines};
+use crate::limits::LimitsService;
+use crate::messages::MessagesService;
+use crate::operations::{Jobs, OperationsService, Orders, Snapshots};
+use crate::privacy::follow_erasures;
+use crate::reputation::blocklists::BlocklistService;
+use crate::reputation::dmarc::DmarcService;
+use crate::reputation::{GuardRecords, ReputationService};
+use crate::sources::warm_up::WarmUpService;
+use crate::sources::{Checker, SourcesService};
+use crate::suppressions::SuppressionDeps;
+use crate::tenants::tracking::TrackingService;
+use crate::tenants::{Remover, Tenants};
+use crate::tls::TlsService;
+use crate::{domains, suppressions, webhooks};
+
+/// The dependencies of control.
+pub struct Deps {
+    /// The queue, set up and checked.
+    pub queue: Queue,
+    /// The timelines.
+    pub history: History,
+    /// The message log, if there is a database.
+    pub log: Option<MessageLog>,
+    /// Wall time.
+    pub clock: Arc<dyn Clock>,
+    /// The dependencies for managing sending domains.
+    pub domains: DomainDeps,
+    /// The suppression list.
+    pub suppressions: SuppressionDeps,
+    /// The addresses that the URL of a webhook may name.
+    pub webhook_addresses: routing::Dialable,
+    /// Whether bulk mail gets a link for one-click unsubscribe.
+    pub has_unsubscribe_page: bool,
+    /// The longest that a message may be in the queue.
+    pub longest_stay: Duration,
+    /// The registry for its metrics.
+    pub metrics: Metrics,
+}
+
+/// Loads the records, starts the background work in `tasks`, and returns the services.
+///
+/// The services trust the caller that ingest's admission has put into each request. So serve them only behind it.
+pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Result<Routes> {
+    let erasures;
+    (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), tasks).await;
+    let Deps {
+        queue,
+        history,
+        clock,
+        metrics,
+        ..
+    } = &deps;
+    let Access {
+        directory,
+        keys,
+        memory,
+        health,
+    } = access;
+    let domains = domains::start(
+        deps.domains.clone(),
+        queue,
+        directory.clone(),
+        Arc::clone(clock),
+        tasks,
+    );
+    let tenants = Tenants {
+        directory: directory.clone(),
+        keys: Arc::clone(keys),
+        clock: Arc::clone(clock),
+    };
+    let (list, records) = (
+        deps.suppressions.clone(),
+        (directory.clone(), erasures.clone()),
+    );
+    let suppressions = suppressions::start(
+        list,
+        queue,
+        records,
+        history,
+        Arc::clone(clock),
+        memory,
+        tasks,
+    )
+    .await?;
+    let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
+    let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
+    let webhooks = webhooks::start(queue, tenants.clone(), sealer, dialable, tasks).await;
+    let remover = Remover {
+        webhooks: webhooks.clone(),
+        tenants: tenants.clone(),
+        orders: operations.orders.clone(),
+        guard: operations.jobs.guard.clone(),
+        suppressions: Arc::clone(&suppressions.writer),
+        opt_outs: queue.opt_outs(),
+    };
+    let until = tasks.shutdown().clone();
+    tasks.spawn(
+        "project timelines",
+        timelines::run(
+            queue.event_reader(),
+            history.clone(),
+            erasures.clone(),
+            until,
+        ),
+    );
+    guard::start(queue, directory, deps.log.clone(), clock, tasks);
+    let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
+    let blocklists = BlocklistService::start(queue, clock, tasks).await;
+    let dmarc = DmarcService {
+        domains: Arc::clone(&domains),
+        store: queue.dmarc(),
+    };
+    let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
+    let services = kept::services(
+        &deps,
+        &tenants,
+        &erasures,
+        &suppressions.writer,
+        memory,
+        tasks,
+    )
+    .await;
+    Ok(services
+        .add_service(sources(&deps, directory.clone(), warm_ups.clone(), &limits))
+        .add_service(WarmUpsServer::new(warm_ups))
+        .add_service(BlocklistsServer::new(blocklists.clone()))
+        .add_service(DmarcReportsServer::new(dmarc.clone()))
+        .add_service(reputation(&deps, &operations, blocklists, dmarc))
+        .add_service(LimitsServer::from_arc(limits))
+        .add_service(TlsServer::new(TlsService::new(directory, clock)))
+        .add_service(messages(memory, &deps, directory.clone(), &erasures, tasks).await?)
+        .add_service(TrackingServer::new(TrackingService {
+            tenants: tenants.clone(),
+            domains: Arc::clone(&domains),
+            opt_outs: queue.opt_outs(),
+        }))
+        .add_service(AdminServer::new(AdminService {
+            domains,
+            tenants,
+            remover,
+        }))
+        .add_service(OperationsServer::new(operations))
+        .add_service(WebhooksServer::new(webhooks))
+        .add_service(SuppressionsServer::new(suppressions)))
+}
+
+/// Builds the service `Operations`, after all orders are loaded.
+async fn operations(
+    deps: &Deps,
+    tenants: Tenants,
+    health: ServiceHealth,
+    tasks: &Tasks,
+) -> anyhow::Result<OperationsService> {
+    let (known, follow) = deps.queue.orders(api::read_order);
+    let until = tasks.shutdown().token();
+    tasks.spawn("follow orders", until.run_until_cancelled_owned(follow));
+    tokio::select! {
+        () = known.loaded() => {}
+        () = tasks.shutdown().requested() => {}
+    }
+    let classifier = Classifier::builtin().context("read the built-in classification rules")?;
+    let orders = Orders {
+        known,
+        publisher: deps.queue.publisher(),
+        clock: Arc::clone(&deps.clock),
+        longest_stay: deps.longest_stay,
+        tasks: tasks.clone(),
+    };
+    let (snapshots, taking) = Snapshots::follow(&deps.queue, &orders, &deps.metrics);
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "count waiting mail",
+        until.run_until_cancelled_owned(taking),
+    );
+    Ok(OperationsService {
+        snapshots,
+        health,
+        orders,
+        jobs: Jobs {
+            queue: deps.queue.clone(),
+            publisher: deps.queue.publisher(),
+            history: deps.history.clone(),
+            clock: Arc::clone(&deps.clock),
+            classifier,
+            tenants,
+            guard: GuardRecords::follow(&deps.queue, &deps.metrics, tasks).await,
+        },
+    })
+}
+
+fn sources(
+    deps: &Deps,
+    directory: Directory<DirectoryRecord>,
+    warm_ups: WarmUpService,
+    limits: &Arc<LimitsService>,
+) -> SourcesServer<SourcesService> {
+    SourcesServer::new(SourcesService {
+        checker: checker(deps),
+        warm_ups,
+        limits: Arc::clone(limits),
+        directory,
+        sealer: deps.domains.sealer.clone(),
+        clock: Arc::clone(&deps.clock),
+    })
+}
+
+fn checker(deps: &Deps) -> Checker {
+    let publishing = deps.domains.publishing.as_ref();
+    Checker {
+        queue: deps.queue.clone(),
+        dns: Arc::clone(&deps.domains.dns),
+        spf_include: publishing.map(|names| names.spf_include.clone()),
+    }
+}
+
+fn reputation(
+    deps: &Deps,
+    operations: &OperationsService,
+    blocklists: BlocklistService,
+    dmarc: DmarcService,
+) -> ReputationServer<ReputationService> {
+    ReputationServer::new(ReputationService {
+        guard: operations.jobs.guard.clone(),
+        tenants: operations.jobs.tenants.clone(),
+        orders: operations.orders.clone(),
+        snapshots: operations.snapshots.clone(),
+        domains: Arc::clone(&dmarc.domains),
+        checker: checker(deps),
+        blocklists,
+        dmarc,
+        has_unsubscribe_page: deps.has_unsubscribe_page,
+    })
+}
+
+async fn messages(
+    memory: &Arc<Memory>,
+    deps: &Deps,
+    directory: Directory<DirectoryRecord>,
+    erasures: &Erasures,
+    tasks: &Tasks,
+) -> anyhow::Result<MessagesServer<MessagesService>> {
+    let canceller = deps.queue.canceller().await;
+    let service = MessagesServer::new(MessagesService {
+        history: deps.history.clone(),
+        log: deps.log.clone(),
+        directory,
+        reader: deps.queue.event_reader(),
+        erasures: erasures.clone(),
+        canceller: canceller.context("open the cancellations")?,
+        memory: Arc::clone(memory),
+        clock: Arc::clone(&deps.clock),
+        shutdown: tasks.shutdown().clone(),
+    });
+    Ok(service
+        .send_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Zstd))
+}

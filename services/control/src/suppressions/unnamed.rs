@@ -1,0 +1,77 @@
+//! Finds the addresses of suppressions that have only a key.
+//!
+//! A report need not name its recipient, and feedback then reads the address from the job's timeline. That fails while
+//! Redis or every ingest is down. So ingest looks again later, each time that the age of the suppression has doubled.
+//! The stored list says what is missing, so a restart loses nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{Address, Suppression, Timestamp};
+use redis_state::History;
+use suppression::{SHARDS, shard};
+
+use super::Writer;
+use super::share::Share;
+use super::writer::WriteError;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Looks for missing addresses, forever.
+pub(super) async fn run(writer: Arc<Writer>, history: History) {
+    let mut last = writer.now();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let now = writer.now();
+        for number in 0..SHARDS {
+            let since = writer.known.unnamed_since(number);
+            if since.is_some_and(|since| has_doubled(since, last, now))
+                && let Err(error) = name_all(&writer, &history, number).await
+            {
+                tracing::debug!(%error, "addresses of suppressions not added, trying again later");
+            }
+        }
+        last = now;
+    }
+}
+
+/// Whether the seconds `since` a moment have reached a power of two between `last` and `now`.
+fn has_doubled(since: Timestamp, last: Timestamp, now: Timestamp) -> bool {
+    let power = |at: Timestamp| (at.as_second() - since.as_second()).checked_ilog2();
+    power(last) != power(now)
+}
+
+async fn name_all(writer: &Writer, history: &History, number: u16) -> Result<(), WriteError> {
+    let (_, stored) = writer.read(number).await?;
+    let unnamed: Vec<&Suppression> = shard::unnamed(&stored).collect();
+    for known in unnamed {
+        if let (Some(tenant), Some(address)) = (&known.tenant, look_up(history, known).await) {
+            let name = |shard: &mut _| shard::name(shard, tenant, &address);
+            let share = Some(Share::of_events(tenant));
+            writer.change_within(number, share, name).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The recipient of the job whose event caused the suppression.
+async fn look_up(history: &History, known: &Suppression) -> Option<Address> {
+    let (job, _) = known.event_id.split_once(':')?;
+    let timeline = history.job(known.tenant.as_ref()?, job.parse().ok()?).await;
+    let events = timeline.ok()??.events;
+    let mut events = events.iter();
+    events.find_map(|event| Some(api::decode_event(event).ok()?.recipient))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lookups_become_rarer() {
+        let at = |second: i64| Timestamp::from_second(1_800_000_000 + second).unwrap();
+        let ticks = (0..600).step_by(5);
+        let due = ticks.filter(|now| has_doubled(at(0), at(now - 5), at(*now)));
+        assert_eq!(due.collect::<Vec<_>>(), [5, 10, 20, 35, 65, 130, 260, 515]);
+    }
+}

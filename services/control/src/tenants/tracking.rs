@@ -1,0 +1,228 @@
+//! The gRPC service `Tracking`: the settings of tenants, tracking hosts, and the opt-outs of recipients.
+
+use std::sync::Arc;
+
+use access::caller::Caller;
+use access::refusal::violations::{Violations, quoted, status};
+use api::v1::tracking_server::Tracking;
+use api::v1::{
+    self, BlockLinksRequest, GetOptOutRequest, OptOut, SendingDomain, SetOptOutRequest,
+    SetTrackingHostRequest, SetTrackingRequest, TrackingMode,
+};
+use model::{
+    Address, Domain, RecipientKey, ReturnPathLabel, Tenant, TenantRecord, TrackingSettings,
+};
+use queue::{OptOuts, QueueError};
+use tonic::{Code, Request, Response, Status};
+
+use crate::admin::domain_name;
+use crate::domains::Domains;
+use crate::tenants::Tenants;
+
+/// The most exempt hosts of a tenant. Each link is compared with all of them.
+const MAX_EXEMPT_HOSTS: usize = 100;
+/// The most opt-outs of a tenant. nats-server keeps their subjects in memory.
+const MAX_OPT_OUTS: u64 = 100_000;
+
+/// Validates and authorises requests, and stores their changes.
+pub(crate) struct TrackingService {
+    pub(crate) tenants: Tenants,
+    pub(crate) domains: Arc<Domains>,
+    pub(crate) opt_outs: OptOuts,
+}
+
+#[tonic::async_trait]
+impl Tracking for TrackingService {
+    async fn set_tracking(
+        &self,
+        request: Request<SetTrackingRequest>,
+    ) -> Result<Response<v1::TrackingSettings>, Status> {
+        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
+        let request = request.into_inner();
+        let settings = settings(&request.settings.unwrap_or_default())?;
+        if settings.opens || settings.clicks {
+            self.check_configured()?;
+        }
+        let set = |record: &mut TenantRecord| record.tracking = settings;
+        let changed = self.tenants.change(&tenant, set, request.revision).await?;
+        Ok(Response::new(changed.tracking.unwrap_or_default()))
+    }
+
+    async fn set_tracking_host(
+        &self,
+        request: Request<SetTrackingHostRequest>,
+    ) -> Result<Response<SendingDomain>, Status> {
+        let tenant = Caller::of(&request).tenant(&request.get_ref().tenant)?;
+        let SetTrackingHostRequest { name, label, .. } = request.into_inner();
+        let found = self.domains.find(tenant.as_ref(), &domain_name(&name)?)?;
+        let label = match label.as_str() {
+            "" => None,
+            label => {
+                self.check_configured()?;
+                Some(host_label(label, &found.domain)?)
+            }
+        };
+        let changed = self.domains.set_tracking_host(&found, label).await?;
+        Ok(Response::new(changed))
+    }
+
+    async fn set_opt_out(
+        &self,
+        request: Request<SetOptOutRequest>,
+    ) -> Result<Response<OptOut>, Status> {
+        let caller = Caller::of(&request);
+        let SetOptOutRequest {
+            tenant,
+            address,
+            opted_out,
+        } = request.into_inner();
+        let (tenant, recipient) = self.recipient(&caller, &tenant, &address)?;
+        let changed = match opted_out {
+            true => {
+                self.check_room(&tenant, recipient).await?;
+                self.opt_outs.add(&tenant, recipient).await
+            }
+            false => self.opt_outs.remove(&tenant, recipient).await,
+        };
+        changed.map_err(unavailable)?;
+        Ok(Response::new(OptOut { address, opted_out }))
+    }
+
+    async fn get_opt_out(
+        &self,
+        request: Request<GetOptOutRequest>,
+    ) -> Result<Response<OptOut>, Status> {
+        let caller = Caller::of(&request);
+        let GetOptOutRequest { tenant, address } = request.into_inner();
+        let (tenant, recipient) = self.recipient(&caller, &tenant, &address)?;
+        let opted_out = self
+            .opt_outs
+            .contains(&tenant, recipient)
+            .await
+            .map_err(unavailable)?;
+        Ok(Response::new(OptOut { address, opted_out }))
+    }
+
+    async fn block_links(
+        &self,
+        request: Request<BlockLinksRequest>,
+    ) -> Result<Response<v1::Tenant>, Status> {
+        let caller = Caller::of(&request);
+        caller.check_admin()?;
+        let BlockLinksRequest { tenant, blocked } = request.into_inner();
+        let tenant = caller.one_tenant(&tenant)?;
+        let set = |record: &mut TenantRecord| record.links_are_blocked = blocked;
+        self.tenants
+            .change(&tenant, set, 0)
+            .await
+            .map(Response::new)
+    }
+}
+
+impl TrackingService {
+    fn check_configured(&self) -> Result<(), Status> {
+        if self.domains.tracking_url.is_some() {
+            return Ok(());
+        }
+        let problem = "this installation cannot track yet: set feedback.tracking_url in the configuration of ingest and \
+                       feedback, and restart them";
+        Err(status(
+            Code::FailedPrecondition,
+            "TRACKING_NOT_CONFIGURED",
+            problem,
+        ))
+    }
+
+    /// The tenant and the recipient that a request names.
+    fn recipient(
+        &self,
+        caller: &Caller,
+        tenant: &str,
+        address: &str,
+    ) -> Result<(Tenant, RecipientKey), Status> {
+        let tenant = caller.one_tenant(tenant)?;
+        self.tenants.check_exists(&tenant)?;
+        let mut violations = Violations::default();
+        let read =
+            Address::accept(address).map_err(|problem| format!("{} {problem}", quoted(address)));
+        let address = violations.check("address", read);
+        Ok((tenant, RecipientKey::of(&violations.finish(address)?)))
+    }
+
+    /// Refuses a new opt-out if the tenant is at its limit.
+    async fn check_room(&self, tenant: &Tenant, recipient: RecipientKey) -> Result<(), Status> {
+        let count = self.opt_outs.count(tenant).await.map_err(unavailable)?;
+        if count < MAX_OPT_OUTS
+            || self
+                .opt_outs
+                .contains(tenant, recipient)
+                .await
+                .map_err(unavailable)?
+        {
+            return Ok(());
+        }
+        let problem = format!(
+            "the tenant has {MAX_OPT_OUTS} opt-outs, which is the limit; remove some, or use the mode anonymous"
+        );
+        Err(status(
+            Code::FailedPrecondition,
+            "TOO_MANY_OPT_OUTS",
+            &problem,
+        ))
+    }
+}
+
+/// Checks the settings of a request. The error names every invalid field.
+fn settings(given: &v1::TrackingSettings) -> Result<TrackingSettings, Status> {
+    let mut violations = Violations::default();
+    let mode = TrackingMode::try_from(given.mode)
+        .map_err(|_| "is not a mode; use anonymous or individual");
+    let mode = violations.check("settings.mode", mode);
+    if given.exempt_hosts.len() > MAX_EXEMPT_HOSTS {
+        let problem =
+            format!("has more than {MAX_EXEMPT_HOSTS} entries; a host also covers its subdomains");
+        violations.add("settings.exempt_hosts", problem);
+    }
+    let mut exempt_hosts = Vec::new();
+    for (index, host) in given.exempt_hosts.iter().enumerate().take(MAX_EXEMPT_HOSTS) {
+        let read = host.parse::<Domain>();
+        let read = read.map_err(|_| {
+            format!(
+                "{} is not a host name such as app.shop.example",
+                quoted(host)
+            )
+        });
+        exempt_hosts.extend(violations.check(format!("settings.exempt_hosts[{index}]"), read));
+    }
+    Ok(violations.finish(Some(TrackingSettings {
+        opens: given.opens,
+        clicks: given.clicks,
+        is_individual: mode == Some(TrackingMode::Individual),
+        exempt_hosts,
+    }))?)
+}
+
+/// The first label of the tracking host of `domain`.
+fn host_label(text: &str, domain: &model::SendingDomain) -> Result<ReturnPathLabel, Status> {
+    let is_short = format!("{text}.{}", domain.name).parse::<Domain>().is_ok();
+    let label = match text.parse::<ReturnPathLabel>() {
+        Ok(label) if label == domain.return_path_label => {
+            Err("is the label of the return path; choose another, such as \"links\"")
+        }
+        Ok(label) if is_short => Ok(label),
+        Ok(_) | Err(_) => Err("must be one short DNS label such as \"links\", without the domain"),
+    };
+    let mut violations = Violations::default();
+    let label = violations.check("label", label);
+    Ok(violations.finish(label)?)
+}
+
+/// The status for an error of the stream of opt-outs.
+pub(super) fn unavailable(error: QueueError) -> Status {
+    tracing::warn!(%error, "opt-outs not read or changed");
+    status(
+        Code::Unavailable,
+        "QUEUE_NOT_WRITABLE",
+        "the opt-outs are not available; try again",
+    )
+}

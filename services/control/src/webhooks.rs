@@ -1,0 +1,257 @@
+//! The gRPC service `Webhooks`. It changes the records that the events service follows, and never calls an endpoint.
+
+mod endpoints;
+mod settings;
+
+use std::sync::Arc;
+
+use access::caller::Caller;
+use access::refusal::violations::{Violations, read_time, status};
+use api::StoredWebhook;
+use api::v1::webhooks_server::Webhooks;
+use api::v1::{
+    AddWebhookRequest, AddWebhookResponse, ChangeWebhookRequest, ListWebhookAttemptsRequest,
+    ListWebhookAttemptsResponse, ListWebhooksRequest, ListWebhooksResponse, RemoveWebhookRequest,
+    RemoveWebhookResponse, ReplayWebhookRequest, ReplayWebhookResponse, RotateWebhookSecretRequest,
+    RotateWebhookSecretResponse, SetWebhookEnabledRequest, TestWebhookRequest, Webhook,
+    WebhookAttempt,
+};
+use model::{KeyName, Tenant};
+use prost::Message as _;
+use queue::{Queue, QueueError};
+use routing::Dialable;
+use runtime::Tasks;
+use signing::Sealer;
+use tonic::{Code, Request, Response, Status};
+
+pub(crate) use self::endpoints::Endpoints;
+use self::endpoints::{Found, outbox};
+use crate::answer::page::Page;
+use crate::tenants::Tenants;
+
+/// Loads the webhooks, and follows their changes.
+pub(crate) async fn start(
+    queue: &Queue,
+    tenants: Tenants,
+    sealer: Option<Arc<Sealer>>,
+    dialable: Dialable,
+    tasks: &Tasks,
+) -> Endpoints {
+    let (directory, follow) = queue.webhooks(api::read_webhook);
+    let until = tasks.shutdown().token();
+    tasks.spawn(
+        "follow webhooks",
+        until.clone().run_until_cancelled_owned(follow),
+    );
+    until.run_until_cancelled(directory.loaded()).await;
+    Endpoints {
+        queue: queue.clone(),
+        directory,
+        tenants,
+        sealer,
+        dialable,
+    }
+}
+
+#[tonic::async_trait]
+impl Webhooks for Endpoints {
+    async fn add(
+        &self,
+        request: Request<AddWebhookRequest>,
+    ) -> Result<Response<AddWebhookResponse>, Status> {
+        let AddWebhookRequest {
+            tenant,
+            name,
+            settings,
+        } = request.get_ref();
+        let (tenant, name) = names(&request, tenant, name)?;
+        let settings = settings.clone().unwrap_or_default();
+        self.create(tenant, name, &settings)
+            .await
+            .map(Response::new)
+    }
+
+    async fn change(
+        &self,
+        request: Request<ChangeWebhookRequest>,
+    ) -> Result<Response<Webhook>, Status> {
+        let ChangeWebhookRequest {
+            tenant,
+            name,
+            settings,
+        } = request.get_ref();
+        let found = self.named(&request, tenant, name)?;
+        let settings = settings.clone().unwrap_or_default();
+        self.replace_settings(found, &settings)
+            .await
+            .map(Response::new)
+    }
+
+    async fn list(
+        &self,
+        request: Request<ListWebhooksRequest>,
+    ) -> Result<Response<ListWebhooksResponse>, Status> {
+        let ListWebhooksRequest {
+            tenant,
+            page_token,
+            page_size,
+        } = request.get_ref();
+        let tenant = Caller::of(&request).tenant(tenant)?;
+        let page = Page::check(
+            &api::webhook_prefix(tenant.as_ref()),
+            *page_size,
+            page_token,
+        )?;
+        let sizes = self
+            .queue
+            .outboxes()
+            .sizes(tenant.as_ref())
+            .await
+            .map_err(unavailable)?;
+        let show = |webhook: Arc<StoredWebhook>| Webhook {
+            waiting_requests: Some(
+                sizes
+                    .outboxes
+                    .get(&outbox(&webhook))
+                    .map_or(0, |size| size.requests),
+            ),
+            ..webhook.shown.clone()
+        };
+        let (webhooks, next_page_token) = page.of(self.readable(tenant.as_ref()), show);
+        Ok(Response::new(ListWebhooksResponse {
+            webhooks,
+            next_page_token,
+        }))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<RemoveWebhookRequest>,
+    ) -> Result<Response<RemoveWebhookResponse>, Status> {
+        let RemoveWebhookRequest { tenant, name } = request.get_ref();
+        let found = self.named(&request, tenant, name)?;
+        self.erase(&found.webhook.key(), found.revision, Some(&found.webhook))
+            .await?;
+        Ok(Response::new(RemoveWebhookResponse {}))
+    }
+
+    async fn rotate_secret(
+        &self,
+        request: Request<RotateWebhookSecretRequest>,
+    ) -> Result<Response<RotateWebhookSecretResponse>, Status> {
+        let RotateWebhookSecretRequest { tenant, name } = request.get_ref();
+        let found = self.named(&request, tenant, name)?;
+        self.rotate(found).await.map(Response::new)
+    }
+
+    async fn set_enabled(
+        &self,
+        request: Request<SetWebhookEnabledRequest>,
+    ) -> Result<Response<Webhook>, Status> {
+        let SetWebhookEnabledRequest {
+            tenant,
+            name,
+            enabled,
+        } = request.get_ref();
+        let found = self.named(&request, tenant, name)?;
+        match (found.webhook.is_enabled(), enabled) {
+            (false, true) => self.enable(found).await,
+            (true, false) => self.disable(found).await,
+            (true, true) | (false, false) => Ok(found.webhook.shown),
+        }
+        .map(Response::new)
+    }
+
+    async fn test(
+        &self,
+        request: Request<TestWebhookRequest>,
+    ) -> Result<Response<WebhookAttempt>, Status> {
+        let TestWebhookRequest { tenant, name } = request.get_ref();
+        let record = self.named(&request, tenant, name)?.webhook.encode();
+        let Some(answer) = self
+            .queue
+            .test_webhook(record.into())
+            .await
+            .map_err(unavailable)?
+        else {
+            let problem = "no events service is running, so no webhook is sent; start it with: postrider events-service";
+            return Err(status(Code::Unavailable, "NO_EVENTS_SERVICE", problem));
+        };
+        Ok(Response::new(
+            WebhookAttempt::decode(answer).unwrap_or_default(),
+        ))
+    }
+
+    async fn replay(
+        &self,
+        request: Request<ReplayWebhookRequest>,
+    ) -> Result<Response<ReplayWebhookResponse>, Status> {
+        let ReplayWebhookRequest {
+            tenant,
+            name,
+            since,
+        } = request.get_ref();
+        let found = self.named(&request, tenant, name)?;
+        let since = since.as_ref().map_or(
+            Err("is missing; give the time of the first event".to_owned()),
+            read_time,
+        );
+        let since = since.and_then(|since| match since < self.tenants.clock.now() {
+            true => Ok(since),
+            false => Err("is in the future; give an earlier time".to_owned()),
+        });
+        let mut violations = Violations::default();
+        let since = violations.check("since", since);
+        let replay = self
+            .start_replay(found, violations.finish(since)?)
+            .await?
+            .replay;
+        Ok(Response::new(ReplayWebhookResponse { replay }))
+    }
+
+    async fn list_attempts(
+        &self,
+        request: Request<ListWebhookAttemptsRequest>,
+    ) -> Result<Response<ListWebhookAttemptsResponse>, Status> {
+        let ListWebhookAttemptsRequest { tenant, name } = request.get_ref();
+        let outbox = outbox(&self.named(&request, tenant, name)?.webhook);
+        let stored = self
+            .queue
+            .outboxes()
+            .attempts(&outbox)
+            .await
+            .map_err(unavailable)?;
+        Ok(Response::new(
+            ListWebhookAttemptsResponse::decode(stored).unwrap_or_default(),
+        ))
+    }
+}
+
+impl Endpoints {
+    /// The webhook that a request names, if its caller may use it.
+    fn named<T>(&self, request: &Request<T>, tenant: &str, name: &str) -> Result<Found, Status> {
+        let (tenant, name) = names(request, tenant, name)?;
+        self.find(&tenant, &name)?.ok_or_else(|| {
+            let problem = format!(
+                "name: the tenant {tenant} has no webhook {name}; see: postrider webhook list"
+            );
+            status(Code::NotFound, "WEBHOOK_NOT_FOUND", &problem)
+        })
+    }
+}
+
+fn names<T>(request: &Request<T>, tenant: &str, name: &str) -> Result<(Tenant, KeyName), Status> {
+    let tenant = Caller::of(request).one_tenant(tenant)?;
+    let mut violations = Violations::default();
+    let name = violations.check("name", name.parse());
+    Ok((tenant, violations.finish(name)?))
+}
+
+fn unavailable(error: QueueError) -> Status {
+    tracing::warn!(%error, "call about a webhook failed");
+    status(
+        Code::Unavailable,
+        "QUEUE_UNAVAILABLE",
+        "the queue did not answer; try again",
+    )
+}

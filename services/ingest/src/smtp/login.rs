@@ -1,0 +1,100 @@
+//! Decides for which tenant a client can submit messages.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use access::keys::{ApiKeyError, Keys, VerifiedKey};
+use access::secret::{MIN_KEY_LENGTH, digest};
+use ipnet::IpNet;
+use model::{Address, Scope, Tenant};
+use secrecy::ExposeSecret as _;
+use smtp::server::Credentials;
+
+use super::guesses::Guesses;
+use crate::config::Config;
+
+/// The reason why a login is refused. Only a client with a valid key learns the details.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LoginError {
+    #[error(
+        "wrong user or password; the user is the tenant's name, and the password one of its API keys"
+    )]
+    Unknown,
+    #[error("the API key is right, but the user is wrong; use the tenant's name as the user: {0}")]
+    WrongUser(Tenant),
+    #[error(transparent)]
+    Key(ApiKeyError),
+}
+
+impl From<ApiKeyError> for LoginError {
+    fn from(error: ApiKeyError) -> Self {
+        match error {
+            ApiKeyError::Unknown => Self::Unknown,
+            error => Self::Key(error),
+        }
+    }
+}
+
+/// Authenticates SMTP clients.
+pub(super) struct Access {
+    keys: Arc<Keys>,
+    networks: Vec<(IpNet, Tenant)>,
+    proxies: Vec<IpNet>,
+    /// Failed logins by client address.
+    pub(super) guesses: Guesses,
+}
+
+impl Access {
+    pub(super) fn new(config: &Config, keys: Arc<Keys>) -> Self {
+        Self {
+            keys,
+            networks: config.smtp.networks.clone(),
+            proxies: config.smtp.proxies.clone(),
+            guesses: Guesses::default(),
+        }
+    }
+
+    /// Whether `address` is a load balancer that uses the PROXY protocol.
+    pub(super) fn is_proxy(&self, address: IpAddr) -> bool {
+        self.proxies.iter().any(|proxy| proxy.contains(&address))
+    }
+
+    /// The tenant for which `address` may send without a password. The most specific network wins.
+    pub(super) fn of_network(&self, address: IpAddr) -> Option<&Tenant> {
+        let there = self
+            .networks
+            .iter()
+            .filter(|(network, _)| network.contains(&address));
+        let smallest = there.max_by_key(|(network, _)| network.prefix_len());
+        smallest.map(|(_, tenant)| tenant)
+    }
+
+    /// Authenticates a client: the user is a tenant's name, and the password is one of its API
+    /// keys. Called again for each message. An unknown user takes as long as a wrong password,
+    /// because both are one digest lookup.
+    pub(super) fn of(
+        &self,
+        credentials: &Credentials,
+        client: IpAddr,
+    ) -> Result<VerifiedKey, LoginError> {
+        let secret = credentials.password.expose_secret();
+        let verified = self.keys.verify(secret, client, &[Scope::Send])?;
+        let (tenant, user) = (verified.tenant(), credentials.user.trim());
+        match tenant.as_str().eq_ignore_ascii_case(user) {
+            true => Ok(verified),
+            false => Err(LoginError::WrongUser(tenant.clone())),
+        }
+    }
+
+    /// The user for the log. Some people give an API key as the user, so it is shown only if it is too short for a
+    /// key, or is a mail address without a key in it.
+    pub(super) fn loggable<'a>(&self, user: &'a str) -> &'a str {
+        let user = user.trim();
+        let is_key = |text: &str| self.keys.is_taken(&digest(text));
+        let is_harmless = |address: Address| !is_key(user) && !is_key(address.local());
+        match user.len() < MIN_KEY_LENGTH || user.parse().is_ok_and(is_harmless) {
+            true => user,
+            false => "(hidden, may be an API key)",
+        }
+    }
+}

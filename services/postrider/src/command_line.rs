@@ -1,0 +1,406 @@
+//! The commands and their flags.
+
+mod completions;
+mod help;
+#[cfg(test)]
+mod mentions;
+mod parse;
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::{Parser, Subcommand};
+use cli::client::flow::{limit, suspend, tls, top};
+use cli::client::log::{self, stats, usage};
+use cli::client::message::{cancel, content, send, status, why};
+use cli::client::privacy::{audit, erase, whoami};
+use cli::client::reputation::{self, guard};
+use cli::client::sources::{pool, relay, source};
+use cli::client::{
+    Output, apply, blocklist, domain, events, key, suppression, tenant, tracking, webhook,
+};
+use cli::print::{EXIT_REFUSED, Failure, print, print_unescaped};
+use cli::{classify, load, verify};
+use runtime::{Shutdown, Tasks};
+use telemetry::Telemetry;
+
+use crate::config::{Config, keys, reference};
+use crate::local::Playground;
+use crate::serve::health_port;
+use crate::serve::health_port::Observed;
+use crate::{demo, doctor, init, serve, unread};
+
+/// Self-hosted, high-volume email sending.
+#[derive(Debug, Parser)]
+#[command(
+    name = "postrider",
+    version = env!("POSTRIDER_VERSION"),
+    subcommand_required = true,
+    arg_required_else_help = true
+)]
+struct Cli {
+    /// Configuration file (TOML, or JSON). Variables such as POSTRIDER__INGEST__LISTEN override it.
+    #[arg(
+        long,
+        short,
+        global = true,
+        env = "POSTRIDER_CONFIG",
+        value_name = "FILE"
+    )]
+    config: Option<PathBuf>,
+
+    /// Check the configuration, report its errors, and exit.
+    #[arg(long, global = true)]
+    check_config: bool,
+
+    /// The output format of the command and of its errors.
+    #[arg(long, short, value_enum)]
+    output: Option<Output>,
+
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    #[command(flatten)]
+    Service(Service),
+    #[command(flatten)]
+    Client(Box<Client>),
+    /// Check everything that a service needs. Says what to correct. Run it on the machine of the service.
+    Doctor(doctor::DoctorArgs),
+}
+
+/// The commands that read the configuration. Most run until they get a signal.
+#[derive(Debug, Subcommand)]
+enum Service {
+    /// Accept messages over HTTP, gRPC and SMTP. This is the ingest service.
+    Ingest,
+    /// Send queued messages over SMTP. This is a delivery worker.
+    Delivery,
+    /// Receive bounces and complaints. This is the feedback service, which turns them into events.
+    Feedback,
+    /// Let workers send from this machine's addresses. This is a SOCKS5 proxy for mail. It needs neither NATS nor Redis.
+    Egress,
+    /// Send webhooks, and write the message log. This is the events service.
+    #[command(name = "events-service")]
+    Events,
+    /// Serve the web console. It needs only the API, and neither NATS nor Redis.
+    Console,
+    /// Print incoming mail that a person should read. The feedback service keeps it. The output is a mailbox file.
+    Unread,
+    /// Simulate mailbox providers and their DNS on loopback.
+    Mailsim,
+    /// Run every service except the proxy in one process.
+    All(serve::AllArgs),
+}
+
+impl Service {
+    /// The name of this process in telemetry.
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Ingest => "postrider-ingest",
+            Self::Delivery => "postrider-delivery",
+            Self::Feedback => "postrider-feedback",
+            Self::Egress => "postrider-egress",
+            Self::Events => "postrider-events",
+            Self::Console => "postrider-console",
+            Self::Unread => "postrider-unread",
+            Self::Mailsim => "postrider-mailsim",
+            Self::All(_) => "postrider",
+        }
+    }
+
+    /// Whether it runs until it gets a signal, and so needs health checks.
+    fn has_health_port(&self) -> bool {
+        !matches!(self, Self::Unread)
+    }
+
+    /// Runs those startup checks of the service that need no network and no files.
+    fn check(&self, config: &Config) -> anyhow::Result<()> {
+        match self {
+            Self::Ingest => config.ingest.check_listeners(),
+            Self::Feedback => config.domains.check_returns(),
+            Self::Egress => config.required_egress().map(drop),
+            Self::All(args) if !args.embedded => config.ingest.check_listeners(),
+            Self::All(_) | Self::Delivery | Self::Events | Self::Console => Ok(()),
+            Self::Unread | Self::Mailsim => Ok(()),
+        }
+    }
+}
+
+/// The commands that do not read the configuration.
+#[derive(Debug, Subcommand)]
+enum Client {
+    /// Set up this machine: write the configuration, secrets and systemd units.
+    Init(Box<init::InitArgs>),
+    /// Submit one message.
+    Send(Box<send::SendArgs>),
+    /// Show what happened to a message, or to one recipient's job.
+    Status(status::StatusArgs),
+    /// Search past mail by recipient, subject, status and more.
+    Log(Box<log::LogArgs>),
+    /// Count what was delivered, bounced and opened. The default is the last 7 days, or the whole of a campaign.
+    Stats(Box<stats::StatsArgs>),
+    /// Show how much of the daily quota is used.
+    Usage(usage::UsageArgs),
+    /// Print a message, if its tenant keeps content.
+    Content(content::ContentArgs),
+    /// Cancel mail that is not sent yet. Select a message, one recipient's job, a campaign, or a tenant's mail.
+    Cancel(cancel::CancelArgs),
+    /// Manage sending domains and their DNS records.
+    Domain(domain::DomainArgs),
+    /// Manage the addresses that get no mail.
+    Suppression(Box<suppression::SuppressionArgs>),
+    /// Manage tenants and their quotas.
+    Tenant(tenant::TenantArgs),
+    /// Manage API keys.
+    Key(key::KeyArgs),
+    /// Show whose key you are using, and what it may do.
+    Whoami(whoami::WhoamiArgs),
+    /// Show who changed or exported what, when, and from where.
+    Audit(audit::AuditArgs),
+    /// Erase what is stored about a recipient. Cancels the waiting mail, and prints a receipt. It cannot be undone.
+    Erase(erase::EraseArgs),
+    /// Manage the URLs that events are posted to.
+    Webhook(Box<webhook::WebhookArgs>),
+    /// Track opens and clicks.
+    Tracking(Box<tracking::TrackingArgs>),
+    /// Apply tenants, domains, API keys, webhooks, limits and pools from a file. Print the differences first.
+    Apply(apply::ApplyArgs),
+    /// Send mail through another mail server (a smart host).
+    Relay(relay::RelayArgs),
+    /// Manage the addresses that mail leaves from.
+    Source(Box<source::SourceArgs>),
+    /// Manage IP pools, and the rules that choose them.
+    Pool(Box<pool::PoolArgs>),
+    /// Show whether sources or sending domains are on blocklists.
+    Blocklist(blocklist::BlocklistArgs),
+    /// Show how much mail waits, and what holds it back.
+    Top(top::TopArgs),
+    /// Show what a message waits for, and what would speed it up.
+    Why(why::WhyArgs),
+    /// Hold mail back for some time, or list suspensions.
+    Suspend(Box<suspend::SuspendArgs>),
+    /// Release suspended mail.
+    Resume(suspend::ResumeArgs),
+    /// Retry deferred mail now. The limits still apply. Scheduled and suspended mail stays as it is.
+    Retry(suspend::MailArgs),
+    /// Show and change how fast mail goes to each provider.
+    Limit(Box<limit::LimitArgs>),
+    /// Exempt recipients' domains from their own DANE records and MTA-STS policies.
+    Tls(Box<tls::TlsArgs>),
+    /// Show how sources, domains and tenants meet the providers' rules, and what the guard has paused.
+    Reputation(reputation::ReputationArgs),
+    /// Set when mail is paused for dead addresses or complaints.
+    Guard(Box<guard::GuardArgs>),
+    /// Show past events, or new ones as they happen.
+    Events(events::EventsArgs),
+    /// Send 5,000 messages through a cluster on this machine. Starts the cluster, and compares all records at the end.
+    Demo(demo::DemoArgs),
+    /// Measure how fast messages are accepted. Submits many generated messages.
+    Load(load::LoadArgs),
+    /// Check that every accepted message has one outcome. Compare with the receiver's ledger if there is one.
+    Verify(verify::VerifyArgs),
+    /// Explain SMTP replies, bounces, complaints and DMARC reports.
+    Classify(classify::ClassifyArgs),
+    /// Print all configuration keys, as Markdown.
+    ConfigReference,
+    /// Print a completion script for a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+}
+
+/// Your own additions to the program.
+#[derive(Default)]
+pub struct Additions {
+    /// A hook that delivery calls for each job before it is sent.
+    pub hook: Option<Arc<dyn delivery::Hook>>,
+}
+
+/// Runs the command line and returns the process's exit code.
+pub fn main() -> ExitCode {
+    main_with(Additions::default())
+}
+
+/// Like [`main`], for a build that adds to the program.
+pub fn main_with(additions: Additions) -> ExitCode {
+    let cli = match parse::parse(&std::env::args_os().collect::<Vec<_>>()) {
+        Ok(cli) => cli,
+        Err(exit_code) => return exit_code,
+    };
+    if rustls::crypto::aws_lc_rs::default_provider()
+        .install_default()
+        .is_err()
+    {
+        return Failure::new(1, "another TLS provider is installed already").print();
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    let ended = match runtime {
+        Ok(runtime) => runtime.block_on(run(cli, additions)),
+        Err(error) => Err(anyhow::Error::new(error).context("start the runtime")),
+    };
+    ended.unwrap_or_else(|error| Failure::new(1, error).print())
+}
+
+async fn run(cli: Cli, additions: Additions) -> anyhow::Result<ExitCode> {
+    let doctor_args = match &cli.verb {
+        Verb::Doctor(args) if !cli.check_config => Some(args.clone()),
+        _ => None,
+    };
+    let service = match cli.verb {
+        Verb::Client(client) if !cli.check_config => return run_client(&client).await,
+        Verb::Client(_) | Verb::Doctor(_) => None,
+        Verb::Service(service) => Some(service),
+    };
+    let loaded =
+        runtime::check_environment(&keys()).and_then(|()| Config::load(cli.config.as_deref()));
+    let config = match loaded {
+        Ok(config) => config,
+        Err(error) => return Ok(refuse(&error)),
+    };
+    if let Some(args) = doctor_args {
+        return doctor::run(&config, &args).await;
+    }
+    match service {
+        Some(service) if !cli.check_config => run_service(service, config, additions).await?,
+        checked => {
+            if let Some(Err(error)) = checked.map(|service| service.check(&config)) {
+                return Ok(refuse(&error));
+            }
+            print("the configuration is valid")?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the errors in the configuration, and returns exit code 2.
+fn refuse(error: &impl Display) -> ExitCode {
+    let message = format!("the configuration is not valid:\n{error}");
+    Failure::new(EXIT_REFUSED, message).print()
+}
+
+async fn run_service(service: Service, config: Config, additions: Additions) -> anyhow::Result<()> {
+    let telemetry = Telemetry::start(config.telemetry.settings(service.name()))?;
+    let filter = match &service {
+        Service::All(args) if args.embedded && args.mailsim => Playground::log_filter(&config.log),
+        _ => &config.log.filter,
+    };
+    telemetry.start_logs(config.log.format, filter)?;
+    runtime::raise_open_files();
+    let mut observed = Observed::of(&telemetry);
+    // The health port answers until the process exits, also while the services shut down.
+    let port_tasks = Tasks::new(Shutdown::default());
+    let run = async |shutdown| {
+        if service.has_health_port() {
+            observed.health_address =
+                health_port::start(&config.health, observed.clone(), &port_tasks).await?;
+        }
+        match service {
+            Service::Ingest => serve::ingest(config, observed, shutdown).await,
+            Service::Delivery => serve::delivery(config, observed, additions, shutdown).await,
+            Service::Feedback => serve::feedback(config, observed, shutdown).await,
+            Service::Egress => serve::egress(config, observed, shutdown).await,
+            Service::Events => serve::events(config, observed, shutdown).await,
+            Service::Console => serve::console(config, observed, shutdown).await,
+            Service::Unread => unread::run(&config).await,
+            Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
+            Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,
+        }
+    };
+    let ended = serve::run_until_signal(run).await;
+    telemetry.end().await;
+    ended
+}
+
+async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
+    match client {
+        Client::Init(args) => init::run(args),
+        Client::Send(args) => send::run(args).await,
+        Client::Status(args) => status::run(args).await,
+        Client::Log(args) => log::run(args).await,
+        Client::Stats(args) => stats::run(args).await,
+        Client::Usage(args) => usage::run(args).await,
+        Client::Content(args) => content::run(args).await,
+        Client::Cancel(args) => cancel::run(args).await,
+        Client::Domain(args) => domain::run(args).await,
+        Client::Suppression(args) => suppression::run(args).await,
+        Client::Tenant(args) => tenant::run(args).await,
+        Client::Key(args) => key::run(args).await,
+        Client::Whoami(args) => whoami::run(args).await,
+        Client::Audit(args) => audit::run(args).await,
+        Client::Erase(args) => erase::run(args).await,
+        Client::Webhook(args) => webhook::run(args).await,
+        Client::Tracking(args) => tracking::run(args).await,
+        Client::Apply(args) => apply::run(args).await,
+        Client::Relay(args) => relay::run(args).await,
+        Client::Source(args) => source::run(args).await,
+        Client::Pool(args) => pool::run(args).await,
+        Client::Blocklist(args) => blocklist::run(args).await,
+        Client::Top(args) => top::run(args).await,
+        Client::Why(args) => why::run(args).await,
+        Client::Suspend(args) => suspend::suspend(args).await,
+        Client::Retry(args) => suspend::retry(args).await,
+        Client::Limit(args) => limit::run(args).await,
+        Client::Tls(args) => tls::run(args).await,
+        Client::Reputation(args) => reputation::run(args).await,
+        Client::Guard(args) => guard::run(args).await,
+        Client::Resume(args) => suspend::resume(args).await,
+        Client::Events(args) => events::run(args).await,
+        Client::Demo(args) => demo::run(args).await,
+        Client::Load(args) => load::run(args).await,
+        Client::Verify(args) => verify::run(args).await,
+        Client::Classify(args) => classify::run(args),
+        Client::ConfigReference => {
+            print(reference().trim_end())?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Client::Completions { shell } => {
+            print_unescaped(completions::script(*shell).trim_end())?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::RawConfig;
+
+    fn service(verb: &str) -> Service {
+        match Cli::try_parse_from(["postrider", verb]).unwrap().verb {
+            Verb::Service(service) => service,
+            other => panic!("{other:?} is no service"),
+        }
+    }
+
+    #[test]
+    fn a_command_that_exits_by_itself_has_no_health_port() {
+        assert!(!service("unread").has_health_port());
+        assert!(service("delivery").has_health_port());
+    }
+
+    #[test]
+    fn a_configuration_is_checked_for_the_service_that_is_named() {
+        let mut raw = RawConfig::default();
+        let listener = r#"{"listen": "127.0.0.1:587"}"#;
+        raw.ingest.smtp.listeners = vec![serde_json::from_str(listener).unwrap()];
+        let config = Config::try_from(raw).unwrap();
+        for (verb, key) in [
+            ("ingest", "ingest.tls.certificate"),
+            ("all", "ingest.tls.certificate"),
+            ("feedback", "domains.return_path_host"),
+            ("egress", "egress.listen"),
+        ] {
+            let refused = service(verb).check(&config).unwrap_err().to_string();
+            assert!(refused.contains(key), "{verb}: {refused}");
+        }
+        assert!(service("delivery").check(&config).is_ok());
+    }
+}
