@@ -2,10 +2,7 @@
 //!
 //! The commit comes from `POSTRIDER_COMMIT`, or else from git. Without both, the version stands alone.
 
-#![allow(
-    clippy::disallowed_methods,
-    reason = "a build script gets its input from the environment"
-)]
+#![allow(clippy::disallowed_methods, reason = "a build script gets its input from the environment")]
 
 use std::path::Path;
 use std::process::Command;

@@ -82,14 +82,10 @@ impl Cell {
             key: None,
             key_sha256: Some(key_sha256(KEY)),
         }];
-        config.ingest.smtp.listeners = vec![RawListener {
-            listen: smtp.to_string(),
-            tls: ListenerTls::None,
-        }];
-        config.ingest.smtp.networks = vec![RawNetwork {
-            network: smtp.ip().to_string(),
-            tenant: "bench".into(),
-        }];
+        config.ingest.smtp.listeners =
+            vec![RawListener { listen: smtp.to_string(), tls: ListenerTls::None }];
+        config.ingest.smtp.networks =
+            vec![RawNetwork { network: smtp.ip().to_string(), tenant: "bench".into() }];
         config.mailsim.dns_listen = dns.to_string();
         config.mailsim.dns_ttl = "1h".into();
         config.mailsim.mx_port = mx.port();
@@ -109,9 +105,7 @@ impl Cell {
         let text = settings::text(&config, program).await?;
         std::fs::write(dir.join("postrider.toml"), text).context("write the configuration")?;
         let world = spawn(program, dir, "mailsim", "mailsim", &[])?;
-        crate::wait_for_port(dns.port())
-            .await
-            .context("start DNS")?;
+        crate::wait_for_port(dns.port()).await.context("start DNS")?;
         let mut cell = Self {
             dir: dir.to_owned(),
             program: program.to_owned(),
@@ -189,10 +183,7 @@ impl Cell {
         let answer = reqwest::get(url).await.context("ask nats-server")?;
         let answer: serde_json::Value = serde_json::from_slice(&answer.bytes().await?)?;
         let streams = answer["account_details"][0]["stream_detail"].as_array();
-        let events = streams
-            .into_iter()
-            .flatten()
-            .find(|stream| stream["name"] == "EVENTS");
+        let events = streams.into_iter().flatten().find(|stream| stream["name"] == "EVENTS");
         let bytes = events.and_then(|events| events["state"]["bytes"].as_f64());
         bytes.context("read the size of EVENTS")
     }
@@ -204,12 +195,7 @@ impl Cell {
         dir: &Path,
         messages: usize,
     ) -> anyhow::Result<()> {
-        let load = Load {
-            messages,
-            size: 10 << 10,
-            to: ONE_PROVIDER,
-            flags: &[],
-        };
+        let load = Load { messages, size: 10 << 10, to: ONE_PROVIDER, flags: &[] };
         let loader = run::postrider_load(self, &load)?;
         let warm = run::through(&load, loader, &self.pids(), sink, dir).await;
         warm.map(drop).context("warm up")
@@ -287,10 +273,7 @@ async fn start_nats(
     nodes: usize,
     config: &mut RawConfig,
 ) -> anyhow::Result<Vec<Child>> {
-    let ports: Vec<u16> = free_ports(3 * nodes)?
-        .iter()
-        .map(SocketAddr::port)
-        .collect();
+    let ports: Vec<u16> = free_ports(3 * nodes)?.iter().map(SocketAddr::port).collect();
     let (clients, rest) = ports.split_at(nodes);
     let (monitors, routes) = rest.split_at(nodes);
     let mut servers = Vec::new();
@@ -339,10 +322,8 @@ fn nats_conf(home: &Path, node: usize, (client, monitor): (u16, u16), routes: &[
         home.display()
     );
     if routes.len() > 1 {
-        let urls: Vec<String> = routes
-            .iter()
-            .map(|port| format!("\"nats://127.0.0.1:{port}\""))
-            .collect();
+        let urls: Vec<String> =
+            routes.iter().map(|port| format!("\"nats://127.0.0.1:{port}\"")).collect();
         text += &format!(
             "cluster {{ name: bench, listen: \"127.0.0.1:{}\", routes: [{}] }}\n",
             routes[node],

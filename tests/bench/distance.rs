@@ -84,11 +84,7 @@ async fn one_way(
             if from.read_buf(&mut chunk).await? == 0 {
                 return Ok(());
             }
-            if underway
-                .send((Instant::now() + DELAY, chunk))
-                .await
-                .is_err()
-            {
+            if underway.send((Instant::now() + DELAY, chunk)).await.is_err() {
                 return Ok(());
             }
         }

@@ -83,11 +83,7 @@ impl Hosts {
                 }
             }
         });
-        Ok(Self {
-            port,
-            received,
-            tasks,
-        })
+        Ok(Self { port, received, tasks })
     }
 
     /// Messages accepted so far.
@@ -108,8 +104,7 @@ impl Received {
             self.probes.lock().insert(number, Instant::now());
             return;
         }
-        self.unprotected
-            .fetch_add(usize::from(!is_protected), Ordering::Relaxed);
+        self.unprotected.fetch_add(usize::from(!is_protected), Ordering::Relaxed);
         self.messages.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -120,9 +115,7 @@ async fn serve(
     received: &Received,
 ) -> std::io::Result<()> {
     client.set_nodelay(true)?;
-    client
-        .write_all(b"220 hosts.bench.example ESMTP\r\n")
-        .await?;
+    client.write_all(b"220 hosts.bench.example ESMTP\r\n").await?;
     let Some(acceptor) = tls else {
         return converse(client, Tls::None, received).await;
     };

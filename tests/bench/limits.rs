@@ -54,42 +54,30 @@ fn name(row: Row, learning: bool) -> String {
 }
 
 pub(crate) async fn run(args: &LimitsArgs) -> anyhow::Result<()> {
-    let rows = if args.row.is_empty() {
-        Row::value_variants()
-    } else {
-        &args.row
-    };
+    let rows = if args.row.is_empty() { Row::value_variants() } else { &args.row };
     let modes: &[bool] = if args.alone { &[true] } else { &[true, false] };
-    let runs: Vec<(Row, bool)> = rows
-        .iter()
-        .flat_map(|row| modes.iter().map(|mode| (*row, *mode)))
-        .collect();
+    let runs: Vec<(Row, bool)> =
+        rows.iter().flat_map(|row| modes.iter().map(|mode| (*row, *mode))).collect();
     let program = args.program.clone().map_or_else(crate::program, Ok)?;
     let setup = Setup::new(program.to_str().context("a path is text")?);
-    let setup = setup
-        .tenant("globex")
-        .saying_anything()
-        .configured(|config| {
-            config.nats.ack_wait = postrider::config::RawNats::default().ack_wait;
-            config.delivery.retry_delays = delivery::config::RawConfig::default().retry_delays;
-            config.mailsim.providers.clear();
-            for (row, learning) in &runs {
-                let name = name(*row, *learning);
-                config
-                    .mailsim
-                    .providers
-                    .push(row.provider(&name, args.time));
-                config.delivery.providers.push(RawProvider {
-                    mx: vec![format!(".{name}.example")],
-                    limits: RawProviderLimits {
-                        learning: Some(*learning),
-                        ..RawProviderLimits::default()
-                    },
-                    name,
-                    ..RawProvider::default()
-                });
-            }
-        });
+    let setup = setup.tenant("globex").saying_anything().configured(|config| {
+        config.nats.ack_wait = postrider::config::RawNats::default().ack_wait;
+        config.delivery.retry_delays = delivery::config::RawConfig::default().retry_delays;
+        config.mailsim.providers.clear();
+        for (row, learning) in &runs {
+            let name = name(*row, *learning);
+            config.mailsim.providers.push(row.provider(&name, args.time));
+            config.delivery.providers.push(RawProvider {
+                mx: vec![format!(".{name}.example")],
+                limits: RawProviderLimits {
+                    learning: Some(*learning),
+                    ..RawProviderLimits::default()
+                },
+                name,
+                ..RawProvider::default()
+            });
+        }
+    });
     let cluster = setup.start_with(WORKERS).await?;
     eprintln!("sending for {:?} ...", args.time);
     let apis = [cluster.api(0)?, cluster.api(1)?];
@@ -109,11 +97,7 @@ pub(crate) async fn run(args: &LimitsArgs) -> anyhow::Result<()> {
             observed.map_or("-".to_owned(), |observed| row.figures(&observed, args.time))
         };
         let (limit, target) = row.describe();
-        println!(
-            "| {limit} | {} | {target} | {} |",
-            figures(true),
-            figures(false)
-        );
+        println!("| {limit} | {} | {target} | {} |", figures(true), figures(false));
     }
     cluster.finish().await
 }
@@ -135,11 +119,7 @@ async fn offer(
         let to =
             |number: usize| format!("{tenant}+{number}@d{}.{provider}.example", number % DOMAINS);
         let mut request = SubmitRequest {
-            recipients: numbers
-                .by_ref()
-                .take(rate / SUBMISSIONS_PER_SECOND)
-                .map(to)
-                .collect(),
+            recipients: numbers.by_ref().take(rate / SUBMISSIONS_PER_SECOND).map(to).collect(),
             ..bulk("")
         };
         if let Some(Content::Parts(parts)) = &mut request.content {
@@ -152,11 +132,8 @@ async fn offer(
 
 /// When the simulator's log says that `provider` refused a connection.
 fn turned_away(log: &str, provider: &str) -> Vec<Timestamp> {
-    let lines = log
-        .lines()
-        .filter(|line| line.contains("connection turned away"));
+    let lines = log.lines().filter(|line| line.contains("connection turned away"));
     let lines = lines.filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let own = lines.filter(|line| line["provider"] == provider);
-    own.filter_map(|line| line["timestamp"].as_str()?.parse().ok())
-        .collect()
+    own.filter_map(|line| line["timestamp"].as_str()?.parse().ok()).collect()
 }

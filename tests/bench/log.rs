@@ -79,12 +79,8 @@ pub(crate) async fn run(args: &LogArgs) -> anyhow::Result<()> {
 async fn start(dir: PathBuf) -> anyhow::Result<Stack> {
     let mut config = RawConfig::default();
     config.nats.event_bytes = "512MiB".into();
-    let options = StackOptions {
-        program: crate::program()?,
-        dir,
-        tenants: vec![TENANT.into()],
-        config,
-    };
+    let options =
+        StackOptions { program: crate::program()?, dir, tenants: vec![TENANT.into()], config };
     let mut stack = Stack::start(options).await?;
     stack.start_postgres().await?;
     Ok(stack)
@@ -117,10 +113,7 @@ async fn write(stack: &mut Stack, mail: &Mail) -> anyhow::Result<()> {
         eprintln!("{events} events written after {:.0?}", began.elapsed());
     }
     let rate = events as f64 / began.elapsed().as_secs_f64();
-    println!(
-        "{events} events of {} messages: {rate:.0} a second",
-        mail.messages
-    );
+    println!("{events} events of {} messages: {rate:.0} a second", mail.messages);
     for (name, pid) in [("events service", writer), ("PostgreSQL", database)] {
         let used = meter::cpu(pid.as_slice())?.as_secs_f64() * 1e6 / events as f64;
         println!("{name}: {used:.1} us of CPU for each event");
@@ -160,14 +153,9 @@ async fn publish(
 async fn search(client: &ApiClient, mail: &Mail) -> anyhow::Result<()> {
     type Fill = fn(&mut SearchRequest, &Mail, usize);
     let searches: [(&str, usize, usize, Fill); 4] = [
-        (
-            "a recipient's mail",
-            100,
-            MAIL_PER_RECIPIENT,
-            |ask, mail, number| {
-                ask.recipient = mail.recipient(number);
-            },
-        ),
+        ("a recipient's mail", 100, MAIL_PER_RECIPIENT, |ask, mail, number| {
+            ask.recipient = mail.recipient(number);
+        }),
         ("the newest 100", 20, 100, |_, _, _| {}),
         ("one subject among all", 5, 1, |ask, _, number| {
             ask.subject = Mail::order(number);
@@ -194,10 +182,7 @@ async fn search(client: &ApiClient, mail: &Mail) -> anyhow::Result<()> {
 
 /// Times the statistics of the last day, and checks those of all mail.
 async fn count(client: &ApiClient, mail: &Mail) -> anyhow::Result<()> {
-    let all = client
-        .log()
-        .statistics(StatisticsRequest::default())
-        .await?;
+    let all = client.log().statistics(StatisticsRequest::default()).await?;
     let all = all.into_inner().total.unwrap_or_default();
     let bounced = (0..mail.messages).filter(|number| Mail::is_bounced(*number));
     let bounced = bounced.count() as u64;
@@ -207,16 +192,8 @@ async fn count(client: &ApiClient, mail: &Mail) -> anyhow::Result<()> {
     );
     let since = api::timestamp_to_wire(mail.start + mail.period - DAY);
     for (name, interval, dimension) in [
-        (
-            "a day by hour and provider",
-            Interval::Hour,
-            Dimension::Provider,
-        ),
-        (
-            "a day by campaign",
-            Interval::Unspecified,
-            Dimension::Campaign,
-        ),
+        ("a day by hour and provider", Interval::Hour, Dimension::Provider),
+        ("a day by campaign", Interval::Unspecified, Dimension::Campaign),
     ] {
         let request = StatisticsRequest {
             since: Some(since),

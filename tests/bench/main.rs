@@ -142,9 +142,7 @@ pub(crate) fn program() -> anyhow::Result<PathBuf> {
 pub(crate) fn nats_server() -> anyhow::Result<PathBuf> {
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let server = checkout.join(".tools/bin/nats-server");
-    server
-        .canonicalize()
-        .with_context(|| format!("find {}; run `make tools`", server.display()))
+    server.canonicalize().with_context(|| format!("find {}; run `make tools`", server.display()))
 }
 
 /// Waits until something on loopback listens at `port`.

@@ -85,13 +85,8 @@ impl Receivers {
                 cell
             }
         };
-        let add = [
-            "domain",
-            "add",
-            SENDING_DOMAIN,
-            "--dkim-algorithms=rsa,ed25519",
-            "--output=zone",
-        ];
+        let add =
+            ["domain", "add", SENDING_DOMAIN, "--dkim-algorithms=rsa,ed25519", "--output=zone"];
         std::fs::write(&zone, cell.client(&add).await?).context("publish the DNS records")?;
         cell.client(&["domain", "verify", SENDING_DOMAIN]).await?;
         Ok(cell)
@@ -106,24 +101,14 @@ impl Receivers {
     ) -> anyhow::Result<Figures> {
         let mut loader = Command::new(std::env::current_exe().context("find this program")?);
         loader.args(["--submit", &port.to_string(), &messages.to_string()]);
-        let load = Load {
-            messages,
-            size: SIZE,
-            to: "",
-            flags: &[],
-        };
+        let load = Load { messages, size: SIZE, to: "", flags: &[] };
         run::through(&load, loader, system, &self.sink, &self.dir).await
     }
 
     /// Submits `messages` of bulk mail by gRPC with idempotency keys, and waits until they have arrived.
     pub(crate) async fn by_grpc(&self, messages: usize, cell: &Cell) -> anyhow::Result<Figures> {
         let domains = domains();
-        let load = Load {
-            messages,
-            size: SIZE,
-            to: &domains[0],
-            flags: &["--class=bulk"],
-        };
+        let load = Load { messages, size: SIZE, to: &domains[0], flags: &["--class=bulk"] };
         let mut loader = run::postrider_load(cell, &load)?;
         loader.args(domains[1..].iter().map(|domain| format!("--to={domain}")));
         run::through(&load, loader, &cell.pids(), &self.sink, &self.dir).await
@@ -132,10 +117,7 @@ impl Receivers {
     /// Fails unless all mail was signed and encrypted.
     pub(crate) async fn stop(self) -> anyhow::Result<()> {
         let unprotected = self.received.unprotected.load(Ordering::Relaxed);
-        ensure!(
-            unprotected == 0,
-            "{unprotected} messages came unsigned or without TLS"
-        );
+        ensure!(unprotected == 0, "{unprotected} messages came unsigned or without TLS");
         self.sink.stop().await
     }
 }

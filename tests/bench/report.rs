@@ -21,22 +21,16 @@ pub(crate) struct RatioNames {
 }
 
 /// Postrider, compared with Postfix.
-pub(crate) const TO_POSTFIX: RatioNames = RatioNames {
-    rate: "times_postfix_msgs_per_s",
-    cpu: "part_of_postfix_cpu",
-};
+pub(crate) const TO_POSTFIX: RatioNames =
+    RatioNames { rate: "times_postfix_msgs_per_s", cpu: "part_of_postfix_cpu" };
 
 /// Calls with idempotency keys, compared with calls without.
-pub(crate) const TO_UNKEYED: RatioNames = RatioNames {
-    rate: "part_of_unkeyed_msgs_per_s",
-    cpu: "times_unkeyed_cpu",
-};
+pub(crate) const TO_UNKEYED: RatioNames =
+    RatioNames { rate: "part_of_unkeyed_msgs_per_s", cpu: "times_unkeyed_cpu" };
 
 /// Calls by HTTP, compared with calls by gRPC.
-pub(crate) const TO_GRPC: RatioNames = RatioNames {
-    rate: "part_of_grpc_msgs_per_s",
-    cpu: "times_grpc_cpu",
-};
+pub(crate) const TO_GRPC: RatioNames =
+    RatioNames { rate: "part_of_grpc_msgs_per_s", cpu: "times_grpc_cpu" };
 
 /// One row of the table: the results of one system in one scenario.
 #[derive(Debug, Clone)]
@@ -73,28 +67,19 @@ impl Row {
         let maybe = |of: fn(&Figures) -> Option<f64>| median(all.iter().filter_map(of).collect());
         let more = [
             ("accepted_per_s", middle(|run| run.accepted_per_s)),
-            (
-                "loader_cpu_s_per_1000",
-                middle(|run| run.loader_cpu_s_per_1000),
-            ),
+            ("loader_cpu_s_per_1000", middle(|run| run.loader_cpu_s_per_1000)),
             ("sink_cpu_s_per_1000", middle(|run| run.sink_cpu_s_per_1000)),
         ];
         let names = all.iter().take(1).flat_map(|run| &run.more).enumerate();
         let specific = names.map(|(index, (name, _))| {
-            (
-                *name,
-                median(all.iter().map(|run| run.more[index].1).collect()),
-            )
+            (*name, median(all.iter().map(|run| run.more[index].1).collect()))
         });
         Self {
             msgs_per_s: middle(|run| run.msgs_per_s),
             cpu_s_per_1000: middle(|run| run.cpu_s_per_1000),
             rss_mb: middle(|run| run.rss_mb),
             p99_ms: maybe(|run| run.p99_ms),
-            more: specific
-                .chain(more)
-                .filter_map(|(name, value)| Some((name, value?)))
-                .collect(),
+            more: specific.chain(more).filter_map(|(name, value)| Some((name, value?))).collect(),
             ..Self::new(scenario, system, all.len())
         }
     }
@@ -116,18 +101,13 @@ impl Row {
             ("cpu_s_per_1000", self.cpu_s_per_1000),
             ("rss_mb", self.rss_mb),
         ];
-        let common = common
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)));
+        let common = common.into_iter().filter_map(|(name, value)| Some((name, value?)));
         common.chain(self.more.iter().copied())
     }
 
     fn json(&self) -> Value {
-        let more: Map<String, Value> = self
-            .more
-            .iter()
-            .map(|(name, value)| ((*name).to_owned(), rounded(*value)))
-            .collect();
+        let more: Map<String, Value> =
+            self.more.iter().map(|(name, value)| ((*name).to_owned(), rounded(*value))).collect();
         json!({
             "scenario": self.scenario, "system": self.system, "runs": self.runs,
             "msgs_per_s": self.msgs_per_s.map(rounded),
@@ -161,16 +141,11 @@ impl Table {
             let is_own = |row: &&Row| row.scenario == before.scenario && row.system == "postrider";
             let own = self.0.iter().filter(is_own).flat_map(Row::figures);
             let own: HashMap<&str, f64> = own.collect();
-            text += &format!(
-                "\n{:<28} {BEFORE:>10} {:>10} {:>6}\n",
-                before.scenario, "now", "ratio"
-            );
+            text +=
+                &format!("\n{:<28} {BEFORE:>10} {:>10} {:>6}\n", before.scenario, "now", "ratio");
             for (name, before) in before.figures() {
                 let now = own.get(name).copied().unwrap_or(f64::NAN);
-                text += &format!(
-                    "  {name:<26} {before:>10.2} {now:>10.2} {:>6.2}\n",
-                    now / before
-                );
+                text += &format!("  {name:<26} {before:>10.2} {now:>10.2} {:>6.2}\n", now / before);
             }
         }
         text

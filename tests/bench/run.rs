@@ -102,9 +102,7 @@ pub(crate) async fn through(
         msgs_per_s: load.messages as f64 / took,
         cpu_s_per_1000: cost(meter::cpu(system)?, system_before),
         rss_mb: memory,
-        p99_ms: report
-            .as_ref()
-            .and_then(|r| r["latency_ms"]["p99"].as_f64()),
+        p99_ms: report.as_ref().and_then(|r| r["latency_ms"]["p99"].as_f64()),
         accepted_per_s: report
             .as_ref()
             .and_then(|r| r["msgs_per_s"].as_f64())
@@ -166,10 +164,7 @@ pub(crate) async fn settle(system: &[u32]) -> anyhow::Result<()> {
 
 /// The JSON that `postrider load` prints last.
 pub(crate) fn report(printed: &str) -> Option<Value> {
-    printed
-        .lines()
-        .rev()
-        .find_map(|line| serde_json::from_str(line).ok())
+    printed.lines().rev().find_map(|line| serde_json::from_str(line).ok())
 }
 
 /// Runs a load generator and returns its report, for scenarios that ignore the sink.

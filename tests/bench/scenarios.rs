@@ -74,8 +74,7 @@ impl Scenario {
     /// The scenarios in `wanted`, or all.
     pub(crate) fn all(wanted: &[Self]) -> Vec<Self> {
         let all = Self::value_variants().iter().copied();
-        all.filter(|scenario| wanted.is_empty() || wanted.contains(scenario))
-            .collect()
+        all.filter(|scenario| wanted.is_empty() || wanted.contains(scenario)).collect()
     }
 
     /// Runs it and adds its rows to `table`.
@@ -130,10 +129,7 @@ impl Bench {
     /// The builds of Postrider to measure, each with the name of its rows.
     pub(crate) fn builds(&self) -> anyhow::Result<Vec<(&'static str, PathBuf)>> {
         let before = self.before.clone().map(|program| (BEFORE, program));
-        Ok(before
-            .into_iter()
-            .chain([("postrider", crate::program()?)])
-            .collect())
+        Ok(before.into_iter().chain([("postrider", crate::program()?)]).collect())
     }
 
     /// An empty directory for one run.
@@ -143,8 +139,7 @@ impl Bench {
             std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
         }
         std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
-        dir.canonicalize()
-            .with_context(|| format!("find {}", dir.display()))
+        dir.canonicalize().with_context(|| format!("find {}", dir.display()))
     }
 }
 

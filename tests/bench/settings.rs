@@ -40,9 +40,7 @@ fn remove_unknown(settings: &mut Value, reference: &str) {
             let names = ['`', '.', '['].map(spellings);
             names.iter().flatten().any(|name| reference.contains(name))
         }),
-        Value::Array(items) => items
-            .iter_mut()
-            .for_each(|item| remove_unknown(item, reference)),
+        Value::Array(items) => items.iter_mut().for_each(|item| remove_unknown(item, reference)),
         _ => {}
     }
 }

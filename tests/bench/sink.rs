@@ -83,11 +83,9 @@ impl Sink {
 fn last_count(counts: &Path) -> anyhow::Result<usize> {
     let mut file = File::open(counts).context("open the sink's counts")?;
     let length = file.metadata().context("measure the sink's counts")?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(200)))
-        .context("read the sink's counts")?;
+    file.seek(SeekFrom::Start(length.saturating_sub(200))).context("read the sink's counts")?;
     let mut text = String::new();
-    file.read_to_string(&mut text)
-        .context("read the sink's counts")?;
+    file.read_to_string(&mut text).context("read the sink's counts")?;
     let complete = text.rsplit_once('\r').map_or("", |(complete, _)| complete);
     let count = complete.rsplit_once("mesg=").map(|(_, count)| count.trim());
     Ok(count.and_then(|count| count.parse().ok()).unwrap_or(0))

@@ -27,11 +27,8 @@ pub(crate) fn files(
         ("API-KEY", cluster.key(0)?),
         ("ann@example.net", recipient),
     ];
-    let filled_in = values
-        .iter()
-        .fold(guide.to_owned(), |text, (example, value)| {
-            text.replace(example, value)
-        });
+    let filled_in =
+        values.iter().fold(guide.to_owned(), |text, (example, value)| text.replace(example, value));
     let blocks = filled_in.split("```").skip(1).step_by(2);
     // The first line has the language.
     let files = blocks.filter_map(|block| Some(block.split_once('\n')?.1.to_owned()));

@@ -34,22 +34,12 @@ impl Way {
     fn all() -> impl Iterator<Item = Self> {
         let ports = [ListenerTls::Starttls, ListenerTls::Implicit].into_iter();
         let logins = ports.flat_map(|port| ["PLAIN", "LOGIN"].map(|mechanism| (port, mechanism)));
-        logins.flat_map(|(port, mechanism)| {
-            ["1.2", "1.3"].map(|tls| Self {
-                port,
-                mechanism,
-                tls,
-            })
-        })
+        logins.flat_map(|(port, mechanism)| ["1.2", "1.3"].map(|tls| Self { port, mechanism, tls }))
     }
 
     /// The recipient of the message that `program` sends this way.
     fn recipient(self, program: &str) -> String {
-        let Self {
-            port,
-            mechanism,
-            tls,
-        } = self;
+        let Self { port, mechanism, tls } = self;
         format!("{program}-{port:?}-{mechanism}-{tls}@gmail.example").to_lowercase()
     }
 }
@@ -67,18 +57,10 @@ async fn swaks_submits_in_every_way() -> anyhow::Result<()> {
             .args(["--server", &cluster.smtp_by(way.port)?.to_string()])
             .args([encryption, "--tls-verify", "--tls-ca-path"])
             .arg(cluster.certificate()?)
-            .args([
-                "--tls-protocol",
-                &format!("tlsv{}", way.tls.replace('.', "_")),
-            ])
+            .args(["--tls-protocol", &format!("tlsv{}", way.tls.replace('.', "_"))])
             .args(["--auth", way.mechanism, "--auth-user", "acme"])
             .args(["--auth-password", cluster.key(0)?])
-            .args([
-                "--from",
-                "shop@acme.example",
-                "--to",
-                &way.recipient("swaks"),
-            ]);
+            .args(["--from", "shop@acme.example", "--to", &way.recipient("swaks")]);
         succeed(swaks).await.with_context(|| format!("{way:?}"))?;
     }
     arrive(&cluster, Way::all().map(|way| way.recipient("swaks"))).await?;
@@ -100,14 +82,11 @@ async fn nodemailer_submits_in_every_way() -> anyhow::Result<()> {
             ListenerTls::Starttls | ListenerTls::None => code,
         };
         let mut node = Command::new("node");
-        node.args([
-            format!("--tls-min-v{}", way.tls),
-            format!("--tls-max-v{}", way.tls),
-        ])
-        .args(["--input-type", "module", "--eval"])
-        .arg(format!("import nodemailer from \"nodemailer\";\n{code}"))
-        .current_dir(installed("node"))
-        .env("NODE_EXTRA_CA_CERTS", cluster.certificate()?);
+        node.args([format!("--tls-min-v{}", way.tls), format!("--tls-max-v{}", way.tls)])
+            .args(["--input-type", "module", "--eval"])
+            .arg(format!("import nodemailer from \"nodemailer\";\n{code}"))
+            .current_dir(installed("node"))
+            .env("NODE_EXTRA_CA_CERTS", cluster.certificate()?);
         succeed(node).await.with_context(|| format!("{way:?}"))?;
     }
     arrive(&cluster, Way::all().map(|way| way.recipient("nodemailer"))).await?;
@@ -155,10 +134,7 @@ async fn postfix_relays_each_message_once() -> anyhow::Result<()> {
     let last: Vec<&str> = log.lines().rev().take(20).collect();
     arrived.with_context(|| format!("Postfix said: {last:#?}"))?;
     let sent = log.matches("250 2.0.0 Ok: queued as ").count();
-    ensure!(
-        sent == count,
-        "Postfix handed {sent} messages in, and not {count}"
-    );
+    ensure!(sent == count, "Postfix handed {sent} messages in, and not {count}");
     let ledger = cluster.ledger()?;
     let is_mapped = |entry: &Entry| entry.sender == "server@example.com";
     ensure!(ledger.iter().all(is_mapped), "{:?}", ledger.first());
@@ -217,9 +193,7 @@ async fn arrive(
         }
         Ok((arrived.len() >= expected.len()).then_some(()))
     });
-    waited
-        .await
-        .with_context(|| format!("{} did", arrived.len()))?;
+    waited.await.with_context(|| format!("{} did", arrived.len()))?;
     ensure!(arrived == expected, "{arrived:?}");
     Ok(())
 }

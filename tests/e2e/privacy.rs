@@ -27,11 +27,7 @@ async fn wait_for(
 ) -> anyhow::Result<Value> {
     let route = format!("GET {path}");
     eventually(&route, PATIENCE, async || {
-        Ok(http
-            .call(&route, &Value::Null)
-            .await
-            .ok()
-            .filter(&is_complete))
+        Ok(http.call(&route, &Value::Null).await.ok().filter(&is_complete))
     })
     .await
 }

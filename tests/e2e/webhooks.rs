@@ -33,10 +33,7 @@ pub(crate) async fn start_events(cluster: &mut Cluster, name: &str) -> anyhow::R
 /// Runs `postrider webhook` for the first tenant, with the admin key. `command` is split at spaces.
 async fn try_webhook(cluster: &Cluster, command: &str) -> anyhow::Result<Printed> {
     let command = format!("webhook {command} --tenant acme");
-    cluster
-        .verbs_with(ADMIN_KEY)?
-        .run(&command.split(' ').collect::<Vec<_>>())
-        .await
+    cluster.verbs_with(ADMIN_KEY)?.run(&command.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Like [`try_webhook`], and returns the output of a command that must succeed.
@@ -49,23 +46,14 @@ async fn webhook(cluster: &Cluster, command: &str) -> anyhow::Result<String> {
 /// The entry of `webhook list` for `name`.
 async fn listed(cluster: &Cluster, name: &str) -> anyhow::Result<Value> {
     let list = webhook(cluster, "list -o json").await?;
-    let mut all = list
-        .lines()
-        .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    Ok(all
-        .find(|webhook| webhook["name"] == name)
-        .unwrap_or_default())
+    let mut all = list.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    Ok(all.find(|webhook| webhook["name"] == name).unwrap_or_default())
 }
 
 /// The ids of the events that were accepted.
 fn ids(hooks: &[Hook]) -> HashSet<String> {
-    let objects = hooks
-        .iter()
-        .filter(|hook| hook.is_accepted)
-        .flat_map(Hook::objects);
-    objects
-        .map(|object| object["data"]["id"].to_string())
-        .collect()
+    let objects = hooks.iter().filter(|hook| hook.is_accepted).flat_map(Hook::objects);
+    objects.map(|object| object["data"]["id"].to_string()).collect()
 }
 
 async fn state(

@@ -29,10 +29,7 @@ impl RealCollector {
         let mut command = Command::new(checkout().join(".tools/bin/otelcol"));
         command
             .arg("--config")
-            .arg(format!(
-                "file:{}",
-                checkout().join("deploy/otel-collector.yaml").display()
-            ))
+            .arg(format!("file:{}", checkout().join("deploy/otel-collector.yaml").display()))
             .arg("--set=service.telemetry.metrics.level=none")
             .envs([
                 ("OTLP_GRPC_LISTEN", &*grpc),
@@ -51,11 +48,7 @@ impl RealCollector {
         let endpoints = [("grpc", grpc), ("http/protobuf", http)];
         let endpoints =
             endpoints.map(|(protocol, address)| (protocol, format!("http://{address}")));
-        Ok(Self {
-            endpoints,
-            traces,
-            child,
-        })
+        Ok(Self { endpoints, traces, child })
     }
 
     pub(crate) async fn stop(self) -> anyhow::Result<()> {

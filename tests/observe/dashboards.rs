@@ -19,10 +19,8 @@ use crate::prometheus::{Prometheus, Series};
 use crate::{PROGRAM, checkout, demo};
 
 /// Each installation, and the pause between its rounds of mail. So their numbers differ.
-const INSTALLATIONS: [(&str, Duration); 2] = [
-    ("production", Duration::from_secs(1)),
-    ("staging", Duration::from_secs(3)),
-];
+const INSTALLATIONS: [(&str, Duration); 2] =
+    [("production", Duration::from_secs(1)), ("staging", Duration::from_secs(3))];
 const SENDING: Duration = Duration::from_secs(60);
 /// Several of OTLP's export intervals.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -48,20 +46,11 @@ async fn a_real_collector_feeds_the_same_dashboards() -> anyhow::Result<()> {
         let variables = format!(
             "OTEL_EXPORTER_OTLP_ENDPOINT={url} OTEL_EXPORTER_OTLP_PROTOCOL={protocol} OTEL_RESOURCE_ATTRIBUTES=service.namespace={name}"
         );
-        std::fs::write(
-            &program,
-            format!("#!/bin/sh\nexec env {variables} '{PROGRAM}' \"$@\"\n"),
-        )?;
+        std::fs::write(&program, format!("#!/bin/sh\nexec env {variables} '{PROGRAM}' \"$@\"\n"))?;
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))?;
         programs.push(program.display().to_string());
     }
-    compare(
-        dir.path(),
-        [&programs[0], &programs[1]],
-        listen,
-        &["", "/postrider"],
-    )
-    .await?;
+    compare(dir.path(), [&programs[0], &programs[1]], listen, &["", "/postrider"]).await?;
     collector.stop().await
 }
 
@@ -73,18 +62,11 @@ async fn compare(
     suffixes: &[&str],
 ) -> anyhow::Result<()> {
     let clusters = try_join_all(programs.map(demo::start)).await?;
-    let named: Vec<_> = INSTALLATIONS
-        .iter()
-        .map(|(name, _)| *name)
-        .zip(&clusters)
-        .collect();
+    let named: Vec<_> = INSTALLATIONS.iter().map(|(name, _)| *name).zip(&clusters).collect();
     let running = Prometheus::start(dir, listen, &named).await?;
     let (prometheus, began) = (&running, now());
     let watch = async |(name, pause), cluster| {
-        let jobs: Vec<String> = suffixes
-            .iter()
-            .map(|suffix| format!("{name}{suffix}"))
-            .collect();
+        let jobs: Vec<String> = suffixes.iter().map(|suffix| format!("{name}{suffix}")).collect();
         // An increase needs a sample from before the first message.
         let ready = || Ok(vec![("Workers ready", "", 2.0), ("Ingests ready", "", 1.0)]);
         try_join_all(jobs.iter().map(|job| shows(prometheus, job, ready))).await?;
@@ -92,17 +74,9 @@ async fn compare(
         let truth = || truth(cluster, &accepted);
         try_join_all(jobs.iter().map(|job| shows(prometheus, job, truth))).await?;
         demo::send_bad_lists(cluster).await?;
-        try_join_all(
-            jobs.iter()
-                .map(|job| no_panel_is_empty(prometheus, job, began)),
-        )
-        .await
+        try_join_all(jobs.iter().map(|job| no_panel_is_empty(prometheus, job, began))).await
     };
-    try_join(
-        watch(INSTALLATIONS[0], &clusters[0]),
-        watch(INSTALLATIONS[1], &clusters[1]),
-    )
-    .await?;
+    try_join(watch(INSTALLATIONS[0], &clusters[0]), watch(INSTALLATIONS[1], &clusters[1])).await?;
     println!("the dashboards as they were: target/observe/*.svg");
     try_join_all(clusters.into_iter().map(Cluster::finish)).await?;
     running.stop().await
@@ -117,14 +91,10 @@ fn truth(cluster: &Cluster, accepted: &[String]) -> anyhow::Result<Vec<Truth>> {
         let entries = ledger.iter().filter(|entry| entry.outcome == outcome);
         // A refusal because of a blocklist is retried.
         let entries = entries.filter(|entry| !entry.provider.contains("strict"));
-        entries
-            .filter(|entry| entry.provider.contains(provider))
-            .count() as f64
+        entries.filter(|entry| entry.provider.contains(provider)).count() as f64
     };
     let waiting = |provider: &str| {
-        let accepted = accepted
-            .iter()
-            .filter(|to| to.contains(&format!("@{provider}")));
+        let accepted = accepted.iter().filter(|to| to.contains(&format!("@{provider}")));
         accepted.count() as f64
             - count(Outcome::Accepted, provider)
             - count(Outcome::Rejected, provider)
@@ -154,13 +124,9 @@ async fn shows(
             let query = &panel.context(title)?.queries[0].0;
             let at = now();
             let rows = prometheus.between(job, query, (at, at)).await?;
-            let rows = rows
-                .iter()
-                .filter(|row| provider.is_empty() || row.labels["provider"] == provider);
-            let shown: f64 = rows
-                .flat_map(|row| &row.points)
-                .map(|(_, value)| value)
-                .sum();
+            let rows =
+                rows.iter().filter(|row| provider.is_empty() || row.labels["provider"] == provider);
+            let shown: f64 = rows.flat_map(|row| &row.points).map(|(_, value)| value).sum();
             let (is_true, values) = seen.entry((title, provider)).or_insert((false, [0.0; 2]));
             if !*is_true {
                 (*is_true, *values) = ((shown - truth).abs() <= truth * TOLERANCE, [shown, truth]);

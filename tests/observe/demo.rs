@@ -11,9 +11,8 @@ use tests::{Cluster, PATIENCE, Setup, bulk, letter, limited, provider, submit_al
 use tokio::time::{Instant, interval};
 
 /// The services that Prometheus scrapes.
-pub(crate) const SERVICES: [&str; 6] = [
-    "ingest", "worker-1", "worker-2", "feedback", "events", "egress",
-];
+pub(crate) const SERVICES: [&str; 6] =
+    ["ingest", "worker-1", "worker-2", "feedback", "events", "egress"];
 /// The domain of each tenant.
 const SENDERS: [&str; 2] = ["acme.example", "globex.example"];
 const PROVIDERS: [&str; 5] = ["gmail", "outlook", "yahoo", "limited", "strict"];
@@ -31,11 +30,8 @@ const MAILBOXES: [(&str, usize); 7] = [
 /// Starts two tenants, two workers with their own addresses, and providers of which two have low limits, one is
 /// held to a limit of ours, and one distrusts us.
 pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
-    let setup = Setup::new(program)
-        .tenant("globex")
-        .administered()
-        .with_postgres()
-        .configured(|config| {
+    let setup =
+        Setup::new(program).tenant("globex").administered().with_postgres().configured(|config| {
             config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()];
             config.feedback.tracking_url = "https://t.postrider.example".into();
             config.feedback.unsubscribe_listen = "127.0.0.1:0".into();
@@ -75,9 +71,7 @@ pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
         environment: &[("POSTRIDER__DELIVERY__SOURCE", "mta-2")],
         ..Service::new("worker-2", "delivery")
     })?;
-    cluster
-        .shared_out(&["worker-1", "worker-2"], PATIENCE)
-        .await?;
+    cluster.shared_out(&["worker-1", "worker-2"], PATIENCE).await?;
     cluster.administer("guard set --action warn").await?;
     start_proxy(&mut cluster).await?;
     cluster.stack()?.start_feedback().await?;
@@ -123,24 +117,16 @@ async fn start_proxy(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// A provider that has a name on the dashboards.
 fn named(name: &str, limits: RawProviderLimits) -> RawProvider {
-    RawProvider {
-        limits,
-        ..limited(name, 1)
-    }
+    RawProvider { limits, ..limited(name, 1) }
 }
 
 fn learning() -> RawProviderLimits {
-    RawProviderLimits {
-        learning: Some(true),
-        ..RawProviderLimits::default()
-    }
+    RawProviderLimits { learning: Some(true), ..RawProviderLimits::default() }
 }
 
 /// Both tenants send to dead addresses. The guard warns one, and pauses the other.
 pub(crate) async fn send_bad_lists(cluster: &Cluster) -> anyhow::Result<()> {
-    cluster
-        .administer("guard set --tenant globex --action pause")
-        .await?;
+    cluster.administer("guard set --tenant globex --action pause").await?;
     for (tenant, from) in SENDERS.into_iter().enumerate() {
         let letters = (0..150).map(|number| SubmitRequest {
             campaign: "bought".into(),
@@ -170,10 +156,7 @@ pub(crate) async fn send_for(
                 accepted.extend(answer.recipients.into_iter().map(|one| one.recipient))
             })
             .await?;
-            let empty = SubmitRequest {
-                content: None,
-                ..letter("ann@gmail.example")
-            };
+            let empty = SubmitRequest { content: None, ..letter("ann@gmail.example") };
             let refused = api.submit(empty).await;
             ensure!(refused.is_err(), "a message without content was accepted");
         }

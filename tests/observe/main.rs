@@ -21,10 +21,7 @@ fn checkout() -> PathBuf {
 
 #[tokio::test]
 async fn each_alert_fires_on_its_fault() -> anyhow::Result<()> {
-    for arguments in [
-        ["check", "rules", observe::RULES],
-        ["test", "rules", observe::RULE_TESTS],
-    ] {
+    for arguments in [["check", "rules", observe::RULES], ["test", "rules", observe::RULE_TESTS]] {
         let output = Command::new("promtool")
             .args(arguments)
             .current_dir(checkout())
@@ -32,11 +29,7 @@ async fn each_alert_fires_on_its_fault() -> anyhow::Result<()> {
             .await
             .context("run promtool: `deploy/tools.sh observe` installs it")?;
         let said = [output.stdout, output.stderr].concat();
-        ensure!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&said)
-        );
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&said));
     }
     Ok(())
 }

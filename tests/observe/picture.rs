@@ -38,10 +38,7 @@ struct Drawn {
 pub(crate) fn draw(dashboard: &Dashboard, panels: &[Shown<'_>], range: (f64, f64)) -> String {
     let places = dashboard.places();
     let lines = places.iter().map(|place| place.y + place.height).max();
-    let (width, height) = (
-        PAGE as f64 * COLUMN,
-        lines.unwrap_or_default() as f64 * LINE + HEAD,
-    );
+    let (width, height) = (PAGE as f64 * COLUMN, lines.unwrap_or_default() as f64 * LINE + HEAD);
     let mut page = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"11\" fill=\"#ccccdc\">\n<rect width=\"100%\" height=\"100%\" fill=\"#111217\"/>\n\
@@ -56,10 +53,7 @@ pub(crate) fn draw(dashboard: &Dashboard, panels: &[Shown<'_>], range: (f64, f64
 
 fn panel(shown: &Shown<'_>, place: Place, range: (f64, f64)) -> String {
     let (x, y) = (place.x as f64 * COLUMN, place.y as f64 * LINE + HEAD);
-    let (width, height) = (
-        place.width as f64 * COLUMN - GAP,
-        place.height as f64 * LINE - GAP,
-    );
+    let (width, height) = (place.width as f64 * COLUMN - GAP, place.height as f64 * LINE - GAP);
     let mut drawn = format!(
         "<g transform=\"translate({x} {y})\"><rect width=\"{width}\" height=\"{height}\" rx=\"2\" fill=\"#181b1f\" stroke=\"#2c2f36\"/>\n\
          <text x=\"8\" y=\"17\" font-size=\"13\" font-weight=\"bold\">{}</text>\n",
@@ -102,10 +96,7 @@ fn lines(shown: &Shown<'_>) -> Vec<Drawn> {
 fn named(legend: &str, labels: &Value) -> String {
     let labels = labels.as_object().into_iter().flatten();
     labels.fold(legend.to_owned(), |name, (label, value)| {
-        name.replace(
-            &format!("{{{{{label}}}}}"),
-            value.as_str().unwrap_or_default(),
-        )
+        name.replace(&format!("{{{{{label}}}}}"), value.as_str().unwrap_or_default())
     })
 }
 
@@ -147,21 +138,13 @@ fn plot(lines: &[Drawn], unit: &str, (width, height): (f64, f64), range: (f64, f
             "<path d=\"{path}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"1.4\"/>"
         );
         if number < ROWS {
-            plot.push_str(&row(
-                line,
-                colour,
-                unit,
-                (width, bottom + 22.0 + number as f64 * ROW),
-            ));
+            plot.push_str(&row(line, colour, unit, (width, bottom + 22.0 + number as f64 * ROW)));
         }
     }
     if lines.len() > ROWS {
         let y = bottom + 22.0 + ROWS as f64 * ROW;
         let more = lines.len() - ROWS;
-        let _ = writeln!(
-            plot,
-            "<text x=\"22\" y=\"{y}\" fill=\"#888\">and {more} more</text>"
-        );
+        let _ = writeln!(plot, "<text x=\"22\" y=\"{y}\" fill=\"#888\">and {more} more</text>");
     }
     plot
 }
@@ -187,10 +170,7 @@ fn step(most: f64) -> f64 {
     let rough = (most / 4.0).max(1e-9);
     let power = 10_f64.powf(rough.log10().floor());
     let steps = [1.0, 2.0, 2.5, 5.0, 10.0].map(|step| step * power);
-    steps
-        .into_iter()
-        .find(|step| *step >= rough)
-        .unwrap_or(rough)
+    steps.into_iter().find(|step| *step >= rough).unwrap_or(rough)
 }
 
 /// A value in a unit, as Grafana names it.

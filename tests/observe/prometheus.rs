@@ -49,10 +49,7 @@ impl Prometheus {
         let mut command = Command::new("prometheus");
         command
             .arg(format!("--config.file={}", file.display()))
-            .arg(format!(
-                "--storage.tsdb.path={}",
-                dir.join("data").display()
-            ))
+            .arg(format!("--storage.tsdb.path={}", dir.join("data").display()))
             .arg(format!("--web.listen-address={listen}"))
             .arg("--web.enable-remote-write-receiver");
         let child = Child::start("prometheus", &mut command, &dir.join("prometheus.txt"))?;
@@ -98,9 +95,7 @@ fn filled_in(query: &str, job: &str) -> String {
     let query = query.replace("$__rate_interval", &MIN_STEP.replace('1', "4"));
     let query = query.replace("$__range", "3h").replace("${job}", job);
     let variables = ["$provider", "$source", "$tenant"];
-    variables
-        .iter()
-        .fold(query, |query, name| query.replace(name, ".*"))
+    variables.iter().fold(query, |query, name| query.replace(name, ".*"))
 }
 
 fn series(found: &Value) -> Series {
@@ -109,8 +104,5 @@ fn series(found: &Value) -> Series {
         Some((pair[0].as_f64()?, value)).filter(|_| value.is_finite())
     };
     let points = found["values"].as_array().into_iter().flatten();
-    Series {
-        labels: found["metric"].clone(),
-        points: points.filter_map(point).collect(),
-    }
+    Series { labels: found["metric"].clone(), points: points.filter_map(point).collect() }
 }

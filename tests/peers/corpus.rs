@@ -29,13 +29,7 @@ pub(crate) fn messages(count: usize) -> Vec<Vec<u8>> {
     strings
         .take(count)
         .enumerate()
-        .map(|(id, string)| {
-            if id % 2 == 0 {
-                around(&string, id)
-            } else {
-                lines(&mut random, id)
-            }
-        })
+        .map(|(id, string)| if id % 2 == 0 { around(&string, id) } else { lines(&mut random, id) })
         .collect()
 }
 

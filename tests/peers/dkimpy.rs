@@ -38,10 +38,7 @@ async fn others_find_every_signature_good() -> anyhow::Result<()> {
     let mut random = StdRng::seed_from_u64(count as u64);
     let request = |id: usize| {
         let name = ["eightbit", "sevenbit"][id % 2];
-        raw(
-            &format!("m{id}@{name}.example"),
-            odd_message(&mut random, DOMAIN, id),
-        )
+        raw(&format!("m{id}@{name}.example"), odd_message(&mut random, DOMAIN, id))
     };
     let requests = (0..count).map(request).collect();
     let ended = deliver_all(&cluster.api(0)?, requests, TIMEOUT).await?;

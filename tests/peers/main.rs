@@ -88,10 +88,7 @@ async fn what_postfix_sends_back_is_told() -> anyhow::Result<()> {
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let dir = tempfile::tempdir()?;
-    let (port, bounces) = (
-        cluster.stack()?.mx_port(),
-        cluster.stack()?.feedback_address()?,
-    );
+    let (port, bounces) = (cluster.stack()?.mx_port(), cluster.stack()?.feedback_address()?);
     let peer = Peer::start_sending("postfix", dir.path(), port, Some(bounces)).await?;
     let api = cluster.api(0)?;
     let letters = (0..count()).map(|number| letter(&format!("m{number}@postfix.example")));
@@ -99,12 +96,7 @@ async fn what_postfix_sends_back_is_told() -> anyhow::Result<()> {
     let told = api.reported(count()).await.with_context(|| peer.log())?;
     let is_dead =
         |event: &&api::v1::Event| event.kind() == EventKind::Bounced && event.is_dead_address;
-    assert_eq!(
-        told.iter().filter(is_dead).count(),
-        count(),
-        "{:?}",
-        told.first()
-    );
+    assert_eq!(told.iter().filter(is_dead).count(), count(), "{:?}", told.first());
     peer.stop().await?;
     cluster.finish().await
 }
@@ -142,10 +134,7 @@ async fn keeps_by(name: &str, chunking: RawChunking, messages: Vec<Vec<u8>>) -> 
         |(id, content): (usize, &Vec<u8>)| raw(&format!("m{id}@{name}.example"), content.clone());
     let requests = messages.iter().enumerate().map(request).collect();
     let ended = deliver_all(&cluster.api(0)?, requests, TIMEOUT).await?;
-    let delivered = ended
-        .values()
-        .filter(|kind| **kind == EventKind::Delivered)
-        .count();
+    let delivered = ended.values().filter(|kind| **kind == EventKind::Delivered).count();
     assert_eq!(delivered, messages.len(), "delivered to {name}");
     compare(&peer, messages).await.with_context(|| peer.log())?;
     if name == "postfix" {
@@ -178,16 +167,9 @@ async fn compare(peer: &Peer, submitted: Vec<Vec<u8>>) -> anyhow::Result<()> {
     }
     for message in kept {
         let Some(left) = wanted.get_mut(&message) else {
-            anyhow::bail!(
-                "kept, but not submitted: {:?}",
-                message.escape_ascii().to_string()
-            );
+            anyhow::bail!("kept, but not submitted: {:?}", message.escape_ascii().to_string());
         };
-        ensure!(
-            *left > 0,
-            "kept too often: {:?}",
-            message.escape_ascii().to_string()
-        );
+        ensure!(*left > 0, "kept too often: {:?}", message.escape_ascii().to_string());
         *left -= 1;
     }
     let missing = wanted.values().sum::<usize>();

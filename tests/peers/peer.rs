@@ -57,20 +57,14 @@ impl Peer {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/peer.sh");
         let mut command = Command::new(script);
         command.arg(name).arg(dir.join("peer"));
-        command
-            .arg(socket.ip().to_string())
-            .arg(socket.port().to_string());
+        command.arg(socket.ip().to_string()).arg(socket.port().to_string());
         if let Some(to) = bounces {
             command.env("PEER_BOUNCES", format!("[{}]:{}", to.ip(), to.port()));
         }
         // The server's own accounts must be able to reach their files.
         set_open(dir)?;
         let process = Child::start(name, &mut command, &dir.join("log"))?;
-        let peer = Self {
-            socket,
-            dir: dir.to_owned(),
-            process,
-        };
+        let peer = Self { socket, dir: dir.to_owned(), process };
         eventually(&format!("{name} listens"), START, async || {
             Ok(TcpStream::connect(socket).await.ok().map(drop))
         })
@@ -86,10 +80,7 @@ impl Peer {
     /// Waits until it has written `text`.
     pub(crate) async fn logs(&self, text: &str) -> anyhow::Result<()> {
         let what = format!("{text:?} stands in the log");
-        eventually(&what, KEEP, async || {
-            Ok(self.whole_log().contains(text).then_some(()))
-        })
-        .await
+        eventually(&what, KEEP, async || Ok(self.whole_log().contains(text).then_some(()))).await
     }
 
     /// The end of its log.
@@ -113,10 +104,7 @@ impl Peer {
             Ok((found.len() >= count).then_some(found))
         })
         .await?;
-        found
-            .iter()
-            .map(|file| message(&std::fs::read(file)?))
-            .collect()
+        found.iter().map(|file| message(&std::fs::read(file)?)).collect()
     }
 
     /// Ends it, and all that it started.
@@ -130,9 +118,7 @@ impl Peer {
 fn message(file: &[u8]) -> anyhow::Result<Vec<u8>> {
     ensure!(!file.is_empty(), "an empty message");
     let lines = canonical(file);
-    let begins = lines
-        .windows(BEGINNING.len())
-        .position(|at| at == BEGINNING);
+    let begins = lines.windows(BEGINNING.len()).position(|at| at == BEGINNING);
     let begins =
         begins.with_context(|| format!("without a beginning: {}", lines.escape_ascii()))?;
     Ok(lines[begins..].to_vec())

@@ -30,10 +30,7 @@ async fn postfix_relays_after_a_login() -> anyhow::Result<()> {
     let made =
         rcgen::generate_simple_self_signed(["127.0.2.1".to_owned(), "127.0.2.5".to_owned()])?;
     let certificate = dir.path().join("relay.pem");
-    std::fs::write(
-        &certificate,
-        made.signing_key.serialize_pem() + &made.cert.pem(),
-    )?;
+    std::fs::write(&certificate, made.signing_key.serialize_pem() + &made.cert.pem())?;
     let peer = Peer::start("postfix", dir.path(), 0).await?;
     let setup = Setup::new(PROGRAM).administered().allowing(DOWN);
     let setup = setup.configured(|config| config.delivery.trusted_roots = vec![certificate]);
@@ -56,12 +53,7 @@ async fn postfix_relays_after_a_login() -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     let sent = tokio::try_join!(first_attempts(&api, mail.into(), PATIENCE), correcting);
     let (first, ()) = sent.with_context(|| peer.log())?;
-    assert!(
-        first
-            .values()
-            .all(|event| event.kind() == EventKind::Delivered),
-        "{first:?}"
-    );
+    assert!(first.values().all(|event| event.kind() == EventKind::Delivered), "{first:?}");
     assert_eq!(peer.kept(2).await?.len(), 2);
     peer.logs("sasl_method=PLAIN, sasl_username=ann").await?;
     peer.logs("sasl_method=LOGIN, sasl_username=ann").await?;
@@ -73,71 +65,41 @@ async fn postfix_relays_after_a_login() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
     const MESSAGES: usize = 3000;
-    let setup = Setup::new(PROGRAM)
-        .administered()
-        .allowing(DOWN)
-        .configured(|config| {
-            let mut slow = provider("gmail");
-            slow.latency = "50ms".into();
-            config.mailsim.providers = vec![slow];
-            // Dante needs the address of an interface. Mail that bypasses the proxies must have another.
-            config.delivery.source_address = "127.0.9.9".into();
-        });
+    let setup = Setup::new(PROGRAM).administered().allowing(DOWN).configured(|config| {
+        let mut slow = provider("gmail");
+        slow.latency = "50ms".into();
+        config.mailsim.providers = vec![slow];
+        // Dante needs the address of an interface. Mail that bypasses the proxies must have another.
+        config.delivery.source_address = "127.0.9.9".into();
+    });
     let mut cluster = setup.start_with(0).await?;
     let (first, second): (IpAddr, IpAddr) = ("127.0.9.1".parse()?, "127.0.0.1".parse()?);
     let (first_at, second_at) = (free_port()?, SocketAddr::new(second, free_port()?.port()));
     let microsocks = start_microsocks(&cluster, first_at, first).await?;
     let dante = start_dante(&cluster, second_at).await?;
-    with_login(
-        &cluster,
-        &format!("source set first --proxy {first_at}"),
-        PASSWORD,
-    )
-    .await?;
-    cluster
-        .administer(&format!("source set second --proxy {second_at}"))
-        .await?;
-    cluster
-        .administer("pool set default first=1000 second")
-        .await?;
+    with_login(&cluster, &format!("source set first --proxy {first_at}"), PASSWORD).await?;
+    cluster.administer(&format!("source set second --proxy {second_at}")).await?;
+    cluster.administer("pool set default first=1000 second").await?;
     cluster.stack()?.start_worker("worker")?;
     let (api, mut books) = (cluster.api(0)?, Books::default());
     let mail = (0..MESSAGES).map(|n| letter(&format!("m{n}@gmail.example")));
     submit_all(&api, mail, |answer| books.accepted(answer)).await?;
-    eventually("mail flows", PATIENCE, async || {
-        Ok((cluster.ledger()?.len() > 200).then_some(()))
-    })
-    .await?;
+    eventually("mail flows", PATIENCE, async || Ok((cluster.ledger()?.len() > 200).then_some(())))
+        .await?;
 
     microsocks.kill().await?;
     let killed = SystemClock.now();
     shows(&cluster, "source list", "down").await?;
-    books
-        .read_until_ended(MESSAGES, &mut api.events().await?, Duration::from_secs(300))
-        .await?;
+    books.read_until_ended(MESSAGES, &mut api.events().await?, Duration::from_secs(300)).await?;
     let ledger = cluster.ledger()?;
-    assert!(
-        ledger
-            .iter()
-            .all(|entry| [Some(first), Some(second)].contains(&entry.client))
-    );
-    let taken_over = ledger
-        .iter()
-        .find(|entry| entry.client == Some(second) && entry.time > killed);
-    let pause = taken_over
-        .context("nothing was left to send")?
-        .time
-        .duration_since(killed);
+    assert!(ledger.iter().all(|entry| [Some(first), Some(second)].contains(&entry.client)));
+    let taken_over =
+        ledger.iter().find(|entry| entry.client == Some(second) && entry.time > killed);
+    let pause = taken_over.context("nothing was left to send")?.time.duration_since(killed);
     let reconciled = books.reconcile(ledger);
-    println!(
-        "taken over after {pause:#}, with {} duplicates",
-        reconciled.duplicates.len()
-    );
+    println!("taken over after {pause:#}, with {} duplicates", reconciled.duplicates.len());
     assert!(pause < SignedDuration::from_secs(10), "{pause:#}");
-    assert_eq!(
-        reconciled.endings,
-        [("EVENT_KIND_DELIVERED", MESSAGES)].into()
-    );
+    assert_eq!(reconciled.endings, [("EVENT_KIND_DELIVERED", MESSAGES)].into());
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     // A message is sent again only if the kill took the reply to it: once for each connection.
     assert!(
@@ -148,8 +110,7 @@ async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
     let microsocks = start_microsocks(&cluster, first_at, first).await?;
     dante.stop(PATIENCE).await?;
     let last = api.submit(bulk("last@gmail.example")).await?;
-    api.has_event(&last.message_id, EventKind::Delivered)
-        .await?;
+    api.has_event(&last.message_id, EventKind::Delivered).await?;
     cluster.logged("worker", "source works again").await?;
     cluster.finish().await?;
     microsocks.kill().await
@@ -158,20 +119,13 @@ async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
 async fn with_login(cluster: &Cluster, command: &str, password: &str) -> anyhow::Result<()> {
     let file = cluster.file("password");
     std::fs::write(&file, password)?;
-    let command = format!(
-        "{command} --username ann --password-file {}",
-        file.display()
-    );
+    let command = format!("{command} --username ann --password-file {}", file.display());
     cluster.administer(&command).await.map(drop)
 }
 
 async fn shows(cluster: &Cluster, command: &str, text: &str) -> anyhow::Result<()> {
     eventually(&format!("{command} shows {text}"), PATIENCE, async || {
-        Ok(cluster
-            .administer(command)
-            .await?
-            .contains(text)
-            .then_some(()))
+        Ok(cluster.administer(command).await?.contains(text).then_some(()))
     })
     .await
 }
@@ -181,11 +135,7 @@ async fn start_microsocks(
     listen: SocketAddr,
     from: IpAddr,
 ) -> anyhow::Result<Child> {
-    let flags = format!(
-        "-i {} -p {} -b {from} -u ann -P",
-        listen.ip(),
-        listen.port()
-    );
+    let flags = format!("-i {} -p {} -b {from} -u ann -P", listen.ip(), listen.port());
     let args: Vec<&str> = flags.split(' ').chain([PASSWORD]).collect();
     start(cluster, "bin/microsocks", &args, listen).await
 }
@@ -193,11 +143,7 @@ async fn start_microsocks(
 /// It sends from the address that it listens on.
 async fn start_dante(cluster: &Cluster, listen: SocketAddr) -> anyhow::Result<Child> {
     let (file, pid) = (cluster.file("danted.conf"), cluster.file("danted.pid"));
-    let (address, port, all) = (
-        listen.ip(),
-        listen.port(),
-        "{ from: 127.0.0.0/8 to: 0.0.0.0/0 }",
-    );
+    let (address, port, all) = (listen.ip(), listen.port(), "{ from: 127.0.0.0/8 to: 0.0.0.0/0 }");
     let text = format!(
         "logoutput: stderr\ninternal: {address} port = {port}\nexternal: {address}\nclientmethod: none\n\
          socksmethod: none\nuser.unprivileged: nobody\nclient pass {all}\nsocks pass {all}\n"
@@ -217,11 +163,8 @@ async fn start(
     let mut command = Command::new(root.join(program));
     let libraries = root.join(format!("lib/{}-linux-gnu", std::env::consts::ARCH));
     command.args(args).env("LD_LIBRARY_PATH", libraries);
-    let child = Child::start(
-        program,
-        &mut command,
-        &cluster.file(&format!("{}.txt", listen.port())),
-    )?;
+    let child =
+        Child::start(program, &mut command, &cluster.file(&format!("{}.txt", listen.port())))?;
     eventually(&format!("{program} listens"), PATIENCE, async || {
         Ok(TcpStream::connect(listen).await.ok().map(drop))
     })

@@ -99,13 +99,8 @@ async fn three_nodes_at_once() -> anyhow::Result<()> {
 /// The control run, and the run that must lose nothing.
 async fn compare(nodes: usize) -> anyhow::Result<()> {
     ensure!(Disk::is_possible(), "mounting disks needs root");
-    let control = lost(nodes, Sync::WhenItLikes)
-        .await
-        .context("control run")?;
-    ensure!(
-        control > 0,
-        "the test is void: servers that sync when they like lost nothing"
-    );
+    let control = lost(nodes, Sync::WhenItLikes).await.context("control run")?;
+    ensure!(control > 0, "the test is void: servers that sync when they like lost nothing");
     lost(nodes, Sync::Always).await.map(drop)
 }
 
@@ -114,9 +109,7 @@ async fn lost(nodes: usize, sync: Sync) -> anyhow::Result<usize> {
     // Replicas need ordered disks (ADR 28). A single server recovers on any disk.
     let needs_order = nodes > 1 && runtime::environment(ANY_DISK).is_none();
     let order = if needs_order { Order::Kept } else { Order::Any };
-    let disks: Vec<Disk> = (0..nodes)
-        .map(|_| Disk::new(SIZE, order))
-        .collect::<Result<_, _>>()?;
+    let disks: Vec<Disk> = (0..nodes).map(|_| Disk::new(SIZE, order)).collect::<Result<_, _>>()?;
     let mut cluster = start(nodes, sync, &disks).await?;
     let opens = Instant::now() + sync.closed_for();
     // The streams are there; what may be lost is mail.
@@ -156,10 +149,7 @@ async fn lost(nodes: usize, sync: Sync) -> anyhow::Result<usize> {
     }
     let lost = lost.len();
     // A cluster that is not finished shows its logs and keeps them.
-    ensure!(
-        sync == Sync::WhenItLikes || lost == 0,
-        "accepted and lost: {lost}"
-    );
+    ensure!(sync == Sync::WhenItLikes || lost == 0, "accepted and lost: {lost}");
     cluster.finish().await?;
     Ok(lost)
 }
@@ -186,9 +176,7 @@ async fn start(nodes: usize, sync: Sync, disks: &[Disk]) -> anyhow::Result<Clust
         setup = setup.on_three_nodes();
     }
     if sync == Sync::WhenItLikes {
-        setup = setup
-            .syncing_lazily()
-            .configured(|config| config.nats.sync = "allow-lazy".into());
+        setup = setup.syncing_lazily().configured(|config| config.nats.sync = "allow-lazy".into());
     }
     setup.start_with(WORKERS).await
 }
@@ -209,10 +197,8 @@ async fn accept_until_cut(
         async move { api.submit(letter_of(size, &to)).await.map(|_| to) }
     };
     let numbers = cut * NUMBERS..(cut + 1) * NUMBERS;
-    eventually("messages are accepted", TIMEOUT, async || {
-        Ok(submit(numbers.start).await.ok())
-    })
-    .await?;
+    eventually("messages are accepted", TIMEOUT, async || Ok(submit(numbers.start).await.ok()))
+        .await?;
     let mut answers = stream::iter(numbers.skip(1).map(submit)).buffer_unordered(IN_FLIGHT);
     let mut is_cut = false;
     while let Some(answer) = answers.next().await {
@@ -310,11 +296,8 @@ async fn arrived(
 ) -> anyhow::Result<HashSet<String>> {
     let (mut known, mut since) = (0, opens);
     eventually("mail has arrived", TIMEOUT, async || {
-        let arrived: HashSet<String> = cluster
-            .ledger()?
-            .into_iter()
-            .map(|entry| entry.recipient)
-            .collect();
+        let arrived: HashSet<String> =
+            cluster.ledger()?.into_iter().map(|entry| entry.recipient).collect();
         if arrived.len() != known {
             (known, since) = (arrived.len(), opens.max(Instant::now()));
         }

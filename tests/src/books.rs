@@ -80,10 +80,7 @@ impl Books {
     /// Books in which a job that arrived twice may have two `delivered` events, as after the loss of a worker together
     /// with Redis.
     pub fn reporting_duplicates() -> Self {
-        Self {
-            may_report_duplicates: true,
-            ..Self::default()
-        }
+        Self { may_report_duplicates: true, ..Self::default() }
     }
 
     /// The API accepted a message.
@@ -146,10 +143,7 @@ impl Books {
     }
 
     fn open(&self) -> impl Iterator<Item = &str> {
-        let open = self
-            .jobs
-            .values()
-            .filter(|record| record.endings.is_empty());
+        let open = self.jobs.values().filter(|record| record.endings.is_empty());
         open.map(|record| record.recipient.as_str())
     }
 
@@ -159,11 +153,8 @@ impl Books {
         jobs.sort_by_key(|(_, record)| record.key());
         let copies = copies(ledger);
         let mut left = copies.as_slice();
-        let mut reconciled = Reconciled {
-            faults: Vec::new(),
-            duplicates: Vec::new(),
-            endings: BTreeMap::new(),
-        };
+        let mut reconciled =
+            Reconciled { faults: Vec::new(), duplicates: Vec::new(), endings: BTreeMap::new() };
         for (job, record) in jobs {
             let strays = left.partition_point(|copy| copy.key() < record.key());
             reconciled.strays(&left[..strays]);

@@ -72,10 +72,8 @@ impl Setup {
 
     /// Accepts messages by SMTP, with one port for each of `kinds`.
     pub fn taking_smtp(self, kinds: &[ListenerTls]) -> Self {
-        let listeners = kinds.iter().map(|tls| RawListener {
-            listen: "127.0.0.1:0".into(),
-            tls: *tls,
-        });
+        let listeners =
+            kinds.iter().map(|tls| RawListener { listen: "127.0.0.1:0".into(), tls: *tls });
         self.configured(|config| config.ingest.smtp.listeners.extend(listeners))
     }
 
@@ -205,9 +203,7 @@ impl Cluster {
     /// Starts the first `workers` workers, and waits until they have divided the lanes.
     pub async fn start_workers(&mut self, workers: usize) -> anyhow::Result<()> {
         let stack = self.stack()?;
-        let workers: Vec<String> = (1..=workers)
-            .map(|number| format!("worker-{number}"))
-            .collect();
+        let workers: Vec<String> = (1..=workers).map(|number| format!("worker-{number}")).collect();
         for worker in &workers {
             stack.start_worker(worker)?;
         }
@@ -277,18 +273,13 @@ impl Cluster {
     /// The client commands, run with this API key.
     pub fn verbs_with(&self, key: &str) -> anyhow::Result<Verbs> {
         let key = key.to_owned();
-        Ok(Verbs {
-            key,
-            ..self.verbs()?
-        })
+        Ok(Verbs { key, ..self.verbs()? })
     }
 
     /// The name and pid of every server and service, without the simulator.
     pub fn processes(&self) -> anyhow::Result<Vec<(&str, u32)>> {
         let children = self.running()?.processes();
-        Ok(children
-            .filter_map(|child| Some((child.name(), child.pid()?)))
-            .collect())
+        Ok(children.filter_map(|child| Some((child.name(), child.pid()?))).collect())
     }
 
     /// The URL of the API.
@@ -440,11 +431,7 @@ impl Cluster {
 fn lane_map(raw: &RawNats) -> anyhow::Result<LaneMap> {
     let nats = Nats::try_from(raw.clone()).context("read the section nats")?;
     let settings = nats.settings(Duration::ZERO);
-    Ok(LaneMap::new(
-        &settings.egress_group,
-        settings.hashed_lanes,
-        &settings.own_lanes,
-    ))
+    Ok(LaneMap::new(&settings.egress_group, settings.hashed_lanes, &settings.own_lanes))
 }
 
 impl Drop for Cluster {

@@ -53,9 +53,7 @@ pub fn moments(count: usize, messages: usize) -> Vec<usize> {
     println!("POSTRIDER_TEST_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed.into());
     let part = messages / count;
-    (0..count)
-        .map(|index| index * part + random.random_range(part / 20..part * 3 / 4))
-        .collect()
+    (0..count).map(|index| index * part + random.random_range(part / 20..part * 3 / 4)).collect()
 }
 
 /// The number that an environment variable holds; `None` if it is not set.

@@ -35,10 +35,7 @@ pub fn letter(to: &str) -> SubmitRequest {
 
 /// A bulk message to one recipient.
 pub fn bulk(to: &str) -> SubmitRequest {
-    SubmitRequest {
-        class: Class::Bulk.into(),
-        ..letter(to)
-    }
+    SubmitRequest { class: Class::Bulk.into(), ..letter(to) }
 }
 
 /// A message of at least `size` bytes that does not compress.
@@ -77,12 +74,8 @@ pub fn rsa_key(size: KeySize) -> anyhow::Result<String> {
     let der = key.as_der().context("encode an RSA key")?;
     // 48 bytes are one line.
     let lines = der.as_ref().chunks(48);
-    let lines: String = lines
-        .map(|line| BASE64_STANDARD.encode(line) + "\n")
-        .collect();
-    Ok(format!(
-        "-----BEGIN PRIVATE KEY-----\n{lines}-----END PRIVATE KEY-----\n"
-    ))
+    let lines: String = lines.map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
+    Ok(format!("-----BEGIN PRIVATE KEY-----\n{lines}-----END PRIVATE KEY-----\n"))
 }
 
 /// Submits all `requests` concurrently, and calls `accepted` for each response.
@@ -101,10 +94,7 @@ pub async fn submit_all(
 
 /// A raw message to one recipient.
 pub fn raw(to: &str, content: Vec<u8>) -> SubmitRequest {
-    SubmitRequest {
-        content: Some(Content::Raw(content.into())),
-        ..letter(to)
-    }
+    SubmitRequest { content: Some(Content::Raw(content.into())), ..letter(to) }
 }
 
 /// Submits all `requests` in batches, waits until each has ended, and returns the events by
@@ -114,10 +104,7 @@ pub async fn deliver_all(
     requests: Vec<SubmitRequest>,
     patience: Duration,
 ) -> anyhow::Result<BTreeMap<String, EventKind>> {
-    let count = requests
-        .iter()
-        .map(|request| request.recipients.len())
-        .sum();
+    let count = requests.iter().map(|request| request.recipients.len()).sum();
     let mut left = requests.into_iter().peekable();
     while left.peek().is_some() {
         let messages = left.by_ref().take(BATCH).collect();
@@ -152,10 +139,7 @@ pub async fn first_attempts(
     requests: Vec<SubmitRequest>,
     patience: Duration,
 ) -> anyhow::Result<BTreeMap<String, Event>> {
-    let count = requests
-        .iter()
-        .map(|request| request.recipients.len())
-        .sum();
+    let count = requests.iter().map(|request| request.recipients.len()).sum();
     submit_all(api, requests, |_| ()).await?;
     let mut events = api.events().await?;
     let deadline = Instant::now() + patience;

@@ -21,10 +21,8 @@ struct Stat {
 /// CPU time that processes and all below them have used, with those that ended and were waited for.
 pub fn cpu(roots: &[u32]) -> anyhow::Result<Duration> {
     let all = processes()?;
-    let ticks: u64 = tree(&all, roots)
-        .filter_map(|pid| all.get(&pid))
-        .map(|stat| stat.own + stat.waited)
-        .sum();
+    let ticks: u64 =
+        tree(&all, roots).filter_map(|pid| all.get(&pid)).map(|stat| stat.own + stat.waited).sum();
     Ok(Duration::from_secs_f64(ticks as f64 / TICKS))
 }
 
@@ -63,10 +61,7 @@ pub fn quantile(values: &mut [f64], part: f64) -> f64 {
     values.sort_by(f64::total_cmp);
     let last = values.len().saturating_sub(1);
     let index = (part * values.len() as f64).ceil() as usize;
-    values
-        .get(index.saturating_sub(1).min(last))
-        .copied()
-        .unwrap_or_default()
+    values.get(index.saturating_sub(1).min(last)).copied().unwrap_or_default()
 }
 
 /// The processes of `roots` and all below them.
@@ -84,9 +79,7 @@ fn tree(all: &HashMap<u32, Stat>, roots: &[u32]) -> impl Iterator<Item = u32> {
 
 fn processes() -> anyhow::Result<HashMap<u32, Stat>> {
     let entries = std::fs::read_dir("/proc").context("read /proc")?;
-    let pids = entries
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     // A process may exit between listing and reading.
     let stat = |pid: u32| {
         let line = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

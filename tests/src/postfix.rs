@@ -38,12 +38,7 @@ impl Postfix {
         command.arg("-c").arg(&etc).arg("start-fg");
         let output = dir.join("postfix.log");
         let child = Child::start("postfix", &mut command, &output)?;
-        let postfix = Self {
-            child: Some(child),
-            etc,
-            log: dir.join(LOG),
-            port,
-        };
+        let postfix = Self { child: Some(child), etc, log: dir.join(LOG), port };
         let listens = eventually("Postfix listens", PATIENCE, async || {
             let connected = TcpStream::connect(("127.0.0.1", port)).await;
             Ok(connected.ok().map(drop))
@@ -61,11 +56,7 @@ impl Postfix {
 
     /// Its master process, if it runs. All others are its descendants.
     pub fn pids(&self) -> Vec<u32> {
-        self.child
-            .as_ref()
-            .and_then(Child::pid)
-            .into_iter()
-            .collect()
+        self.child.as_ref().and_then(Child::pid).into_iter().collect()
     }
 
     /// Stops it gracefully.
@@ -90,14 +81,8 @@ impl Drop for Postfix {
 }
 
 fn order(etc: &Path, verb: &str) -> anyhow::Result<()> {
-    let ordered = std::process::Command::new(POSTFIX)
-        .arg("-c")
-        .arg(etc)
-        .arg(verb)
-        .output();
-    ordered
-        .map(drop)
-        .with_context(|| format!("run postfix {verb}"))
+    let ordered = std::process::Command::new(POSTFIX).arg("-c").arg(etc).arg(verb).output();
+    ordered.map(drop).with_context(|| format!("run postfix {verb}"))
 }
 
 /// Creates the instance's directories and files, and returns the path of its configuration.
@@ -106,10 +91,7 @@ fn lay_out(dir: &Path, port: u16, relaying: &str) -> anyhow::Result<PathBuf> {
     for made in [&etc, &data, &queue.join("etc")] {
         std::fs::create_dir_all(made).with_context(|| format!("create {}", made.display()))?;
     }
-    let owned = std::process::Command::new("chown")
-        .arg("postfix")
-        .arg(&data)
-        .status();
+    let owned = std::process::Command::new("chown").arg("postfix").arg(&data).status();
     ensure!(
         owned.context("run chown")?.success(),
         "cannot give {} to the user postfix; run as root",

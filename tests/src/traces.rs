@@ -66,10 +66,7 @@ impl Collector {
 
     /// Starts a collector that delays each response by `pause`.
     pub async fn start_slow(pause: Duration) -> anyhow::Result<(Self, String)> {
-        let collector = Self {
-            pause,
-            ..Self::default()
-        };
+        let collector = Self { pause, ..Self::default() };
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.context("listen for spans")?;
         let url = format!("http://{}", listener.local_addr()?);
@@ -137,8 +134,7 @@ pub fn traced(setup: Setup, url: &str) -> Setup {
 pub async fn submit_traced(cluster: &Cluster, letter: SubmitRequest) -> anyhow::Result<String> {
     let mut call = Request::new(letter);
     let traceparent = format!("00-{TRACE}-00f067aa0ba902b7-01");
-    call.metadata_mut()
-        .insert("traceparent", traceparent.parse()?);
+    call.metadata_mut().insert("traceparent", traceparent.parse()?);
     let answer = cluster.api(0)?.submission().submit(call).await?;
     Ok(answer.into_inner().message_id)
 }
@@ -168,10 +164,7 @@ pub async fn greylisted_once(cluster: &Cluster, collector: &Collector) -> anyhow
     let root = spans.iter().find(|span| span.name == "submit");
     let told = tree(&spans, &root.context("no call")?.span_id, 0);
     let told = without_second_connection(&told);
-    ensure!(
-        told == GREYLISTED_ONCE,
-        "{told}instead of\n{GREYLISTED_ONCE}"
-    );
+    ensure!(told == GREYLISTED_ONCE, "{told}instead of\n{GREYLISTED_ONCE}");
     let mut attempts = spans.iter().filter(|span| span.name == "attempt");
     let (first, second) = (attempts.next(), attempts.next());
     let (first, second) = first.zip(second).context("two attempts")?;

@@ -9,10 +9,7 @@ fn dashboards_name_what_is_measured() -> anyhow::Result<()> {
     let files = xtask::observe::files();
     for (path, made) in &files {
         let written = read(path).unwrap_or_default();
-        assert!(
-            written == *made,
-            "{path} is out of date: run `make dashboards`"
-        );
+        assert!(written == *made, "{path} is out of date: run `make dashboards`");
     }
     let mut found = BTreeSet::new();
     for folder in xtask::observe::FOLDERS {
@@ -20,13 +17,7 @@ fn dashboards_name_what_is_measured() -> anyhow::Result<()> {
             found.insert(format!("{folder}/{}", file?.file_name().to_string_lossy()));
         }
     }
-    let left: Vec<&String> = found
-        .iter()
-        .filter(|path| !files.contains_key(*path))
-        .collect();
-    assert!(
-        left.is_empty(),
-        "{left:?} are made of nothing: run `make dashboards`"
-    );
+    let left: Vec<&String> = found.iter().filter(|path| !files.contains_key(*path)).collect();
+    assert!(left.is_empty(), "{left:?} are made of nothing: run `make dashboards`");
     Ok(())
 }

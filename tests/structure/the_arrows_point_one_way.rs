@@ -23,11 +23,8 @@ fn crates_depend_on_model_alone() -> anyhow::Result<()> {
     let crates = names(&members, |member| member.kind == Kind::Crate);
     for member in members.iter().filter(|member| member.kind == Kind::Crate) {
         let is_joining = JOINING_CRATES.contains(&member.name.as_str());
-        let used: Vec<&String> = member
-            .dependencies
-            .iter()
-            .filter(|name| ours.contains(name.as_str()))
-            .collect();
+        let used: Vec<&String> =
+            member.dependencies.iter().filter(|name| ours.contains(name.as_str())).collect();
         assert!(
             used.iter()
                 .all(|name| *name == "model" || is_joining && crates.contains(name.as_str())),
@@ -46,11 +43,8 @@ fn services_do_not_depend_on_services() -> anyhow::Result<()> {
         if member.name == "postrider" {
             continue; // The one binary is made of them all.
         }
-        let used: Vec<&String> = member
-            .dependencies
-            .iter()
-            .filter(|name| services.contains(name.as_str()))
-            .collect();
+        let used: Vec<&String> =
+            member.dependencies.iter().filter(|name| services.contains(name.as_str())).collect();
         assert!(used.is_empty(), "{} depends on {used:?}", member.name);
     }
     Ok(())
@@ -60,14 +54,9 @@ fn services_do_not_depend_on_services() -> anyhow::Result<()> {
 fn each_server_is_spoken_to_by_its_crates_alone() -> anyhow::Result<()> {
     let members = members()?;
     for (library, allowed) in GATES {
-        let users = names(&members, |member| {
-            member.dependencies.iter().any(|name| name == library)
-        });
-        assert_eq!(
-            users,
-            allowed.iter().copied().collect(),
-            "who is built from {library}"
-        );
+        let users =
+            names(&members, |member| member.dependencies.iter().any(|name| name == library));
+        assert_eq!(users, allowed.iter().copied().collect(), "who is built from {library}");
     }
     Ok(())
 }

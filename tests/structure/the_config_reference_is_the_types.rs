@@ -6,13 +6,8 @@ use crate::workspace::read;
 fn the_config_reference_is_the_types() -> anyhow::Result<()> {
     let written = read("docs/config.md")?;
     let generated = postrider::config::reference();
-    let differs = written
-        .lines()
-        .zip(generated.lines())
-        .find(|(written, generated)| written != generated);
-    assert!(
-        written == generated,
-        "run `make config-reference`; first difference: {differs:#?}"
-    );
+    let differs =
+        written.lines().zip(generated.lines()).find(|(written, generated)| written != generated);
+    assert!(written == generated, "run `make config-reference`; first difference: {differs:#?}");
     Ok(())
 }

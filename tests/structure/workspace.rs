@@ -29,9 +29,7 @@ pub(crate) struct Member {
 
 /// A file of the checkout.
 pub(crate) fn checkout(path: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-        .join("..")
-        .join(path)
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
 /// A text of the checkout.
@@ -41,10 +39,7 @@ pub(crate) fn read(path: &str) -> anyhow::Result<String> {
 
 /// Every member.
 pub(crate) fn members() -> anyhow::Result<Vec<Member>> {
-    let metadata = MetadataCommand::new()
-        .manifest_path(checkout("Cargo.toml"))
-        .no_deps()
-        .exec();
+    let metadata = MetadataCommand::new().manifest_path(checkout("Cargo.toml")).no_deps().exec();
     let metadata = metadata.context("ask cargo for the workspace")?;
     metadata.packages.into_iter().map(member).collect()
 }
@@ -52,9 +47,7 @@ pub(crate) fn members() -> anyhow::Result<Vec<Member>> {
 fn member(package: Package) -> anyhow::Result<Member> {
     let root = checkout("").canonicalize().context("find the checkout")?;
     let manifest = package.manifest_path.as_std_path();
-    let folder = manifest
-        .parent()
-        .and_then(|folder| folder.strip_prefix(&root).ok());
+    let folder = manifest.parent().and_then(|folder| folder.strip_prefix(&root).ok());
     let folder = folder.with_context(|| format!("{manifest:?} is not in the checkout"))?;
     let folder = folder.to_string_lossy().into_owned();
     let kind = match folder.split('/').next() {

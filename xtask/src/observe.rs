@@ -53,10 +53,7 @@ pub fn files() -> BTreeMap<String, String> {
         files.insert(path, dashboard.json());
     }
     for alert in &alerts {
-        files.insert(
-            format!("docs/runbooks/{}.md", alert.name),
-            rules::page(alert),
-        );
+        files.insert(format!("docs/runbooks/{}.md", alert.name), rules::page(alert));
     }
     files
 }

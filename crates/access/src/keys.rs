@@ -102,8 +102,7 @@ impl Keys {
         let configured = config.api_keys.iter().map(|(digest, tenant)| {
             let mut key = ApiKey::configured(tenant.clone(), *digest);
             // A newcomer has one key, and tries everything with it.
-            key.scopes
-                .extend(Scope::ALL.into_iter().filter(|_| config.is_trial));
+            key.scopes.extend(Scope::ALL.into_iter().filter(|_| config.is_trial));
             Arc::new(key)
         });
         let configured: Arc<[_]> = configured.collect();
@@ -136,11 +135,7 @@ impl Keys {
         let ring = self.ring.get();
         let key = ring.verify(&digest, client, scopes, self.clock.now())?;
         self.mark_used(digest);
-        Ok(VerifiedKey {
-            key: Arc::clone(key),
-            client,
-            scopes,
-        })
+        Ok(VerifiedKey { key: Arc::clone(key), client, scopes })
     }
 
     /// Resolves when the key is no longer valid for this client and these scopes.
@@ -153,9 +148,8 @@ impl Keys {
             };
             let now = self.clock.now();
             let left = key.expires_at.map(|end| end.duration_since(now));
-            let left = left.map_or(MAX_EXPIRY_WAIT, |left| {
-                left.unsigned_abs().min(MAX_EXPIRY_WAIT)
-            });
+            let left =
+                left.map_or(MAX_EXPIRY_WAIT, |left| left.unsigned_abs().min(MAX_EXPIRY_WAIT));
             tokio::select! {
                 // The directory outlives `self`, so this cannot fail.
                 _ = changes.changed() => {}
@@ -166,11 +160,7 @@ impl Keys {
 
     /// Verifies the key again, and returns its current settings.
     pub fn current(&self, verified: &VerifiedKey) -> Result<Arc<ApiKey>, ApiKeyError> {
-        let VerifiedKey {
-            key: before,
-            client,
-            scopes,
-        } = verified;
+        let VerifiedKey { key: before, client, scopes } = verified;
         let ring = self.ring.get();
         let key = ring.verify(&before.digest, *client, scopes, self.clock.now())?;
         if key.tenant != before.tenant {
@@ -306,11 +296,7 @@ fn bearer(header: &HeaderValue) -> Option<&str> {
 pub fn tenant_of<T>(request: &Request<T>) -> Result<Tenant, Status> {
     let tenant = request.extensions().get::<Tenant>().cloned();
     tenant.ok_or_else(|| {
-        status(
-            Code::Unauthenticated,
-            "API_KEY_MISSING",
-            "the call carries no API key",
-        )
+        status(Code::Unauthenticated, "API_KEY_MISSING", "the call carries no API key")
     })
 }
 

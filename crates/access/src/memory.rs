@@ -151,9 +151,7 @@ impl Memory {
             // A waiting call uses little memory, but many of them add up.
             calls: TenantSemaphore::new(part(2) / units(CALL_OVERHEAD)),
             imports: TenantSemaphore::new(IMPORTS),
-            threads: Arc::new(TenantSemaphore::new(
-                u32::try_from(threads.max(2)).unwrap_or(2),
-            )),
+            threads: Arc::new(TenantSemaphore::new(u32::try_from(threads.max(2)).unwrap_or(2))),
         }
     }
 
@@ -189,16 +187,13 @@ impl Memory {
 
     /// Waits for memory to accept a message of `bytes`, with `entries` in its repeated fields.
     pub async fn in_progress(&self, tenant: &Tenant, bytes: usize, entries: usize) -> Permit {
-        self.in_progress
-            .acquire(tenant, weight(bytes, entries))
-            .await
+        self.in_progress.acquire(tenant, weight(bytes, entries)).await
     }
 
     /// Like [`in_progress`](Self::in_progress), before the entries are counted. Assumes the worst
     /// case for valid mail.
     pub async fn in_progress_uncounted(&self, tenant: &Tenant, bytes: usize) -> Permit {
-        self.in_progress(tenant, bytes, bytes / MIN_ENTRY_BYTES)
-            .await
+        self.in_progress(tenant, bytes, bytes / MIN_ENTRY_BYTES).await
     }
 
     /// Shrinks a message's permit after its entries are counted.
@@ -269,11 +264,7 @@ mod tests {
         let permit = memory.in_progress(&acme, largest, 0).await;
         let refused = or_busy(memory.in_progress(&acme, largest, 0)).await;
         assert_eq!(refused.unwrap_err().reason(), Reason::Busy);
-        assert!(
-            or_busy(memory.in_progress(&globex, largest, 0))
-                .await
-                .is_ok()
-        );
+        assert!(or_busy(memory.in_progress(&globex, largest, 0)).await.is_ok());
         drop(permit);
         assert!(or_busy(memory.in_progress(&acme, largest, 0)).await.is_ok());
     }
@@ -284,11 +275,7 @@ mod tests {
         let acme = tenant("acme");
         let mut permit = memory.in_progress_uncounted(&acme, 8 << 20).await;
         Memory::release_excess(&mut permit, 8 << 20, 10);
-        assert!(
-            or_busy(memory.in_progress(&acme, 8 << 20, 10))
-                .await
-                .is_ok()
-        );
+        assert!(or_busy(memory.in_progress(&acme, 8 << 20, 10)).await.is_ok());
     }
 
     #[tokio::test]
@@ -309,14 +296,7 @@ mod tests {
 
     #[test]
     fn all_parts_fit_into_the_whole() {
-        let parts = [
-            ARRIVING,
-            IN_PROGRESS,
-            ANSWERS,
-            WATCHES,
-            CONNECTIONS,
-            COPIES_TO_STORE,
-        ];
+        let parts = [ARRIVING, IN_PROGRESS, ANSWERS, WATCHES, CONNECTIONS, COPIES_TO_STORE];
         assert!(parts.iter().sum::<u64>() < 16);
     }
 }

@@ -85,29 +85,18 @@ pub struct Refusal {
 impl Refusal {
     /// `problem` says what is wrong, whether the message was queued, and what to do.
     pub fn new(reason: Reason, problem: impl Into<String>) -> Self {
-        Self {
-            reason,
-            problem: problem.into(),
-            faults: Vec::new(),
-            retry_after: None,
-        }
+        Self { reason, problem: problem.into(), faults: Vec::new(), retry_after: None }
     }
 
     /// Names the fields that are wrong.
     pub fn of_fields(problem: String, faults: Vec<FieldFault>) -> Self {
-        Self {
-            faults,
-            ..Self::new(Reason::InvalidField, problem)
-        }
+        Self { faults, ..Self::new(Reason::InvalidField, problem) }
     }
 
     /// Adds the hint that a retry may succeed `after` this time.
     #[must_use]
     pub fn retry(self, after: Duration) -> Self {
-        Self {
-            retry_after: Some(after),
-            ..self
-        }
+        Self { retry_after: Some(after), ..self }
     }
 
     /// The problem and its remedy.

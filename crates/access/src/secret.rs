@@ -59,10 +59,7 @@ pub fn check_key(key: &str) -> Result<(), &'static str> {
 
 /// The text of `key_sha256` for an API key.
 pub fn key_sha256(key: &str) -> String {
-    digest(key)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    digest(key).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The SHA-256 of an API key.
@@ -71,17 +68,9 @@ pub fn digest(key: &str) -> [u8; 32] {
 }
 
 fn from_hex(hex: &str) -> Option<[u8; 32]> {
-    let digits: Vec<u8> = hex
-        .chars()
-        .map(|c| c.to_digit(16).map(|d| d as u8))
-        .collect::<Option<_>>()?;
-    let bytes: Vec<u8> = digits
-        .chunks(2)
-        .map(|pair| pair.iter().fold(0, |byte, digit| byte << 4 | digit))
-        .collect();
-    if digits.len() == 64 {
-        bytes.try_into().ok()
-    } else {
-        None
-    }
+    let digits: Vec<u8> =
+        hex.chars().map(|c| c.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
+    let bytes: Vec<u8> =
+        digits.chunks(2).map(|pair| pair.iter().fold(0, |byte, digit| byte << 4 | digit)).collect();
+    if digits.len() == 64 { bytes.try_into().ok() } else { None }
 }

@@ -32,20 +32,12 @@ impl BlocklistStatus {
         {
             return result.clone();
         }
-        let checked_at = self
-            .checked_at
-            .as_ref()
-            .and_then(crate::timestamp_from_wire);
+        let checked_at = self.checked_at.as_ref().and_then(crate::timestamp_from_wire);
         let state = match domain.state {
             DomainState::Pending => BlocklistState::Unspecified,
             DomainState::Verified if Some(domain.since) > checked_at => BlocklistState::Unspecified,
             DomainState::Verified | DomainState::Degraded => self.other_domains_state(),
         };
-        BlocklistResult {
-            name,
-            tenant,
-            state: state.into(),
-            ..BlocklistResult::default()
-        }
+        BlocklistResult { name, tenant, state: state.into(), ..BlocklistResult::default() }
     }
 }

@@ -22,10 +22,7 @@ pub fn class_to_wire(class: Class) -> v1::Class {
 
 /// Converts a time to the wire.
 pub fn timestamp_to_wire(time: Timestamp) -> prost_types::Timestamp {
-    prost_types::Timestamp {
-        seconds: time.as_second(),
-        nanos: time.subsec_nanosecond(),
-    }
+    prost_types::Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() }
 }
 
 /// Converts a time from the wire. `None`: it is out of range.
@@ -37,21 +34,14 @@ pub fn timestamp_from_wire(time: &prost_types::Timestamp) -> Option<Timestamp> {
 pub fn reply_to_wire(reply: &Reply) -> v1::Reply {
     v1::Reply {
         code: u32::from(reply.code()),
-        enhanced_code: reply
-            .enhanced()
-            .map(|code| code.to_string())
-            .unwrap_or_default(),
+        enhanced_code: reply.enhanced().map(|code| code.to_string()).unwrap_or_default(),
         text: reply.text().to_owned(),
     }
 }
 
 pub(crate) fn reply_from_wire(reply: &v1::Reply) -> Option<Reply> {
     let code = u16::try_from(reply.code).ok()?;
-    Some(Reply::new(
-        code,
-        reply.enhanced_code.parse().ok(),
-        &reply.text,
-    ))
+    Some(Reply::new(code, reply.enhanced_code.parse().ok(), &reply.text))
 }
 
 /// Both directions of the bounce classes from one table, so that they cannot drift apart.

@@ -56,10 +56,7 @@ pub fn hide_erased(
         accepted_at: whole.accepted_at,
         delivered_at: whole.delivered_at,
         next_attempt_at: whole.next_attempt_at,
-        reply: whole.reply.map(|reply| v1::Reply {
-            text: String::new(),
-            ..reply
-        }),
+        reply: whole.reply.map(|reply| v1::Reply { text: String::new(), ..reply }),
         bounce_class: whole.bounce_class,
         hop: whole.hop,
         is_dead_address: whole.is_dead_address,

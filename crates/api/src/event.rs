@@ -130,23 +130,12 @@ pub fn event_to_wire(event: &Event) -> v1::Event {
         suppression_reason: event
             .suppression_reason
             .map_or(0, |reason| reason_to_wire(reason).into()),
-        recipient_key: RecipientKey::of(&event.recipient)
-            .to_bytes()
-            .to_vec()
-            .into(),
+        recipient_key: RecipientKey::of(&event.recipient).to_bytes().to_vec().into(),
         report_id: String::new(),
         delivered_at: None,
-        sender: event
-            .sender
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        sender: event.sender.as_ref().map(ToString::to_string).unwrap_or_default(),
         traceparent: event.traceparent.clone(),
-        from_domain: event
-            .from_domain
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        from_domain: event.from_domain.as_ref().map(ToString::to_string).unwrap_or_default(),
         message: event.message.as_deref().map(summary_to_wire),
         webhook: String::new(),
         engagement: None,
@@ -180,9 +169,7 @@ pub fn event_from_wire(wire: v1::Event) -> Result<Event, DecodeError> {
         bounce_class: bounce_class_from_wire(wire.bounce_class),
         is_dead_address: wire.is_dead_address,
         at_submission: wire.at_submission,
-        suspended_by: Holder::ALL
-            .into_iter()
-            .find(|holder| holder.as_str() == wire.suspended_by),
+        suspended_by: Holder::ALL.into_iter().find(|holder| holder.as_str() == wire.suspended_by),
         suppression_reason: reason_from_wire(wire.suppression_reason),
         detail: wire.detail,
         hop: wire.hop.map(hop_from_wire).transpose()?,
@@ -237,10 +224,7 @@ fn hop_from_wire(hop: v1::Hop) -> Result<Hop, DecodeError> {
         provider: Provider::new(&hop.provider),
         mx_host: hop.mx_host,
         address: hop.address,
-        source: hop
-            .source
-            .parse()
-            .map_err(|_| DecodeError::Field("hop.source"))?,
+        source: hop.source.parse().map_err(|_| DecodeError::Field("hop.source"))?,
         tls: hop.tls,
         tls_verification: hop.tls_verification,
         tls_policy: hop.tls_policy,
@@ -309,12 +293,6 @@ mod tests {
         let encoded = [encode_event(&event()), encode_event(&event())];
         let batch = encode_batch(&encoded);
         let decoded = decode_batch(batch.into()).unwrap();
-        assert_eq!(
-            decoded
-                .iter()
-                .map(|e| e.encode_to_vec())
-                .collect::<Vec<_>>(),
-            encoded
-        );
+        assert_eq!(decoded.iter().map(|e| e.encode_to_vec()).collect::<Vec<_>>(), encoded);
     }
 }

@@ -56,10 +56,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         Packing::Lz4 => internal::Packing::Lz4,
     };
     let sender_domain = job.sender.as_ref().map(Address::domain);
-    let from_domain = job
-        .from_domain
-        .as_ref()
-        .filter(|domain| Some(*domain) != sender_domain);
+    let from_domain = job.from_domain.as_ref().filter(|domain| Some(*domain) != sender_domain);
     let wire = internal::Job {
         version: match job.pool.is_some() {
             _ if job.is_tracked => 3,
@@ -72,11 +69,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         class: class_to_wire(job.class).into(),
         egress_group: job.egress_group.to_string(),
         destination: job.destination().to_string(),
-        sender: job
-            .sender
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        sender: job.sender.as_ref().map(ToString::to_string).unwrap_or_default(),
         recipient: job.recipient.to_string(),
         recipient_key: Bytes::copy_from_slice(&job.recipient_key.to_bytes()),
         attempt: job.attempt,
@@ -87,11 +80,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         campaign: job.labels.campaign.clone(),
         list: job.labels.list.clone(),
         engagement: job.engagement,
-        pool: job
-            .pool
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        pool: job.pool.as_ref().map(ToString::to_string).unwrap_or_default(),
         route: None,
         dsn: dsn_to_wire(&job.dsn),
         require_tls: job.require_tls,
@@ -142,10 +131,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         message_id: MessageId::from_bytes(exactly(&wire.message_id, "message_id")?),
         tenant: wire.tenant.parse().map_err(|_| Field("tenant"))?,
         class: class_from_wire(wire.class).ok_or(Field("class"))?,
-        egress_group: wire
-            .egress_group
-            .parse()
-            .map_err(|_| Field("egress_group"))?,
+        egress_group: wire.egress_group.parse().map_err(|_| Field("egress_group"))?,
         pool: optional(&wire.pool, "pool")?,
         sender,
         from_domain,
@@ -209,33 +195,13 @@ fn dsn_to_wire(dsn: &Dsn) -> Option<internal::Dsn> {
     if *dsn == Dsn::default() {
         return None;
     }
-    let Dsn {
-        notify,
-        ret,
-        envid,
-        orcpt,
-    } = dsn.clone();
-    Some(internal::Dsn {
-        notify,
-        ret,
-        envid,
-        orcpt,
-    })
+    let Dsn { notify, ret, envid, orcpt } = dsn.clone();
+    Some(internal::Dsn { notify, ret, envid, orcpt })
 }
 
 fn dsn_from_wire(dsn: internal::Dsn) -> Dsn {
-    let internal::Dsn {
-        notify,
-        ret,
-        envid,
-        orcpt,
-    } = dsn;
-    Dsn {
-        notify,
-        ret,
-        envid,
-        orcpt,
-    }
+    let internal::Dsn { notify, ret, envid, orcpt } = dsn;
+    Dsn { notify, ret, envid, orcpt }
 }
 
 #[cfg(test)]
@@ -261,15 +227,9 @@ mod tests {
             accepted_at: Timestamp::from_second(1_700_000_000).unwrap(),
             send_at: None,
             expires_at: Timestamp::from_second(1_700_100_000).unwrap(),
-            labels: Labels {
-                tags: [("a".into(), "b".into())].into(),
-                ..Labels::default()
-            },
+            labels: Labels { tags: [("a".into(), "b".into())].into(), ..Labels::default() },
             engagement: 5,
-            dsn: Dsn {
-                ret: "HDRS".into(),
-                ..Dsn::default()
-            },
+            dsn: Dsn { ret: "HDRS".into(), ..Dsn::default() },
             require_tls: true,
             tls_optional: true,
             wants_bounce_mail: true,
@@ -293,35 +253,20 @@ mod tests {
 
     #[test]
     fn only_a_job_for_pools_or_tracking_needs_a_newer_worker() {
-        let pooled = Job {
-            pool: "warm".parse().ok(),
-            ..job()
-        };
-        let tracked = Job {
-            is_tracked: true,
-            ..job()
-        };
+        let pooled = Job { pool: "warm".parse().ok(), ..job() };
+        let tracked = Job { is_tracked: true, ..job() };
         for (job, version) in [(job(), 1), (pooled, 2), (tracked, 3)] {
             let bytes = Bytes::from(encode_job(&job));
-            assert_eq!(
-                internal::Job::decode(bytes.clone()).unwrap().version,
-                version
-            );
+            assert_eq!(internal::Job::decode(bytes.clone()).unwrap().version, version);
             assert_eq!(decode_job(bytes).unwrap(), job);
         }
     }
 
     #[test]
     fn a_job_of_a_newer_schema_is_told_apart_from_garbage() {
-        let newer = internal::Job {
-            version: JOB_VERSION + 1,
-            ..internal::Job::default()
-        }
-        .encode_to_vec();
-        assert!(matches!(
-            decode_job(newer.into()),
-            Err(DecodeError::TooNew { .. })
-        ));
+        let newer =
+            internal::Job { version: JOB_VERSION + 1, ..internal::Job::default() }.encode_to_vec();
+        assert!(matches!(decode_job(newer.into()), Err(DecodeError::TooNew { .. })));
         assert!(matches!(
             decode_job(Bytes::from_static(b"\xff\xff")),
             Err(DecodeError::Protobuf(_))
@@ -337,9 +282,7 @@ mod tests {
             ..internal::Job::default()
         };
         let name = "relay".to_owned();
-        let relayed = route(internal::route::Kind::SmartHost(internal::SmartHost {
-            name,
-        }));
+        let relayed = route(internal::route::Kind::SmartHost(internal::SmartHost { name }));
         let field_1000 = vec![0xc0, 0x3e, 1];
         for more in [relayed.encode_to_vec(), field_1000] {
             assert!(matches!(with(&more), Err(DecodeError::Unsupported(_))));

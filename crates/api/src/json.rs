@@ -30,10 +30,7 @@ const MAX_PROBLEM_CHARS: usize = 400;
 const INLINED: &str = "postrider.v1.SubmitRequest.parts";
 
 /// Lists for which forms and templates send `""` to mean none. Not all lists: an empty one may mean "no restriction".
-const MAY_BE_BLANK: [&str; 2] = [
-    "postrider.v1.MessageParts.cc",
-    "postrider.v1.MessageParts.bcc",
-];
+const MAY_BE_BLANK: [&str; 2] = ["postrider.v1.MessageParts.cc", "postrider.v1.MessageParts.bcc"];
 
 const OUTPUT: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
@@ -53,10 +50,7 @@ pub struct JsonError {
 impl JsonError {
     fn new(problem: impl ToString) -> Self {
         let problem = problem.to_string();
-        Self {
-            field: String::new(),
-            problem: problem.chars().take(MAX_PROBLEM_CHARS).collect(),
-        }
+        Self { field: String::new(), problem: problem.chars().take(MAX_PROBLEM_CHARS).collect() }
     }
 
     /// Puts a field name or an index such as `[2]` in front of the path.
@@ -105,9 +99,7 @@ pub fn descriptors() -> &'static DescriptorPool {
 pub fn input_fields(message: &MessageDescriptor) -> Vec<FieldDescriptor> {
     let (inlined, own): (Vec<_>, Vec<_>) =
         message.fields().partition(|it| it.full_name() == INLINED);
-    let inner = inlined
-        .iter()
-        .filter_map(|it| it.kind().as_message().map(input_fields));
+    let inner = inlined.iter().filter_map(|it| it.kind().as_message().map(input_fields));
     inner.flatten().chain(own).collect()
 }
 
@@ -310,9 +302,7 @@ fn read_items(
         }
         _ => {
             let item = expected(&field.kind());
-            Err(JsonError::new(format!(
-                "must be an array in which each item is {item}"
-            )))
+            Err(JsonError::new(format!("must be an array in which each item is {item}")))
         }
     }
 }

@@ -66,21 +66,13 @@ pub use webhook::{
 };
 
 /// The generated bindings of package `postrider.v1`.
-#[allow(
-    missing_docs,
-    clippy::all,
-    reason = "generated; the .proto files are the documentation"
-)]
+#[allow(missing_docs, clippy::all, reason = "generated; the .proto files are the documentation")]
 pub mod v1 {
     tonic::include_proto!("postrider.v1");
 }
 
 /// The generated bindings of package `postrider.internal.v1`: what the services store and tell each other.
-#[allow(
-    missing_docs,
-    clippy::all,
-    reason = "generated; the .proto files are the documentation"
-)]
+#[allow(missing_docs, clippy::all, reason = "generated; the .proto files are the documentation")]
 pub mod internal {
     pub use self::v1::*;
 

@@ -13,10 +13,7 @@ use crate::v1;
 /// had expired.
 pub fn take_details(event: &mut v1::Event) -> Option<JobDetails> {
     let accepted_at = timestamp_from_wire(event.accepted_at.as_ref()?)?;
-    let (message_id, class) = (
-        event.message_id.parse().ok()?,
-        class_from_wire(event.class)?,
-    );
+    let (message_id, class) = (event.message_id.parse().ok()?, class_from_wire(event.class)?);
     let key = take(&mut event.recipient_key);
     let key = key[..].try_into().ok();
     let key = key.filter(|_| !event.recipient.is_empty());

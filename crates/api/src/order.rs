@@ -46,10 +46,7 @@ fn decode(bytes: Bytes) -> Result<Order, DecodeError> {
 
     let wire = internal::OrderRecord::decode(bytes)?;
     if wire.version > VERSION {
-        return Err(DecodeError::TooNew {
-            version: wire.version,
-            readable: VERSION,
-        });
+        return Err(DecodeError::TooNew { version: wire.version, readable: VERSION });
     }
     let action = match internal::OrderAction::try_from(wire.action) {
         Ok(internal::OrderAction::Suspend) => Action::Suspend,
@@ -69,10 +66,7 @@ fn decode(bytes: Bytes) -> Result<Order, DecodeError> {
         },
         by: wire.by,
         reason: wire.reason,
-        hold: wire
-            .hold
-            .map(|wire| hold(wire).ok_or(Field("hold")))
-            .transpose()?,
+        hold: wire.hold.map(|wire| hold(wire).ok_or(Field("hold"))).transpose()?,
     })
 }
 
@@ -104,13 +98,7 @@ fn hold(wire: internal::Hold) -> Option<Hold> {
 }
 
 fn selection(wire: v1::Selection) -> Result<Selection, DecodeError> {
-    let v1::Selection {
-        tenant,
-        campaign,
-        domain,
-        provider,
-        class,
-    } = wire;
+    let v1::Selection { tenant, campaign, domain, provider, class } = wire;
     Ok(Selection {
         tenant: set(tenant)
             .map(|name| name.parse())
@@ -141,9 +129,7 @@ pub fn selection_to_wire(selection: &Selection) -> v1::Selection {
         campaign: selection.campaign.clone().unwrap_or_default(),
         domain: text(selection.domain.as_ref().map(|part| part as _)),
         provider: text(selection.provider.as_ref().map(|part| part as _)),
-        class: selection
-            .class
-            .map_or(0, |class| class_to_wire(class).into()),
+        class: selection.class.map_or(0, |class| class_to_wire(class).into()),
     }
 }
 

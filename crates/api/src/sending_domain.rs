@@ -29,11 +29,7 @@ pub fn encode_domain(domain: &SendingDomain) -> Vec<u8> {
         return_path_label: domain.return_path_label.to_string(),
         key_is_published: Some(domain.key_is_published),
         return_path_is_published: Some(domain.return_path_is_published),
-        tracking_label: domain
-            .tracking_label
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        tracking_label: domain.tracking_label.as_ref().map(ToString::to_string).unwrap_or_default(),
         tracking_host_works: domain.tracking_host_works,
     };
     wire.encode_to_vec()
@@ -52,20 +48,13 @@ pub(crate) fn decode_domain(bytes: &[u8]) -> Result<SendingDomain, DecodeError> 
         label => label.parse(),
     };
     Ok(SendingDomain {
-        tenant: wire
-            .tenant
-            .parse()
-            .map_err(|_| DecodeError::Field("tenant"))?,
+        tenant: wire.tenant.parse().map_err(|_| DecodeError::Field("tenant"))?,
         name: wire.name.parse().map_err(|_| DecodeError::Field("name"))?,
         added_at: time(&wire.added_at).ok_or(DecodeError::Field("added_at"))?,
         state,
         since: time(&wire.since).ok_or(DecodeError::Field("since"))?,
-        faults: faults
-            .collect::<Option<_>>()
-            .ok_or(DecodeError::Field("dns_faults"))?,
-        keys: keys
-            .collect::<Option<_>>()
-            .ok_or(DecodeError::Field("dkim_keys"))?,
+        faults: faults.collect::<Option<_>>().ok_or(DecodeError::Field("dns_faults"))?,
+        keys: keys.collect::<Option<_>>().ok_or(DecodeError::Field("dkim_keys"))?,
         return_path_label: label.map_err(|_| DecodeError::Field("return_path_label"))?,
         key_is_published: wire.key_is_published.unwrap_or(state.was_verified()),
         return_path_is_published: wire
@@ -216,10 +205,7 @@ mod tests {
             added_at: Timestamp::UNIX_EPOCH,
             state: DomainState::Degraded,
             since: Timestamp::UNIX_EPOCH,
-            faults: vec![DnsFault {
-                part: DnsPart::Dmarc,
-                text: "a fault".into(),
-            }],
+            faults: vec![DnsFault { part: DnsPart::Dmarc, text: "a fault".into() }],
             keys: vec![
                 key("a", DkimAlgorithm::Rsa, KeyStage::Retired),
                 key("b", DkimAlgorithm::Ed25519, KeyStage::Active),

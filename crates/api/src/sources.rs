@@ -55,9 +55,7 @@ fn invalid(field: &'static str, problem: impl Display) -> FieldError {
 }
 
 fn check(is_valid: bool, field: &'static str, problem: &str) -> Result<(), FieldError> {
-    is_valid
-        .then_some(())
-        .ok_or_else(|| invalid(field, problem))
+    is_valid.then_some(()).ok_or_else(|| invalid(field, problem))
 }
 
 fn parse<T: FromStr<Err: Display>>(field: &'static str, text: &str) -> Result<T, FieldError> {
@@ -87,16 +85,13 @@ pub fn source_from_wire(
     let is_plain = username.len() <= MAX_USERNAME_BYTES && !username.contains(char::is_control);
     let plain = "must be at most 255 bytes without control characters";
     check(is_plain, "username", plain)?;
-    let login = (!username.is_empty()).then(|| Login {
-        username: username.clone(),
-        sealed_password: sealed_password.to_vec(),
-    });
+    let login = (!username.is_empty())
+        .then(|| Login { username: username.clone(), sealed_password: sealed_password.to_vec() });
     let no_login = match way {
         Way::Local(_) => Some("is only for a proxy or a relay; remove it"),
-        Way::Relay {
-            tls: RelayTls::Opportunistic,
-            ..
-        } => Some("needs verified TLS; set tls to starttls or implicit"),
+        Way::Relay { tls: RelayTls::Opportunistic, .. } => {
+            Some("needs verified TLS; set tls to starttls or implicit")
+        }
         Way::Proxy { .. } | Way::Relay { .. } => None,
     };
     if let Some(problem) = no_login.filter(|_| login.is_some()) {
@@ -131,14 +126,12 @@ fn way(wire: &v1::Source) -> Result<Way, FieldError> {
             };
             Ok(Way::Relay { endpoint, tls })
         }
-        (None, None, None) => Err(invalid(
-            "address",
-            "is missing; give an address, a proxy or a relay",
-        )),
-        (_, _, Some(_)) => Err(invalid(
-            "relay",
-            "cannot be combined with an address or a proxy; give one of them",
-        )),
+        (None, None, None) => {
+            Err(invalid("address", "is missing; give an address, a proxy or a relay"))
+        }
+        (_, _, Some(_)) => {
+            Err(invalid("relay", "cannot be combined with an address or a proxy; give one of them"))
+        }
     }
 }
 
@@ -174,16 +167,9 @@ pub fn pool_from_wire(wire: &v1::Pool) -> Result<Pool, FieldError> {
     let mut members: Vec<PoolMember> = Vec::new();
     for member in &wire.sources {
         let (source, weight) = (parse("sources", &member.source)?, member.weight.max(1));
-        check(
-            weight <= MAX_WEIGHT,
-            "sources",
-            "a weight must be from 1 to 1000",
-        )?;
+        check(weight <= MAX_WEIGHT, "sources", "a weight must be from 1 to 1000")?;
         if members.iter().any(|earlier| earlier.source == source) {
-            return Err(invalid(
-                "sources",
-                format!("{source} is listed twice; list it once"),
-            ));
+            return Err(invalid("sources", format!("{source} is listed twice; list it once")));
         }
         members.push(PoolMember { source, weight });
     }
@@ -196,12 +182,7 @@ pub fn pool_from_wire(wire: &v1::Pool) -> Result<Pool, FieldError> {
         (None, None) => None,
     };
     let tenants = wire.tenants.iter().map(|tenant| parse("tenants", tenant));
-    Ok(Pool {
-        name,
-        members,
-        fallback,
-        tenants: tenants.collect::<Result<_, _>>()?,
-    })
+    Ok(Pool { name, members, fallback, tenants: tenants.collect::<Result<_, _>>()? })
 }
 
 /// Converts a pool to the wire.
@@ -225,11 +206,7 @@ pub fn rule_from_wire(wire: &v1::PoolRule) -> Result<PoolRule, FieldError> {
     let class = || class_from_wire(wire.class).ok_or_else(|| invalid("class", "is not a class"));
     let provider = Provider::new(&wire.provider);
     let is_name = provider.as_str() == wire.provider;
-    check(
-        is_name,
-        "provider",
-        "must be lower-case letters, digits, dots and hyphens",
-    )?;
+    check(is_name, "provider", "must be lower-case letters, digits, dots and hyphens")?;
     let rule = PoolRule {
         pool: parse("pool", &wire.pool)?,
         tenant: optional("tenant", &wire.tenant)?,

@@ -25,11 +25,7 @@ pub fn encode_shard(shard: &SuppressionShard) -> Vec<u8> {
     let wire = v1::SuppressionShard {
         version: SHARD_VERSION,
         suppressions: shard.suppressions.iter().map(suppression_to_wire).collect(),
-        soft_bounces: shard
-            .soft_bounces
-            .iter()
-            .map(soft_bounces_to_wire)
-            .collect(),
+        soft_bounces: shard.soft_bounces.iter().map(soft_bounces_to_wire).collect(),
     };
     wire.encode_to_vec()
 }
@@ -38,10 +34,7 @@ pub fn encode_shard(shard: &SuppressionShard) -> Vec<u8> {
 pub fn decode_shard(bytes: Bytes) -> Result<SuppressionShard, DecodeError> {
     let wire = v1::SuppressionShard::decode(bytes)?;
     if wire.version > SHARD_VERSION {
-        return Err(DecodeError::TooNew {
-            version: wire.version,
-            readable: SHARD_VERSION,
-        });
+        return Err(DecodeError::TooNew { version: wire.version, readable: SHARD_VERSION });
     }
     let suppressions = wire.suppressions.into_iter().map(suppression_from_wire);
     let soft_bounces = wire.soft_bounces.into_iter().map(soft_bounces_from_wire);
@@ -60,11 +53,7 @@ pub fn suppression_to_wire(known: &Suppression) -> v1::Suppression {
     };
     let recipient = known.recipient.as_ref();
     v1::Suppression {
-        tenant: known
-            .tenant
-            .as_ref()
-            .map(ToString::to_string)
-            .unwrap_or_default(),
+        tenant: known.tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
         recipient: recipient.map(ToString::to_string).unwrap_or_default(),
         recipient_key: key_to_wire(known.recipient_key),
         scope: scope.into(),
@@ -182,10 +171,7 @@ fn soft_bounces_from_wire(wire: v1::SoftBounces) -> Result<SoftBounces, DecodeEr
     };
     let bounces = wire.bounces.into_iter().map(bounce);
     Ok(SoftBounces {
-        tenant: wire
-            .tenant
-            .parse()
-            .map_err(|_| DecodeError::Field("tenant"))?,
+        tenant: wire.tenant.parse().map_err(|_| DecodeError::Field("tenant"))?,
         recipient_key: key_from_wire(&wire.recipient_key)?,
         delivered_at: time(wire.delivered_at),
         arrived_at: time(wire.arrived_at),
@@ -285,20 +271,15 @@ mod tests {
             recipient_key,
             delivered_at: Some(at(3)),
             arrived_at: Some(at(5)),
-            arrival: Some(Arrival {
-                event_id: "c:1:delivered".into(),
-                at: at(6),
-            }),
+            arrival: Some(Arrival { event_id: "c:1:delivered".into(), at: at(6) }),
             bounces: vec![SoftBounce {
                 event_id: "b:1:expired".into(),
                 at: at(4),
                 by_report: true,
             }],
         };
-        let shard = SuppressionShard {
-            suppressions: vec![one, global],
-            soft_bounces: vec![counted],
-        };
+        let shard =
+            SuppressionShard { suppressions: vec![one, global], soft_bounces: vec![counted] };
         assert_eq!(decode_shard(encode_shard(&shard).into()).unwrap(), shard);
     }
 

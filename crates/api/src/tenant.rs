@@ -96,11 +96,7 @@ pub fn encode_api_key(key: &ApiKey) -> Vec<u8> {
         tenant: key.tenant.to_string(),
         name: key.name.to_string(),
         sha256: Bytes::copy_from_slice(&key.digest),
-        scopes: key
-            .scopes
-            .iter()
-            .map(|scope| key_scope_to_wire(*scope).into())
-            .collect(),
+        scopes: key.scopes.iter().map(|scope| key_scope_to_wire(*scope).into()).collect(),
         networks: key.networks.iter().map(ToString::to_string).collect(),
         created_at: key.created_at.map(timestamp_to_wire),
         expires_at: key.expires_at.map(timestamp_to_wire),

@@ -15,16 +15,10 @@ pub fn check_tls_exemption(request: &v1::SetTlsExemptionRequest) -> Result<Domai
     let reason = &request.reason;
     if reason.len() > MAX_REASON_BYTES || reason.contains(char::is_control) {
         let problem = format!("must be one line of at most {MAX_REASON_BYTES} bytes");
-        return Err(FieldError {
-            field: "reason",
-            problem,
-        });
+        return Err(FieldError { field: "reason", problem });
     }
     let domain = request.domain.parse();
-    domain.map_err(|error| FieldError {
-        field: "domain",
-        problem: format!("{error}"),
-    })
+    domain.map_err(|error| FieldError { field: "domain", problem: format!("{error}") })
 }
 
 /// Converts an exemption to the wire.
@@ -53,8 +47,6 @@ pub(crate) fn decode_tls_exemption(bytes: &Bytes) -> Result<TlsExemption, Decode
     Ok(TlsExemption {
         domain: domain.map_err(|_| DecodeError::Field("domain"))?,
         reason: wire.reason,
-        set_at: set_at
-            .and_then(timestamp_from_wire)
-            .ok_or(DecodeError::Field("set_at"))?,
+        set_at: set_at.and_then(timestamp_from_wire).ok_or(DecodeError::Field("set_at"))?,
     })
 }

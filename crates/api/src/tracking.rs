@@ -67,10 +67,7 @@ mod tests {
         };
         assert_eq!(read("None"), Some((Some(false), Some(false), false)));
         assert_eq!(read("clicks"), Some((Some(false), Some(true), false)));
-        assert_eq!(
-            read("opens, anonymous"),
-            Some((Some(true), Some(false), true))
-        );
+        assert_eq!(read("opens, anonymous"), Some((Some(true), Some(false), true)));
         assert_eq!(read("anonymous"), Some((None, None, true)));
         for wrong in ["", "yes", "none, opens", "opens clicks"] {
             assert_eq!(read(wrong), None, "{wrong}");

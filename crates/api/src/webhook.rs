@@ -136,10 +136,7 @@ impl StoredWebhook {
             id: shown.id.parse().map_err(|_| Field("id"))?,
             shown,
             sealed_secrets: wire.sealed_secrets,
-            tenant_removed_at: wire
-                .tenant_removed_at
-                .as_ref()
-                .and_then(timestamp_from_wire),
+            tenant_removed_at: wire.tenant_removed_at.as_ref().and_then(timestamp_from_wire),
         })
     }
 }
@@ -150,9 +147,7 @@ pub fn read_webhook(_key: &str, bytes: &Bytes) -> Result<StoredWebhook, String> 
 }
 
 fn time(wire: Option<prost_types::Timestamp>) -> Timestamp {
-    wire.as_ref()
-        .and_then(timestamp_from_wire)
-        .unwrap_or_default()
+    wire.as_ref().and_then(timestamp_from_wire).unwrap_or_default()
 }
 
 /// The id of a tenant's inbox: the outbox in which its events wait to be divided among its webhooks.
@@ -180,9 +175,8 @@ pub fn webhook_digest(id: &str, settings: &v1::WebhookSettings) -> String {
     kinds.sort_unstable();
     kinds.dedup();
     let headers = settings.headers.iter();
-    let headers: BTreeMap<String, &String> = headers
-        .map(|(name, value)| (name.to_ascii_lowercase(), value))
-        .collect();
+    let headers: BTreeMap<String, &String> =
+        headers.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
     let format = settings.format.max(v1::WebhookFormat::Standard.into());
     let all = serde_json::json!([
         id,

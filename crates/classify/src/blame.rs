@@ -123,16 +123,9 @@ mod tests {
             "503 5.5.1 Bad sequence of commands",
             "554 5.3.0 internal server error",
         ] {
-            assert_eq!(
-                permanence(SmtpStage::RcptTo, line),
-                Permanence::Soft,
-                "{line}"
-            );
+            assert_eq!(permanence(SmtpStage::RcptTo, line), Permanence::Soft, "{line}");
         }
-        assert_eq!(
-            permanence(SmtpStage::MailFrom, "550 go away"),
-            Permanence::Soft
-        );
+        assert_eq!(permanence(SmtpStage::MailFrom, "550 go away"), Permanence::Soft);
     }
 
     #[test]
@@ -162,11 +155,7 @@ mod tests {
         ] {
             use SmtpStage::{Data, EndOfData, MailFrom, RcptTo};
             for stage in [MailFrom, RcptTo, Data, EndOfData] {
-                assert_eq!(
-                    permanence(stage, line),
-                    Permanence::Soft,
-                    "{stage:?} {line}"
-                );
+                assert_eq!(permanence(stage, line), Permanence::Soft, "{stage:?} {line}");
             }
         }
     }
@@ -187,18 +176,10 @@ mod tests {
             "550 5.7.0 Local Policy Violation",
             "550 no such luck",
         ] {
-            assert_eq!(
-                permanence(SmtpStage::Data, line),
-                Permanence::Hard,
-                "{line}"
-            );
+            assert_eq!(permanence(SmtpStage::Data, line), Permanence::Hard, "{line}");
         }
         for line in ["552 5.3.4 too big", "553 5.1.7 Bad sender address syntax"] {
-            assert_eq!(
-                permanence(SmtpStage::MailFrom, line),
-                Permanence::Hard,
-                "{line}"
-            );
+            assert_eq!(permanence(SmtpStage::MailFrom, line), Permanence::Hard, "{line}");
         }
     }
 
@@ -207,51 +188,23 @@ mod tests {
         let provider = Provider::new("example.com");
         let classifier = Classifier::builtin().unwrap();
         for (stage, line, expected) in [
-            (
-                SmtpStage::MailFrom,
-                "452 4.3.1 insufficient system storage",
-                true,
-            ),
-            (
-                SmtpStage::MailFrom,
-                "451 4.3.0 queue file write error",
-                true,
-            ),
+            (SmtpStage::MailFrom, "452 4.3.1 insufficient system storage", true),
+            (SmtpStage::MailFrom, "451 4.3.0 queue file write error", true),
             (SmtpStage::MailFrom, "421 4.3.2 going down", true),
             (SmtpStage::MailFrom, "450 not now", true),
-            (
-                SmtpStage::Data,
-                "451 4.3.5 server configuration error",
-                true,
-            ),
-            (
-                SmtpStage::EndOfData,
-                "451 4.3.0 queue file write error",
-                true,
-            ),
-            (
-                SmtpStage::RcptTo,
-                "452 4.3.1 insufficient system storage",
-                true,
-            ),
+            (SmtpStage::Data, "451 4.3.5 server configuration error", true),
+            (SmtpStage::EndOfData, "451 4.3.0 queue file write error", true),
+            (SmtpStage::RcptTo, "452 4.3.1 insufficient system storage", true),
             (SmtpStage::RcptTo, "554 5.7.1 Relay access denied", true),
             (SmtpStage::RcptTo, "450 mailbox busy", false),
             (SmtpStage::RcptTo, "452 4.2.2 over quota", false),
             (SmtpStage::RcptTo, "450 4.2.0 Greylisted", false),
-            (
-                SmtpStage::MailFrom,
-                "421 4.7.28 unusual rate of unsolicited mail",
-                false,
-            ),
+            (SmtpStage::MailFrom, "421 4.7.28 unusual rate of unsolicited mail", false),
             (SmtpStage::MailFrom, "450 4.7.1 rate limit exceeded", false),
         ] {
             let reply = reply(line);
             let class = classifier.judge(stage, &reply, &provider).class;
-            assert_eq!(
-                is_about_server(stage, &reply, class),
-                expected,
-                "{line}: {class:?}"
-            );
+            assert_eq!(is_about_server(stage, &reply, class), expected, "{line}: {class:?}");
         }
     }
 }

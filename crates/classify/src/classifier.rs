@@ -20,17 +20,12 @@ impl Classifier {
 
     /// Decides what delivery does about the refusal `reply` from `provider` at `stage`. Not for positive replies.
     pub fn judge(&self, stage: SmtpStage, reply: &Reply, provider: &Provider) -> Verdict {
-        let reason = self
-            .diagnose(&Refusal::from_reply(stage, reply, provider))
-            .reason;
+        let reason = self.diagnose(&Refusal::from_reply(stage, reply, provider)).reason;
         let permanence = match codes::permanence(stage, reply) {
             Permanence::Hard if blame::is_retried(stage, reply, reason) => Permanence::Soft,
             permanence => permanence,
         };
-        Verdict {
-            class: reason.class(),
-            permanence,
-        }
+        Verdict { class: reason.class(), permanence }
     }
 
     /// Finds the reason for a refusal or a delay, and whether the address must be suppressed.
@@ -50,10 +45,7 @@ impl Classifier {
         }
         match self.diagnose_text(&quoted) {
             found if found.reason == Reason::Undefined && !blames_recipient(whole.reason) => whole,
-            found => Diagnosis {
-                suppresses: found.suppresses && !refusal.is_temporary(),
-                ..found
-            },
+            found => Diagnosis { suppresses: found.suppresses && !refusal.is_temporary(), ..found },
         }
     }
 
@@ -104,11 +96,7 @@ impl Classifier {
         let clear = || self.rules.of(refusal.provider).filter(|rule| !rule.vague);
         let first = clear().find(|rule| rule.matches(line))?.reason;
         let confirms = |rule: &Rule| Some(rule.reason) == coded && rule.matches(line);
-        if clear().any(confirms) {
-            coded
-        } else {
-            Some(first)
-        }
+        if clear().any(confirms) { coded } else { Some(first) }
     }
 }
 
@@ -167,12 +155,7 @@ mod tests {
             "RESOLVER.ADR.RecipientNotFound; Recipient not found by SMTP address lookup",
             BounceClass::InvalidRecipient,
         ),
-        (
-            556,
-            "5.1.10",
-            "Recipient address has a null MX",
-            BounceClass::BadDomain,
-        ),
+        (556, "5.1.10", "Recipient address has a null MX", BounceClass::BadDomain),
         (
             550,
             "5.1.1",
@@ -185,12 +168,7 @@ mod tests {
             "Recipient address rejected: User unknown in local recipient table",
             BounceClass::InvalidRecipient,
         ),
-        (
-            550,
-            "",
-            "Unrouteable address",
-            BounceClass::InvalidRecipient,
-        ),
+        (550, "", "Unrouteable address", BounceClass::InvalidRecipient),
         (
             550,
             "5.2.1",
@@ -204,12 +182,7 @@ mod tests {
             BounceClass::MailboxFull,
         ),
         (554, "5.2.2", "mailbox full", BounceClass::MailboxFull),
-        (
-            550,
-            "5.4.1",
-            "Recipient address rejected: Access denied.",
-            BounceClass::InvalidRecipient,
-        ),
+        (550, "5.4.1", "Recipient address rejected: Access denied.", BounceClass::InvalidRecipient),
         (
             550,
             "5.7.26",
@@ -246,36 +219,11 @@ mod tests {
             "The number of concurrent connections has exceeded a limit",
             BounceClass::RateLimited,
         ),
-        (
-            454,
-            "",
-            "Throttling failure: Maximum sending rate exceeded.",
-            BounceClass::RateLimited,
-        ),
-        (
-            450,
-            "4.2.0",
-            "Recipient address rejected: Greylisted",
-            BounceClass::Greylisted,
-        ),
-        (
-            552,
-            "5.3.4",
-            "Message size exceeds fixed limit",
-            BounceClass::MessageTooLarge,
-        ),
-        (
-            550,
-            "5.7.1",
-            "Message rejected as spam by Content Filtering.",
-            BounceClass::Content,
-        ),
-        (
-            550,
-            "5.7.1",
-            "Sender address rejected: Domain not found",
-            BounceClass::Policy,
-        ),
+        (454, "", "Throttling failure: Maximum sending rate exceeded.", BounceClass::RateLimited),
+        (450, "4.2.0", "Recipient address rejected: Greylisted", BounceClass::Greylisted),
+        (552, "5.3.4", "Message size exceeds fixed limit", BounceClass::MessageTooLarge),
+        (550, "5.7.1", "Message rejected as spam by Content Filtering.", BounceClass::Content),
+        (550, "5.7.1", "Sender address rejected: Domain not found", BounceClass::Policy),
         (554, "5.7.1", "Relay access denied", BounceClass::Policy),
         (
             451,
@@ -350,10 +298,7 @@ mod tests {
             for (code, enhanced, text, _) in SAMPLES {
                 let reply = reply(code, enhanced, text);
                 let verdict = classifier.judge(stage, &reply, &somebody());
-                assert!(
-                    !speaks_of_address(verdict.class),
-                    "{stage:?} {text}: {verdict:?}"
-                );
+                assert!(!speaks_of_address(verdict.class), "{stage:?} {text}: {verdict:?}");
             }
         }
     }

@@ -122,21 +122,13 @@ mod tests {
     use super::*;
 
     fn refusal(code: u16, enhanced: Option<EnhancedCode>) -> Refusal<'static> {
-        Refusal {
-            code: Some(code),
-            enhanced,
-            ..Refusal::read("")
-        }
+        Refusal { code: Some(code), enhanced, ..Refusal::read("") }
     }
 
     #[test]
     fn the_first_digit_decides_whether_to_try_again() {
         for code in 400..=599 {
-            let expected = if code < 500 {
-                Permanence::Soft
-            } else {
-                Permanence::Hard
-            };
+            let expected = if code < 500 { Permanence::Soft } else { Permanence::Hard };
             for stage in [SmtpStage::MailFrom, SmtpStage::Data, SmtpStage::EndOfData] {
                 let reply = Reply::new(code, None, "");
                 assert_eq!(permanence(stage, &reply), expected, "{code}");
@@ -154,12 +146,9 @@ mod tests {
     #[test]
     fn a_refused_session_is_no_refused_message() {
         let reply = Reply::new(554, None, "");
-        for stage in [
-            SmtpStage::Connect,
-            SmtpStage::Greeting,
-            SmtpStage::Hello,
-            SmtpStage::StartTls,
-        ] {
+        for stage in
+            [SmtpStage::Connect, SmtpStage::Greeting, SmtpStage::Hello, SmtpStage::StartTls]
+        {
             assert_eq!(permanence(stage, &reply), Permanence::Soft, "{stage:?}");
         }
     }

@@ -85,22 +85,13 @@ mod tests {
         let classifier = Classifier::builtin().unwrap();
         for (line, expected) in [
             ("450 4.7.1 Error: rate limited, slow down", Some(Rate)),
-            (
-                "421 4.7.0 Too many concurrent SMTP connections",
-                Some(Connections),
-            ),
+            ("421 4.7.0 Too many concurrent SMTP connections", Some(Connections)),
             ("452 4.2.1 Slow down", Some(Mailbox)),
-            (
-                "451 4.7.1 Greylisted because of an unusual rate of mail",
-                None,
-            ),
+            ("451 4.7.1 Greylisted because of an unusual rate of mail", None),
             ("452 4.2.2 Mailbox full", None),
             ("451 4.3.0 Temporary system problem", None),
             ("550 5.7.1 Sender has exceeded the messages per hour", None),
-            (
-                "553 5.7.2 [TSS09] All messages from 192.0.2.1 will be permanently deferred",
-                None,
-            ),
+            ("553 5.7.2 [TSS09] All messages from 192.0.2.1 will be permanently deferred", None),
         ] {
             assert_eq!(classifier.limited(&Refusal::read(line)), expected, "{line}");
         }

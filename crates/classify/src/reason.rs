@@ -154,10 +154,7 @@ impl Reason {
     /// Whether the address or its domain will never accept mail again. All other reasons can end, or are not about
     /// the recipient.
     pub fn ends_an_address(self) -> bool {
-        matches!(
-            self,
-            Self::UserUnknown | Self::HasMoved | Self::HostUnknown | Self::NotAccept
-        )
+        matches!(self, Self::UserUnknown | Self::HasMoved | Self::HostUnknown | Self::NotAccept)
     }
 }
 
@@ -166,8 +163,6 @@ impl TryFrom<String> for Reason {
 
     fn try_from(name: String) -> Result<Self, String> {
         let found = Self::ALL.iter().find(|reason| reason.name() == name);
-        found
-            .copied()
-            .ok_or_else(|| format!("{name:?} is not a known reason"))
+        found.copied().ok_or_else(|| format!("{name:?} is not a known reason"))
     }
 }

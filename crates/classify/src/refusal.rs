@@ -45,10 +45,7 @@ pub struct Refusal<'a> {
 impl<'a> Refusal<'a> {
     /// Reads the codes from a line such as "host mx.example.com said: 550 5.1.1 User unknown".
     pub fn read(text: &'a str) -> Self {
-        Self {
-            stage: SmtpStage::named_in(text),
-            ..Self::without_stage(text)
-        }
+        Self { stage: SmtpStage::named_in(text), ..Self::without_stage(text) }
     }
 
     /// Like `read`, but leaves the stage unset, for one of several texts about a refusal.
@@ -83,20 +80,15 @@ impl<'a> Refusal<'a> {
         let starts = self.text.rmatch_indices(['4', '5']);
         let mut splits = starts.map(|(at, _)| self.text.split_at(at));
         let (wrapper, quoted) = splits.find(|(before, rest)| begins_quote(before, rest))?;
-        let part = |text| Self {
-            stage: self.stage,
-            provider: self.provider,
-            ..Self::without_stage(text)
-        };
+        let part =
+            |text| Self { stage: self.stage, provider: self.provider, ..Self::without_stage(text) };
         Some((part(wrapper), part(quoted)))
     }
 
     /// Whether any code marks the refusal as temporary.
     pub(crate) fn is_temporary(&self) -> bool {
         self.code.is_some_and(|code| code / 100 == 4)
-            || self
-                .enhanced
-                .is_some_and(|EnhancedCode(class, ..)| class == 4)
+            || self.enhanced.is_some_and(|EnhancedCode(class, ..)| class == 4)
     }
 }
 
@@ -124,10 +116,7 @@ fn reply_code(word: &str) -> Option<u16> {
     if !is_code || !(rest.is_empty() || rest.starts_with(['-', ':'])) {
         return None;
     }
-    digits
-        .parse()
-        .ok()
-        .filter(|code| (400..=599).contains(code))
+    digits.parse().ok().filter(|code| (400..=599).contains(code))
 }
 
 /// "5.1.1", "#5.1.1" and "550-5.1.1", of the class of `code` if there is one.
@@ -162,14 +151,7 @@ mod tests {
 
     #[test]
     fn no_number_of_another_kind_is_a_code() {
-        for text in [
-            "in 450ms",
-            "port 25",
-            "192.0.2.1",
-            "since 2026",
-            "Error: 9550",
-            "€50",
-        ] {
+        for text in ["in 450ms", "port 25", "192.0.2.1", "since 2026", "Error: 9550", "€50"] {
             assert_eq!(codes(text), (None, None), "{text}");
         }
     }

@@ -17,31 +17,21 @@ impl Classifier {
         provider: Option<&Provider>,
     ) -> Diagnosis {
         let stage = said.iter().find_map(|said| SmtpStage::named_in(said));
-        let status_alone = Refusal {
-            enhanced: status,
-            provider,
-            stage,
-            ..Refusal::without_stage("")
-        };
+        let status_alone =
+            Refusal { enhanced: status, provider, stage, ..Refusal::without_stage("") };
         let is_certain = !status_alone.is_temporary();
         let mut has_reply = false;
         let mut program = None;
         for text in said {
-            let mut refusal = Refusal {
-                provider,
-                stage,
-                ..Refusal::without_stage(text)
-            };
+            let mut refusal = Refusal { provider, stage, ..Refusal::without_stage(text) };
             let is_reply = refusal.code.is_some();
             // The reporting server's status outranks its text, but not another server's reply.
             if !is_reply {
                 refusal.enhanced = refusal.enhanced.or(status);
             }
             let found = self.diagnose(&refusal);
-            let found = Diagnosis {
-                suppresses: found.suppresses && is_certain && !has_reply,
-                ..found
-            };
+            let found =
+                Diagnosis { suppresses: found.suppresses && is_certain && !has_reply, ..found };
             match found.reason {
                 Reason::Undefined => {}
                 // The program's own output follows later.
@@ -52,10 +42,7 @@ impl Classifier {
         }
         program.unwrap_or_else(|| {
             let found = self.diagnose(&status_alone);
-            Diagnosis {
-                suppresses: found.suppresses && !has_reply,
-                ..found
-            }
+            Diagnosis { suppresses: found.suppresses && !has_reply, ..found }
         })
     }
 }

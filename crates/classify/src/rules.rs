@@ -86,12 +86,7 @@ impl FromStr for Rules {
     type Err = RulesError;
 
     fn from_str(text: &str) -> Result<Self, RulesError> {
-        let File {
-            words,
-            doubt,
-            rule: written,
-            limit,
-        } = toml::from_str(text)?;
+        let File { words, doubt, rule: written, limit } = toml::from_str(text)?;
         let compiled = written.into_iter().map(|rule| {
             // One automaton per rule. A combined one would need a state for every combination of
             // partial matches.
@@ -105,9 +100,8 @@ impl FromStr for Rules {
             })
         });
         let compiled = compiled.collect::<Result<Vec<_>, RulesError>>()?;
-        let (rules, corrections) = compiled
-            .into_iter()
-            .partition(|rule| rule.instead_of.is_empty());
+        let (rules, corrections) =
+            compiled.into_iter().partition(|rule| rule.instead_of.is_empty());
         let limits = limit
             .iter()
             .map(|limit| any_of(&limit.says, &words).map(|phrases| (phrases, limit.limits)));
@@ -121,10 +115,7 @@ impl FromStr for Rules {
 }
 
 fn any_of(says: &BTreeMap<String, String>, words: &Words) -> Result<Regex, regex::Error> {
-    let phrases: Vec<_> = says
-        .keys()
-        .map(|phrase| expression(phrase, words))
-        .collect();
+    let phrases: Vec<_> = says.keys().map(|phrase| expression(phrase, words)).collect();
     compile(&phrases.join("|"))
 }
 
@@ -134,14 +125,10 @@ fn compile(expression: &str) -> Result<Regex, regex::Error> {
 
 /// A phrase as a regular expression over plain words.
 fn expression(phrase: &str, words: &Words) -> String {
-    let with_words = words
-        .iter()
-        .fold(phrase.to_owned(), |phrase, (name, list)| {
-            phrase.replace(&format!("{{{name}}}"), list)
-        });
-    let phrase = with_words
-        .replace('~', "(?: [^|]*)? ")
-        .replace(r"\S", "[^ |]"); // A word is no end of a sentence.
+    let with_words = words.iter().fold(phrase.to_owned(), |phrase, (name, list)| {
+        phrase.replace(&format!("{{{name}}}"), list)
+    });
+    let phrase = with_words.replace('~', "(?: [^|]*)? ").replace(r"\S", "[^ |]"); // A word is no end of a sentence.
     if !phrase.is_ascii() {
         return phrase; // Written without spaces, or with endings.
     }
@@ -154,13 +141,11 @@ fn expression(phrase: &str, words: &Words) -> String {
 impl Rules {
     /// The rules that apply to `provider`, in order.
     pub(crate) fn of(&self, provider: Option<&Provider>) -> impl Iterator<Item = &Rule> {
-        self.rules
-            .iter()
-            .filter(move |rule| match (&rule.provider, provider) {
-                (Some(name), Some(provider)) => name == provider.as_str(),
-                (Some(_), None) => false,
-                (None, _) => true,
-            })
+        self.rules.iter().filter(move |rule| match (&rule.provider, provider) {
+            (Some(name), Some(provider)) => name == provider.as_str(),
+            (Some(_), None) => false,
+            (None, _) => true,
+        })
     }
 
     /// The cause that a line of [`plain`] words states, if it outranks `reason`.
@@ -196,10 +181,7 @@ pub(crate) fn plain(refusal: &Refusal<'_>) -> String {
     let Some(code) = refusal.code.map(|code| code.to_string()) else {
         return words::plain(refusal.text, &[]);
     };
-    let enhanced = refusal
-        .enhanced
-        .map(|code| code.to_string())
-        .unwrap_or_default();
+    let enhanced = refusal.enhanced.map(|code| code.to_string()).unwrap_or_default();
     let numbered = format!("#{enhanced}");
     let words = words::plain(refusal.text, &[&code, &enhanced, &numbered]);
     match enhanced.as_str() {
@@ -220,10 +202,7 @@ mod tests {
     }
 
     fn refusal<'a>(wording: &'a str, provider: Option<&'a Provider>) -> Refusal<'a> {
-        Refusal {
-            provider,
-            ..Refusal::read(wording)
-        }
+        Refusal { provider, ..Refusal::read(wording) }
     }
 
     #[test]
@@ -237,12 +216,9 @@ mod tests {
             for (phrase, wording) in &rule.says {
                 let refusal = refusal(wording, provider.as_ref());
                 let line = plain(&refusal);
-                let found = compile(&expression(phrase, &file.words))
-                    .unwrap()
-                    .is_match(line.as_bytes());
-                let mut met = rules
-                    .of(provider.as_ref())
-                    .filter(|rule| rule.matches(&line));
+                let found =
+                    compile(&expression(phrase, &file.words)).unwrap().is_match(line.as_bytes());
+                let mut met = rules.of(provider.as_ref()).filter(|rule| rule.matches(&line));
                 let first = met.next().map(|rule| rule.reason);
                 let reason = classifier.diagnose(&refusal).reason;
                 let is_shadowed = rule.instead_of.is_empty() && first != Some(rule.reason);
@@ -263,10 +239,7 @@ mod tests {
             for (phrase, wording) in &limit.says {
                 let refusal = Refusal::read(wording);
                 let (line, phrase) = (plain(&refusal), expression(phrase, &file.words));
-                assert!(
-                    compile(&phrase).unwrap().is_match(line.as_bytes()),
-                    "{phrase}: {line}"
-                );
+                assert!(compile(&phrase).unwrap().is_match(line.as_bytes()), "{phrase}: {line}");
                 assert_eq!(classifier.limited(&refusal), limit.limits, "{wording}");
             }
         }
@@ -298,14 +271,8 @@ mod tests {
     #[test]
     fn a_rule_with_an_unknown_reason_is_refused() {
         let unknown = "[words]\n[doubt]\n[[rule]]\nreason = 'bad'\n[rule.says]\nx = 'x'";
-        assert!(matches!(
-            unknown.parse::<Rules>(),
-            Err(RulesError::Syntax(_))
-        ));
+        assert!(matches!(unknown.parse::<Rules>(), Err(RulesError::Syntax(_))));
         let broken = "[words]\n[doubt]\n[[rule]]\nreason = 'blocked'\n[rule.says]\n'(' = 'x'";
-        assert!(matches!(
-            broken.parse::<Rules>(),
-            Err(RulesError::Phrase(_))
-        ));
+        assert!(matches!(broken.parse::<Rules>(), Err(RulesError::Phrase(_))));
     }
 }

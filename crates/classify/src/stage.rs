@@ -59,9 +59,8 @@ const STAGE_PHRASES: [(&str, SmtpStage); 26] = [
 impl SmtpStage {
     /// The first stage that a bounce names.
     pub(crate) fn named_in(text: &str) -> Option<Self> {
-        let found = STAGE_PHRASES
-            .iter()
-            .filter_map(|(words, stage)| Some((text.find(words)?, *stage)));
+        let found =
+            STAGE_PHRASES.iter().filter_map(|(words, stage)| Some((text.find(words)?, *stage)));
         found.min_by_key(|(at, _)| *at).map(|(_, stage)| stage)
     }
 

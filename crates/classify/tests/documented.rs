@@ -12,10 +12,8 @@ fn what_providers_document_is_understood() {
     let mut wrong = Vec::new();
     for (expected, reply) in lines.filter_map(|line| line.split_once(" | ")) {
         let provider = expected.split(' ').nth(2).map(Provider::new);
-        let found = classifier.diagnose(&Refusal {
-            provider: provider.as_ref(),
-            ..Refusal::read(reply)
-        });
+        let found =
+            classifier.diagnose(&Refusal { provider: provider.as_ref(), ..Refusal::read(reply) });
         let hard = if found.suppresses { "hard" } else { "soft" };
         let read = format!("{} {hard}", found.reason.name());
         if !expected.starts_with(&read) {

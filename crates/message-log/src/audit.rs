@@ -88,9 +88,8 @@ impl MessageLog {
         ];
         self.read(tenant, |client| async move {
             let rows = client.query(SELECT, values).await?;
-            let removed = client
-                .query_one(REMOVED_UNTIL, &[values[0], values[1], values[4]])
-                .await?;
+            let removed =
+                client.query_one(REMOVED_UNTIL, &[values[0], values[1], values[4]]).await?;
             Ok(AuditPage {
                 records: rows.iter().map(read).collect::<Result<_, _>>()?,
                 removed_until: removed.try_get(0)?,
@@ -129,20 +128,10 @@ impl Writer {
         columns.extend(records.iter().map(|it| {
             let [id, tenant, key_name, method] =
                 [&it.id, &it.tenant, &it.key_name, &it.method].map(|text| clean(text));
-            (
-                storable(it.at),
-                id,
-                tenant,
-                it.is_admin,
-                key_name,
-                method,
-                &it.event[..],
-            )
+            (storable(it.at), id, tenant, it.is_admin, key_name, method, &it.event[..])
         }));
         let (at, id, tenant, is_admin, key_name, method, event) = &columns;
-        self.client
-            .execute(INSERT, &[at, id, tenant, is_admin, key_name, method, event])
-            .await?;
+        self.client.execute(INSERT, &[at, id, tenant, is_admin, key_name, method, event]).await?;
         Ok(())
     }
 

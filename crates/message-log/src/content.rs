@@ -60,18 +60,11 @@ impl MessageLog {
         let raw = column(all, |one| one.raw.as_slice());
         let (client, tenant) = (self.client().await?, tenant.as_str());
         let limit = self.settings.limit();
-        if !client
-            .query_one(HAS_ROOM, &[&limit])
-            .await?
-            .try_get::<_, bool>(0)?
-        {
+        if !client.query_one(HAS_ROOM, &[&limit]).await?.try_get::<_, bool>(0)? {
             return Err(LogError::Busy);
         }
         client
-            .execute(
-                INSERT,
-                &[&tenant, &ids, &accepted, &kept_from, &sizes, &keys, &raw],
-            )
+            .execute(INSERT, &[&tenant, &ids, &accepted, &kept_from, &sizes, &keys, &raw])
             .await?;
         Ok(())
     }

@@ -74,9 +74,7 @@ impl MessageLog {
         let days = self.settings.retention_days.cast_signed();
         let content_days = self.settings.content_days.cast_signed();
         let tenant = tenant.map(Tenant::as_str);
-        let row = client
-            .query_one(query, &[&since, &until, &days, &tenant, &content_days])
-            .await?;
+        let row = client.query_one(query, &[&since, &until, &days, &tenant, &content_days]).await?;
         let mut columns = Columns::of(&row);
         Ok(Coverage {
             written_until: columns.take()?,

@@ -226,10 +226,7 @@ impl DerefMut for Turn {
 }
 
 impl Drop for Turn {
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "a shutdown need not wait for this task"
-    )]
+    #[allow(clippy::disallowed_methods, reason = "a shutdown need not wait for this task")]
     fn drop(&mut self) {
         let Some((client, permit)) = self.0.take() else {
             return;
@@ -273,10 +270,7 @@ mod tests {
             ("@db.example/log?sslmode=no-verify", "sslmode"),
         ] {
             let error = Database::new(&format!("postgres://ann:hunter2{rest}"), None).unwrap_err();
-            assert!(
-                error.contains(named) && !error.contains("hunter2"),
-                "{error}"
-            );
+            assert!(error.contains(named) && !error.contains("hunter2"), "{error}");
         }
     }
 

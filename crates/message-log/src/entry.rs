@@ -65,9 +65,7 @@ impl Entry {
     pub(crate) fn make_storable(&mut self) {
         self.at = storable(self.at);
         let (id, class) = (&mut self.id, &mut self.bounce_class);
-        [id, class, &mut self.provider, &mut self.source]
-            .into_iter()
-            .for_each(make_clean);
+        [id, class, &mut self.provider, &mut self.source].into_iter().for_each(make_clean);
         let Some(details) = &mut self.details else {
             return;
         };
@@ -75,14 +73,9 @@ impl Entry {
         details.send_at = details.send_at.map(storable);
         let labels = &mut details.labels;
         let (campaign, list) = (&mut labels.campaign, &mut labels.list);
-        [
-            campaign,
-            list,
-            &mut details.recipient,
-            &mut details.from_domain,
-        ]
-        .into_iter()
-        .for_each(make_clean);
+        [campaign, list, &mut details.recipient, &mut details.from_domain]
+            .into_iter()
+            .for_each(make_clean);
         let mut tags = labels.tags.iter();
         if tags.any(|(name, value)| clean(name) != *name || clean(value) != *value) {
             let tags = labels.tags.iter();
@@ -91,9 +84,7 @@ impl Entry {
         }
         if let Some(message) = &mut details.message {
             let (subject, id) = (&mut message.subject, &mut message.header_message_id);
-            [subject, id, &mut message.from, &mut message.api_key]
-                .into_iter()
-                .for_each(make_clean);
+            [subject, id, &mut message.from, &mut message.api_key].into_iter().for_each(make_clean);
         }
     }
 }

@@ -51,9 +51,10 @@ impl MessageLog {
         tenant: &Tenant,
         erasures: &[Erasure],
     ) -> Result<Vec<JobId>, LogError> {
-        self.read(Some(tenant), |mut client| async move {
-            erase(&mut client, tenant, erasures).await
-        })
+        self.read(
+            Some(tenant),
+            |mut client| async move { erase(&mut client, tenant, erasures).await },
+        )
         .await
     }
 
@@ -65,19 +66,14 @@ impl MessageLog {
     ) -> Result<(), LogError> {
         let ids = Vec::from_iter(messages.iter().map(|id| Uuid::from_bytes(*id.as_bytes())));
         let delete = "DELETE FROM content WHERE tenant = $1 AND message_id = ANY ($2)";
-        self.client()
-            .await?
-            .execute(delete, &[&tenant.as_str(), &ids])
-            .await?;
+        self.client().await?.execute(delete, &[&tenant.as_str(), &ids]).await?;
         Ok(())
     }
 
     /// Whether the data of a removed tenant has been deleted.
     pub async fn has_removed(&self, removal: &Removal) -> Result<bool, LogError> {
-        self.read(Some(&removal.tenant), |client| async move {
-            is_done(&client, removal).await
-        })
-        .await
+        self.read(Some(&removal.tenant), |client| async move { is_done(&client, removal).await })
+            .await
     }
 }
 
@@ -86,13 +82,9 @@ impl Writer {
     /// and the next writer would begin the list again.
     pub async fn erase(&mut self, tenant: &Tenant, erasures: &[Erasure]) -> Result<(), LogError> {
         // The index of content by recipient has no other kind of scan.
-        self.client
-            .batch_execute("SET enable_bitmapscan = on")
-            .await?;
+        self.client.batch_execute("SET enable_bitmapscan = on").await?;
         let erased = erase(&mut self.client, tenant, erasures).await;
-        self.client
-            .batch_execute("SET enable_bitmapscan = off")
-            .await?;
+        self.client.batch_execute("SET enable_bitmapscan = off").await?;
         erased.map(drop)
     }
 
@@ -111,12 +103,7 @@ impl Writer {
             );
             while self.client.execute(&delete, &[&name]).await? > 0 {}
         }
-        while self
-            .client
-            .execute(DELETE_OLD_CONTENT, &[&name, &at])
-            .await?
-            > 0
-        {}
+        while self.client.execute(DELETE_OLD_CONTENT, &[&name, &at]).await? > 0 {}
         let forget =
             "UPDATE tenant_bytes SET removed_until = NULL WHERE tenant = $1 AND store <> 'audit'";
         self.client.execute(forget, &[&name]).await?;
@@ -131,24 +118,18 @@ async fn erase(
     erasures: &[Erasure],
 ) -> Result<Vec<JobId>, LogError> {
     let name = tenant.as_str();
-    let (keys, times): (Vec<i64>, Vec<Timestamp>) = erasures
-        .iter()
-        .map(|it| (key_number(it.recipient), storable(it.at)))
-        .unzip();
+    let (keys, times): (Vec<i64>, Vec<Timestamp>) =
+        erasures.iter().map(|it| (key_number(it.recipient), storable(it.at))).unzip();
     let mut jobs = Vec::new();
     loop {
         let transaction = client.transaction().await?;
         lock(&transaction).await?;
-        let rows = transaction
-            .query(BLANK_MAIL, &[&name, &keys, &times, &STEP])
-            .await?;
+        let rows = transaction.query(BLANK_MAIL, &[&name, &keys, &times, &STEP]).await?;
         transaction.commit().await?;
         for row in &rows {
             jobs.push(JobId::from_bytes(row.try_get::<_, Uuid>(0)?.into_bytes()));
         }
-        let deleted = client
-            .execute(DELETE_CONTENT, &[&name, &keys, &times, &STEP])
-            .await?;
+        let deleted = client.execute(DELETE_CONTENT, &[&name, &keys, &times, &STEP]).await?;
         if rows.is_empty() && deleted == 0 {
             return Ok(jobs);
         }

@@ -28,11 +28,9 @@ impl From<tokio_postgres::Error> for LogError {
         match (error.as_db_error(), error.source()) {
             (Some(db), _) if *db.code() == SqlState::QUERY_CANCELED => Self::TooSlow,
             (Some(db), _) if is_about_data(db.code()) => Self::Refused(db.code().code().to_owned()),
-            (Some(db), _) => Self::Unavailable(format!(
-                "PostgreSQL says: {}{}",
-                db.message(),
-                remedy(db.code())
-            )),
+            (Some(db), _) => {
+                Self::Unavailable(format!("PostgreSQL says: {}{}", db.message(), remedy(db.code())))
+            }
             (None, Some(cause)) if is_about_certificate(cause) => Self::Unavailable(format!(
                 "{error}: {cause}; set message_log.ca_file to the authority that signed the certificate, and use a host name that it has"
             )),

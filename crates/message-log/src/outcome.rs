@@ -188,11 +188,9 @@ mod tests {
             entry(State::Expired, 2, "", None),
             entry(State::Delivered, 3, "c", None),
         ];
-        for (count, state, source) in [
-            (3, State::Queued, ""),
-            (6, State::Expired, "b"),
-            (7, State::Delivered, "c"),
-        ] {
+        for (count, state, source) in
+            [(3, State::Queued, ""), (6, State::Expired, "b"), (7, State::Delivered, "c")]
+        {
             let all = outcomes(&Outcome::default(), &entries[..count]);
             assert!(all.iter().all(|outcome| *outcome == all[0]), "{count}");
             assert_eq!((all[0].state, &*all[0].source), (state, source));

@@ -33,8 +33,7 @@ impl Writer {
         };
         let first_day = days_ago(self.settings.retention_days);
         if first_day > self.first_day {
-            self.close_days(first_day, days_ago(self.settings.statistics_days))
-                .await?;
+            self.close_days(first_day, days_ago(self.settings.statistics_days)).await?;
         }
         for table in DAILY_TABLES {
             partitions::drop_before(&self.client, table, self.first_day).await?;
@@ -47,9 +46,7 @@ impl Writer {
         let transaction = self.client.transaction().await?;
         let advance = "UPDATE progress SET first_day = $1";
         transaction.execute(advance, &[&first_day]).await?;
-        transaction
-            .execute(EXPIRE_COUNTS, &[&first_counted])
-            .await?;
+        transaction.execute(EXPIRE_COUNTS, &[&first_counted]).await?;
         let days = [self.first_day, first_day];
         transaction.execute(FOLD, &[&days[0], &days[1]]).await?;
         transaction.commit().await?;

@@ -37,10 +37,7 @@ impl Lock {
 /// others wait.
 pub(crate) async fn prepare(client: &mut Client) -> Result<(), Error> {
     client.batch_execute(SESSION).await?;
-    if missing(client)
-        .await
-        .is_ok_and(|missing| missing.is_empty())
-    {
+    if missing(client).await.is_ok_and(|missing| missing.is_empty()) {
         return Ok(());
     }
     let transaction = client.transaction().await?;

@@ -116,9 +116,7 @@ impl MessageLog {
         self.read(Some(tenant), async |client| {
             let client: &tokio_postgres::Client = &client;
             // First the coverage, so that the results have at least what it promises.
-            let coverage = self
-                .coverage(client, Some(tenant), search.since, search.until)
-                .await?;
+            let coverage = self.coverage(client, Some(tenant), search.since, search.until).await?;
             let mut mail = Vec::new();
             for row in client.query(&query, &conditions.values()).await? {
                 let mut columns = Columns::of(&row);
@@ -265,13 +263,9 @@ fn add_subject(all: &mut Conditions, part: &str) {
     let forms = part.chars().flat_map(|letter| {
         let lower = folded(letter);
         let final_sigma = (lower == 'σ').then_some('ς');
-        [letter, upper_case(letter), upper_case(lower)]
-            .into_iter()
-            .chain(final_sigma)
+        [letter, upper_case(letter), upper_case(lower)].into_iter().chain(final_sigma)
     });
-    let others: BTreeSet<char> = forms
-        .filter(|it| !it.is_ascii() && *it != folded(*it))
-        .collect();
+    let others: BTreeSet<char> = forms.filter(|it| !it.is_ascii() && *it != folded(*it)).collect();
     let subject = match others.is_empty() {
         true => "subject".to_owned(),
         false => {
@@ -292,8 +286,5 @@ fn folded(letter: char) -> char {
 /// A letter whose upper case is several letters stays as it is.
 fn upper_case(letter: char) -> char {
     let mut upper = letter.to_uppercase();
-    upper
-        .next()
-        .filter(|_| upper.next().is_none())
-        .unwrap_or(letter)
+    upper.next().filter(|_| upper.next().is_none()).unwrap_or(letter)
 }

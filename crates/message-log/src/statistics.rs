@@ -149,9 +149,7 @@ impl MessageLog {
             let snapshot = snapshot.isolation_level(IsolationLevel::RepeatableRead);
             let snapshot = snapshot.read_only(true).start().await?;
             let since = asked.since.map(|since| start_of(since, HOUR));
-            let coverage = self
-                .coverage(&snapshot, tenant, since, Some(asked.until))
-                .await?;
+            let coverage = self.coverage(&snapshot, tenant, since, Some(asked.until)).await?;
             let asked = asked.rounded(coverage.retained_since);
             // The planner does not know today's series yet, and would read the counts once for each of them.
             let by_hash = "SET LOCAL enable_nestloop = off";
@@ -189,11 +187,7 @@ impl Statistics {
     }
 
     fn ungrouped(&self) -> Self {
-        Self {
-            interval: None,
-            dimensions: Vec::new(),
-            ..self.clone()
-        }
+        Self { interval: None, dimensions: Vec::new(), ..self.clone() }
     }
 
     /// Reads up to one group more than the limit, and their sum.
@@ -278,17 +272,8 @@ mod tests {
             (rounded.since.unwrap(), rounded.until)
         };
         let range = |since, until| (time(since), time(until));
-        assert_eq!(
-            rounded("10T08:30", "10T09:01"),
-            range("10T08:00", "10T10:00")
-        );
-        assert_eq!(
-            rounded("10T08:00", "10T09:00"),
-            range("10T08:00", "10T09:00")
-        );
-        assert_eq!(
-            rounded("08T08:30", "09T09:01"),
-            range("08T00:00", "10T00:00")
-        );
+        assert_eq!(rounded("10T08:30", "10T09:01"), range("10T08:00", "10T10:00"));
+        assert_eq!(rounded("10T08:00", "10T09:00"), range("10T08:00", "10T09:00"));
+        assert_eq!(rounded("08T08:30", "09T09:01"), range("08T00:00", "10T00:00"));
     }
 }

@@ -204,11 +204,7 @@ async fn removed_until(
     let tenants = BTreeSet::from_iter(entries.iter().map(|entry| entry.tenant.as_str()));
     let select = "SELECT tenant, removed_until FROM tenant_bytes
                   WHERE tenant = ANY ($1) AND store = 'details' AND removed_until IS NOT NULL";
-    let rows = transaction
-        .query(select, &[&Vec::from_iter(tenants)])
-        .await?;
-    let times = rows
-        .iter()
-        .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+    let rows = transaction.query(select, &[&Vec::from_iter(tenants)]).await?;
+    let times = rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
     times.collect()
 }

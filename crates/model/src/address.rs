@@ -190,10 +190,7 @@ impl FromStr for Address {
         if local.len() + 1 + domain.as_str().len() > 254 {
             return Err(AddressError::TooLong);
         }
-        Ok(Self {
-            local: local.into(),
-            domain,
-        })
+        Ok(Self { local: local.into(), domain })
     }
 }
 
@@ -237,14 +234,10 @@ fn check_quoted(inner: &str) -> Result<(), AddressError> {
     while let Some(c) = chars.next() {
         match c {
             '"' => {
-                return Err(AddressError::LocalPart(
-                    "has a bare quote inside its quotes",
-                ));
+                return Err(AddressError::LocalPart("has a bare quote inside its quotes"));
             }
             '\\' if chars.next().is_none() => {
-                return Err(AddressError::LocalPart(
-                    "ends in a backslash that quotes nothing",
-                ));
+                return Err(AddressError::LocalPart("ends in a backslash that quotes nothing"));
             }
             _ => {}
         }
@@ -284,10 +277,7 @@ mod tests {
             let token = domain.token();
             let is_safe =
                 |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_=".contains(c);
-            assert!(
-                token.chars().all(is_safe) && token.len() <= 253,
-                "{token:?}"
-            );
+            assert!(token.chars().all(is_safe) && token.len() <= 253, "{token:?}");
             assert_eq!(Domain::from_token(&token), Some(domain));
         }
         assert!(domains > 1000, "{domains}");
@@ -305,25 +295,16 @@ mod tests {
 
     #[test]
     fn dns_decides_which_names_exist() {
-        for domain in [
-            "ab--cd.example",
-            "xn--a.example",
-            "a_b.example",
-            "_x.example",
-            "1.2.example",
-        ] {
+        for domain in
+            ["ab--cd.example", "xn--a.example", "a_b.example", "_x.example", "1.2.example"]
+        {
             assert_eq!(domain.parse::<Domain>().unwrap().as_str(), domain);
         }
         // Each domain has a token of its own.
         let token = |domain: &str| domain.parse::<Domain>().unwrap().token();
         assert_ne!(token("a_b.example"), token("a.b.example"));
         let long = format!("ann@{}example", "ä.".repeat(1 << 20));
-        for refused in [
-            "ann@example.com.",
-            "ann@.example.com",
-            "ann@a-.example",
-            &long,
-        ] {
+        for refused in ["ann@example.com.", "ann@.example.com", "ann@a-.example", &long] {
             let problem = refused.parse::<Address>().unwrap_err();
             assert!(matches!(problem, AddressError::Domain(_)), "{problem}");
         }
@@ -331,11 +312,7 @@ mod tests {
 
     #[test]
     fn display_names_and_angle_brackets_are_refused() {
-        for text in [
-            "Ann <ann@example.com>",
-            "<ann@example.com>",
-            "Ann <ann@example.com> ",
-        ] {
+        for text in ["Ann <ann@example.com>", "<ann@example.com>", "Ann <ann@example.com> "] {
             let problem = text.parse::<Address>().unwrap_err();
             assert_eq!(problem, AddressError::NotBare, "{text}");
         }
@@ -343,11 +320,7 @@ mod tests {
 
     #[test]
     fn quoted_local_parts_are_addresses() {
-        for good in [
-            r#""a b"@example.com"#,
-            r#""a@b"@example.com"#,
-            r#""a\"b"@example.com"#,
-        ] {
+        for good in [r#""a b"@example.com"#, r#""a@b"@example.com"#, r#""a\"b"@example.com"#] {
             assert_eq!(good.parse::<Address>().unwrap().to_string(), good);
         }
     }
@@ -393,9 +366,6 @@ mod tests {
             assert!(text.parse::<Address>().is_err(), "{text:?}");
         }
         let long = format!("{}@example.com", "x".repeat(65));
-        assert!(matches!(
-            long.parse::<Address>(),
-            Err(AddressError::LocalPart(_))
-        ));
+        assert!(matches!(long.parse::<Address>(), Err(AddressError::LocalPart(_))));
     }
 }

@@ -28,10 +28,7 @@ pub struct SystemClock;
 
 impl SystemClock {
     /// The system time without the correction.
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "the one place that reads the machine's clock"
-    )]
+    #[allow(clippy::disallowed_methods, reason = "the one place that reads the machine's clock")]
     pub fn uncorrected(self) -> Timestamp {
         Timestamp::now()
     }
@@ -66,10 +63,7 @@ fn corrected(system_time: Timestamp) -> Timestamp {
 fn without_jump(corrected: Timestamp) -> Timestamp {
     let steady = match ORIGIN.load(Ordering::Relaxed) {
         NOT_CORRECTED => return corrected,
-        origin => shifted(
-            Timestamp::UNIX_EPOCH,
-            SignedDuration::from_millis(origin) + monotonic(),
-        ),
+        origin => shifted(Timestamp::UNIX_EPOCH, SignedDuration::from_millis(origin) + monotonic()),
     };
     match steady.duration_until(corrected).abs() < MIN_JUMP {
         true => corrected,

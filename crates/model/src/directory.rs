@@ -59,8 +59,7 @@ impl DirectoryRecord {
 
     /// Whether it is a verified sending domain.
     pub fn is_verified_domain(&self) -> bool {
-        self.domain()
-            .is_some_and(|domain| domain.state.was_verified())
+        self.domain().is_some_and(|domain| domain.state.was_verified())
     }
 }
 

@@ -59,16 +59,7 @@ mod tests {
 
     #[test]
     fn a_name_that_would_break_a_subject_or_a_key_is_refused() {
-        for bad in [
-            "",
-            "-x",
-            "a.b",
-            "a*",
-            "a b",
-            "Acme",
-            "a\r\n",
-            &"x".repeat(64),
-        ] {
+        for bad in ["", "-x", "a.b", "a*", "a b", "Acme", "a\r\n", &"x".repeat(64)] {
             assert!(bad.parse::<Tenant>().is_err(), "{bad:?}");
         }
         assert_eq!("acme-2".parse::<Tenant>().unwrap().as_str(), "acme-2");

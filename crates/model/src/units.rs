@@ -14,10 +14,7 @@ pub struct UnitError {
 
 impl UnitError {
     fn new(text: &str, expected: &'static str) -> Self {
-        Self {
-            text: text.chars().take(64).collect(),
-            expected,
-        }
+        Self { text: text.chars().take(64).collect(), expected }
     }
 }
 
@@ -31,10 +28,7 @@ pub struct Rate {
 impl Rate {
     /// `count` in each second.
     pub const fn per_second(count: u32) -> Self {
-        Self {
-            count,
-            period: Duration::from_secs(1),
-        }
+        Self { count, period: Duration::from_secs(1) }
     }
 
     /// The number of events in each period.
@@ -49,9 +43,7 @@ impl Rate {
 
     /// The average time between two events. One hour if the rate is 0.
     pub fn interval(&self) -> Duration {
-        self.period
-            .checked_div(self.count)
-            .unwrap_or(Duration::from_secs(3600))
+        self.period.checked_div(self.count).unwrap_or(Duration::from_secs(3600))
     }
 
     /// Events in one second, on average.
@@ -73,10 +65,7 @@ impl FromStr for Rate {
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
         let wrong = || {
-            UnitError::new(
-                text,
-                "a rate such as \"100/s\", \"600/min\", \"5000/h\" or \"20000/d\"",
-            )
+            UnitError::new(text, "a rate such as \"100/s\", \"600/min\", \"5000/h\" or \"20000/d\"")
         };
         let (count, period) = text.split_once('/').ok_or_else(wrong)?;
         let count = count.trim().parse().map_err(|_| wrong())?;
@@ -90,10 +79,7 @@ impl FromStr for Rate {
         if count == 0 {
             return Err(wrong());
         }
-        Ok(Self {
-            count,
-            period: Duration::from_secs(seconds),
-        })
+        Ok(Self { count, period: Duration::from_secs(seconds) })
     }
 }
 
@@ -129,10 +115,7 @@ impl FromStr for ByteSize {
         match text.trim().parse() {
             // The parser saturates at `u64::MAX`.
             Ok(bytesize::ByteSize(bytes)) if bytes < u64::MAX => Ok(Self(bytes)),
-            _ => Err(UnitError::new(
-                text,
-                "a size such as \"512KiB\", \"25MB\" or \"8GiB\"",
-            )),
+            _ => Err(UnitError::new(text, "a size such as \"512KiB\", \"25MB\" or \"8GiB\"")),
         }
     }
 }
@@ -168,10 +151,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
 /// Like [`parse_duration`], but refuses 0.
 pub fn parse_nonzero_duration(text: &str) -> Result<Duration, UnitError> {
     match parse_duration(text)? {
-        Duration::ZERO => Err(UnitError::new(
-            text,
-            "a duration of more than 0, such as \"90s\"",
-        )),
+        Duration::ZERO => Err(UnitError::new(text, "a duration of more than 0, such as \"90s\"")),
         duration => Ok(duration),
     }
 }
@@ -182,10 +162,7 @@ mod tests {
 
     #[test]
     fn quantities_read_as_people_write_them() {
-        assert_eq!(
-            "600/min".parse::<Rate>().unwrap().interval(),
-            Duration::from_millis(100)
-        );
+        assert_eq!("600/min".parse::<Rate>().unwrap().interval(), Duration::from_millis(100));
         assert_eq!("25MiB".parse::<ByteSize>().unwrap(), ByteSize(25 << 20));
         assert_eq!(parse_duration("5min").unwrap(), Duration::from_secs(300));
     }

@@ -137,9 +137,7 @@ impl From<PublishError> for QueueError {
 /// The JetStream error code inside a publish error.
 fn server_code(error: &PublishError) -> Option<ErrorCode> {
     let source = error.source()?;
-    source
-        .downcast_ref::<jetstream::Error>()
-        .map(jetstream::Error::error_code)
+    source.downcast_ref::<jetstream::Error>().map(jetstream::Error::error_code)
 }
 
 /// Why the queue cannot be used yet.

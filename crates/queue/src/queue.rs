@@ -49,23 +49,18 @@ impl Queue {
     /// Connects to one of the servers. After that, the client reconnects automatically.
     pub async fn connect(settings: Settings) -> Result<Self, SetupError> {
         let (connected, connections) = watch::channel(SystemClock.now());
-        let options = options(&settings, "postrider")
-            .await?
-            .event_callback(move |event| {
-                let connected = connected.clone();
-                async move {
-                    if matches!(event, Event::Connected) {
-                        connected.send_replace(SystemClock.now());
-                    }
+        let options = options(&settings, "postrider").await?.event_callback(move |event| {
+            let connected = connected.clone();
+            async move {
+                if matches!(event, Event::Connected) {
+                    connected.send_replace(SystemClock.now());
                 }
-            });
+            }
+        });
         let client = dial(options, &settings).await?;
         let jetstream = jetstream_over(client.clone());
-        let lanes = LaneMap::new(
-            &settings.egress_group,
-            settings.hashed_lanes,
-            &settings.own_lanes,
-        );
+        let lanes =
+            LaneMap::new(&settings.egress_group, settings.hashed_lanes, &settings.own_lanes);
         Ok(Self {
             client,
             publisher: Publisher::new(jetstream.clone(), lanes.clone()),
@@ -191,12 +186,7 @@ impl Queue {
 
     /// The number of ingest processes, including this one, and the task that updates it. Only
     /// ingest may run the task.
-    pub fn ingests(
-        &self,
-    ) -> (
-        watch::Receiver<u32>,
-        impl Future<Output = ()> + Send + use<>,
-    ) {
+    pub fn ingests(&self) -> (watch::Receiver<u32>, impl Future<Output = ()> + Send + use<>) {
         ingests::count(self.client.clone())
     }
 
@@ -372,17 +362,11 @@ impl Queue {
     /// value is `None` until this one has had time to hear from the others.
     pub fn webhook_senders(
         &self,
-    ) -> (
-        watch::Receiver<Option<Running>>,
-        impl Future<Output = ()> + Send + use<>,
-    ) {
+    ) -> (watch::Receiver<Option<Running>>, impl Future<Output = ()> + Send + use<>) {
         let (known, senders) = watch::channel(None);
         let report = move |running: &Running| drop(known.send_replace(Some(running.clone())));
         let warm_up = Duration::from_millis(1500);
-        (
-            senders,
-            heartbeats::exchange(self.client.clone(), WEBHOOK_SENDERS, "", warm_up, report),
-        )
+        (senders, heartbeats::exchange(self.client.clone(), WEBHOOK_SENDERS, "", warm_up, report))
     }
 
     /// Whether a process sends webhooks. If none does, this takes five seconds.

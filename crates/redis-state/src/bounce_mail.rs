@@ -30,14 +30,7 @@ impl History {
     ) -> Result<BounceMailClaim, HistoryError> {
         let key = self.inner.keys.bounce_mail(message);
         let mut claim = redis::pipe();
-        claim
-            .cmd("SET")
-            .arg(&key)
-            .arg(until)
-            .arg("EX")
-            .arg(HOUR.as_secs())
-            .arg("NX")
-            .arg("GET");
+        claim.cmd("SET").arg(&key).arg(until).arg("EX").arg(HOUR.as_secs()).arg("NX").arg("GET");
         claim.cmd("PTTL").arg(&key);
         let (earlier, left): (Option<u64>, i64) = self.inner.link.run(&claim).await?;
         Ok(BounceMailClaim {

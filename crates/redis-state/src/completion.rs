@@ -111,17 +111,12 @@ impl History {
     /// Builds the command that writes the completion record of `job`.
     fn set_done(&self, job: JobId, event: &[u8], ttl: Duration) -> redis::Cmd {
         let mut set = redis::cmd("SET");
-        set.arg(self.inner.keys.done(job))
-            .arg(event)
-            .arg("PX")
-            .arg(milliseconds(ttl));
+        set.arg(self.inner.keys.done(job)).arg(event).arg("PX").arg(milliseconds(ttl));
         set
     }
 }
 
 /// A time to live as Redis takes it: whole milliseconds, at least one.
 pub(crate) fn milliseconds(ttl: Duration) -> u64 {
-    u64::try_from(ttl.as_millis())
-        .unwrap_or(u64::MAX / 1_000_000)
-        .max(1)
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX / 1_000_000).max(1)
 }

@@ -16,11 +16,7 @@ impl History {
     /// The bytes that Redis uses, and its limit: `maxmemory`, or else the memory of its machine. The limit is `None`
     /// if Redis reports neither.
     pub async fn memory(&self) -> Result<(u64, Option<u64>), HistoryError> {
-        let memory: InfoDict = self
-            .inner
-            .link
-            .probe(redis::cmd("INFO").arg("memory"))
-            .await?;
+        let memory: InfoDict = self.inner.link.probe(redis::cmd("INFO").arg("memory")).await?;
         let bytes = |field| memory.get::<u64>(field).filter(|bytes| *bytes > 0);
         let limit = bytes("maxmemory").or(bytes("total_system_memory"));
         Ok((bytes("used_memory").unwrap_or_default(), limit))
@@ -60,9 +56,7 @@ impl History {
 
 fn is_outdated(version: &str) -> bool {
     let major = version.split('.').next().unwrap_or_default();
-    major
-        .parse::<u32>()
-        .is_ok_and(|major| major < MIN_MAJOR_VERSION)
+    major.parse::<u32>().is_ok_and(|major| major < MIN_MAJOR_VERSION)
 }
 
 #[cfg(test)]

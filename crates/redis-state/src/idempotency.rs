@@ -36,10 +36,7 @@ impl KeyUse {
     fn decode(value: &[u8]) -> Option<(Self, bool)> {
         let (day, rest) = value.split_first_chunk()?;
         let (fingerprint, rest) = rest.split_first_chunk()?;
-        let used = Self {
-            fingerprint: *fingerprint,
-            day: u32::from_be_bytes(*day),
-        };
+        let used = Self { fingerprint: *fingerprint, day: u32::from_be_bytes(*day) };
         Some((used, rest == [DONE]))
     }
 }

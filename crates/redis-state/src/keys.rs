@@ -10,9 +10,7 @@ pub(crate) struct Keys {
 
 impl Keys {
     pub(crate) fn of(cell: &str) -> Self {
-        Self {
-            prefix: format!("{{{cell}}}"),
-        }
+        Self { prefix: format!("{{{cell}}}") }
     }
 
     /// A string: the event that ended the job.
@@ -79,11 +77,7 @@ impl Keys {
     /// A number: the second in which the API key was used last. A part of the digest is enough to tell keys apart.
     pub(crate) fn last_use(&self, digest: &[u8; 32]) -> String {
         let (part, _) = digest.split_first_chunk().unwrap_or((&[0; 8], &[]));
-        format!(
-            "{}:last-use:{:016x}",
-            self.prefix,
-            u64::from_be_bytes(*part)
-        )
+        format!("{}:last-use:{:016x}", self.prefix, u64::from_be_bytes(*part))
     }
 
     /// A number: the messages that the tenant has sent on a day.

@@ -89,14 +89,9 @@ impl Link {
 
     /// Sends `command` over a connection of its own. A failure is not logged, and does not affect other calls.
     pub(crate) async fn probe<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, HistoryError> {
-        let dialled = self
-            .client
-            .get_multiplexed_async_connection_with_config(&self.config);
+        let dialled = self.client.get_multiplexed_async_connection_with_config(&self.config);
         let mut redis = dialled.await.map_err(HistoryError::Failed)?;
-        command
-            .query_async(&mut redis)
-            .await
-            .map_err(HistoryError::Failed)
+        command.query_async(&mut redis).await.map_err(HistoryError::Failed)
     }
 
     /// Queues `command` until Redis answers again. Its reply is ignored.
@@ -135,10 +130,7 @@ impl Link {
     /// work.
     fn warn_full(&self, error: RedisError) -> HistoryError {
         let mut state = self.state();
-        if state
-            .warned_full_at
-            .is_none_or(|at| at.elapsed() > FULL_WARNING_INTERVAL)
-        {
+        if state.warned_full_at.is_none_or(|at| at.elapsed() > FULL_WARNING_INTERVAL) {
             state.warned_full_at = Some(Instant::now());
             tracing::warn!("redis is full, completion records and timelines are not kept");
         }
@@ -173,9 +165,7 @@ impl Link {
     }
 
     async fn dial(&self) -> Result<Connection, HistoryError> {
-        let dialled = self
-            .client
-            .get_multiplexed_async_connection_with_config(&self.config);
+        let dialled = self.client.get_multiplexed_async_connection_with_config(&self.config);
         let failure = match timeout(self.connect_timeout, dialled).await {
             Ok(Ok(redis)) => return Ok(self.keep(redis)),
             Ok(Err(error)) => HistoryError::Failed(error),
@@ -192,10 +182,7 @@ impl Link {
         if state.retry_at.take().is_some() {
             tracing::info!("redis answers again, histories are available again");
         }
-        let connection = Connection {
-            redis,
-            generation: state.generation,
-        };
+        let connection = Connection { redis, generation: state.generation };
         state.connection = Some(connection.clone());
         connection
     }

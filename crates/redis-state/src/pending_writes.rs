@@ -34,10 +34,7 @@ impl PendingWrites {
     pub(crate) fn take(&self) -> InFlightWrites<'_> {
         let mut kept = self.lock();
         let count = kept.len().min(COMMANDS_PER_WRITE);
-        InFlightWrites {
-            pending_writes: self,
-            commands: kept.drain(..count).collect(),
-        }
+        InFlightWrites { pending_writes: self, commands: kept.drain(..count).collect() }
     }
 
     /// Returns a command to the front of the queue. Drops it if the queue is full.

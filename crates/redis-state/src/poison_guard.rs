@@ -20,17 +20,9 @@ impl History {
     pub async fn begin_attempt(&self, job: JobId) -> Result<u32, HistoryError> {
         let key = self.inner.keys.poison_guard(job);
         let mut register = redis::pipe();
-        register
-            .atomic()
-            .cmd("SADD")
-            .arg(&key)
-            .arg(&self.inner.process);
+        register.atomic().cmd("SADD").arg(&key).arg(&self.inner.process);
         register.ignore().cmd("SCARD").arg(&key);
-        register
-            .cmd("PEXPIRE")
-            .arg(&key)
-            .arg(milliseconds(GUARD_TTL))
-            .ignore();
+        register.cmd("PEXPIRE").arg(&key).arg(milliseconds(GUARD_TTL)).ignore();
         let (processes,): (u32,) = self.inner.link.run(&register).await?;
         Ok(processes.saturating_sub(1))
     }
@@ -49,10 +41,7 @@ impl History {
     /// Removes all entries of `job`, because an attempt has ended.
     pub async fn end_attempt(&self, job: JobId) -> Result<(), HistoryError> {
         let mut remove = redis::pipe();
-        remove
-            .cmd("DEL")
-            .arg(self.inner.keys.poison_guard(job))
-            .ignore();
+        remove.cmd("DEL").arg(self.inner.keys.poison_guard(job)).ignore();
         self.inner.link.run(&remove).await
     }
 }

@@ -67,8 +67,7 @@ impl History {
     /// How many messages of `tenant` were counted on `day`.
     pub async fn spent(&self, tenant: &Tenant, day: u32) -> Result<u64, HistoryError> {
         let mut read = redis::pipe();
-        read.cmd("GET")
-            .arg(self.inner.keys.quota_of_day(tenant, day));
+        read.cmd("GET").arg(self.inner.keys.quota_of_day(tenant, day));
         let (count,): (Option<u64>,) = self.inner.link.run(&read).await?;
         Ok(count.unwrap_or_default())
     }
@@ -79,16 +78,8 @@ impl History {
     /// Later messages then wait longer.
     pub async fn spend(&self, spending: &Spending<'_>) -> Result<(Spent, u64), HistoryError> {
         let keys = &self.inner.keys;
-        let Spending {
-            tenant,
-            count,
-            repeatable,
-            day,
-            per_day,
-            per_second,
-            known,
-            uncounted,
-        } = *spending;
+        let Spending { tenant, count, repeatable, day, per_day, per_second, known, uncounted } =
+            *spending;
         let paid = repeatable.map(|message| keys.paid(tenant, message));
         let mut spend = redis::pipe();
         spend
@@ -115,9 +106,7 @@ impl History {
     /// Refunds nothing if a repeated call has relied on that charge meanwhile.
     pub async fn take_back(&self, spending: &Spending<'_>, count: u64) -> Result<(), HistoryError> {
         let (keys, tenant) = (&self.inner.keys, spending.tenant);
-        let paid = spending
-            .repeatable
-            .map(|message| keys.paid(tenant, message));
+        let paid = spending.repeatable.map(|message| keys.paid(tenant, message));
         let mut take_back = redis::pipe();
         take_back
             .cmd("EVAL")

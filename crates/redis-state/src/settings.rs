@@ -20,10 +20,7 @@ pub struct Settings {
 impl Settings {
     /// The defaults: 72 h of timelines, answers within 600 ms.
     pub fn for_cell(cell: impl Into<String>) -> Self {
-        Self {
-            cell: cell.into(),
-            ..Self::default()
-        }
+        Self { cell: cell.into(), ..Self::default() }
     }
 }
 

@@ -15,12 +15,7 @@ impl History {
         let key = self.inner.keys.unknown(tenant);
         let mut count = redis::pipe();
         count.cmd("INCR").arg(&key);
-        count
-            .cmd("EXPIRE")
-            .arg(&key)
-            .arg(COUNT_TTL.as_secs())
-            .arg("NX")
-            .ignore();
+        count.cmd("EXPIRE").arg(&key).arg(COUNT_TTL.as_secs()).arg("NX").ignore();
         let (total,): (u64,) = self.inner.link.run(&count).await?;
         Ok(total)
     }

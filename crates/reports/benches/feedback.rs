@@ -43,9 +43,8 @@ fn judge(mail: &[u8], classifier: &Classifier) -> u32 {
     let Kind::Delivery(recipients) = reports::read(mail).kind else {
         return 0;
     };
-    let diagnosed = recipients
-        .iter()
-        .map(|found| classifier.diagnose_report(&found.said, found.status, None));
+    let diagnosed =
+        recipients.iter().map(|found| classifier.diagnose_report(&found.said, found.status, None));
     u32::try_from(diagnosed.count()).unwrap_or(u32::MAX)
 }
 

@@ -25,10 +25,7 @@ pub(crate) fn first(text: &str) -> Option<&str> {
 fn around(line: &str, sign: usize) -> Option<Found<'_>> {
     let start = local_start(&line[..sign])?;
     let end = sign + 1 + domain_length(&line[sign + 1..])?;
-    Some(Found {
-        address: &line[start..end],
-        at: start..end,
-    })
+    Some(Found { address: &line[start..end], at: start..end })
 }
 
 /// The start of the local part at the end of `text`. It may be quoted. One that begins with a slash

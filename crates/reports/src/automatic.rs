@@ -71,9 +71,7 @@ pub(crate) fn read_marked(parts: &Parts) -> Option<Kind> {
     let subject = parts.subject.trim().to_lowercase();
     let subject = subject.trim_start_matches("re: ");
     let is_marked = MARKER_FIELDS.iter().any(|mark| headers.get(mark).is_some())
-        || headers
-            .get("precedence")
-            .is_some_and(|value| value.eq_ignore_ascii_case("auto_reply"))
+        || headers.get("precedence").is_some_and(|value| value.eq_ignore_ascii_case("auto_reply"))
         || SUBJECTS.iter().any(|known| subject.starts_with(known))
         || is_auto_replied(parts) && !is_from_server(parts);
     is_marked.then(|| reply(parts))

@@ -15,15 +15,9 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
         return None;
     }
     let groups = groups(&parts.fields);
-    let field = |name: &str| {
-        groups
-            .iter()
-            .find_map(|group: &Group| group.get(name))
-            .map(str::to_owned)
-    };
-    let feedback_type = field("feedback-type")
-        .unwrap_or_else(|| "abuse".into())
-        .to_lowercase();
+    let field =
+        |name: &str| groups.iter().find_map(|group: &Group| group.get(name)).map(str::to_owned);
+    let feedback_type = field("feedback-type").unwrap_or_else(|| "abuse".into()).to_lowercase();
     let named = [
         field("original-rcpt-to"),
         field("removal-recipient"),

@@ -13,10 +13,7 @@ pub(crate) fn about(address: &str, text: &str) -> Vec<String> {
     let (section, listed) = section(address, text);
     let paragraph = paragraph(section);
     let reply = |text: &str| reply_in(text).map(|start| self::paragraph(&text[start..]).to_owned());
-    let line = text
-        .lines()
-        .find(|line| line.contains(address))
-        .unwrap_or_default();
+    let line = text.lines().find(|line| line.contains(address)).unwrap_or_default();
     let words = [paragraph, line];
     let words = if listed { words } else { [line, paragraph] };
     let said = [
@@ -31,11 +28,8 @@ pub(crate) fn about(address: &str, text: &str) -> Vec<String> {
             false => without_others(address, text),
         }),
     ];
-    let mut said: Vec<String> = said
-        .into_iter()
-        .flatten()
-        .map(|said| one_line(cut(said.trim())))
-        .collect();
+    let mut said: Vec<String> =
+        said.into_iter().flatten().map(|said| one_line(cut(said.trim()))).collect();
     said.retain(|said| said.chars().any(char::is_alphanumeric));
     said.dedup();
     said

@@ -13,10 +13,7 @@ pub(crate) struct Group(Vec<(String, String)>);
 impl Group {
     /// The value of a field.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        let found = self
-            .0
-            .iter()
-            .find(|(field, _)| field.eq_ignore_ascii_case(name));
+        let found = self.0.iter().find(|(field, _)| field.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.as_str())
     }
 }

@@ -14,12 +14,7 @@ use crate::{Action, Headers, Kind, Recipient, Unread, address};
 const DAEMONS: [&str; 3] = ["mailerdaemon", "maildeliver", "mdaemon"];
 
 /// Senders that send reports and other mail.
-const SERVERS: [&str; 4] = [
-    "postmaster",
-    "mailadmin",
-    "mailsystem",
-    "systemadministrator",
-];
+const SERVERS: [&str; 4] = ["postmaster", "mailadmin", "mailsystem", "systemadministrator"];
 
 /// Reads a bounce that has no machine-readable part.
 pub(crate) fn read(parts: &Parts) -> Option<Kind> {
@@ -31,10 +26,9 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
         return None;
     }
     let named = match list {
-        Some(at) if !is_bounce => address::first(&text[at..])
-            .map(str::to_owned)
-            .into_iter()
-            .collect(),
+        Some(at) if !is_bounce => {
+            address::first(&text[at..]).map(str::to_owned).into_iter().collect()
+        }
         _ => named(parts),
     };
     if named.is_empty() {
@@ -79,10 +73,7 @@ impl Outcomes {
                 at += line.len();
             }
         }
-        Self {
-            is_delay: says(text, &DELAYS) || subject.contains("delay"),
-            arrivals,
-        }
+        Self { is_delay: says(text, &DELAYS) || subject.contains("delay"), arrivals }
     }
 
     /// The outcome on the line that names `address`, or on the closest line above.
@@ -127,21 +118,13 @@ fn has_code(text: &str) -> bool {
 }
 
 fn is_title(subject: &str) -> bool {
-    let subject = subject
-        .trim_start_matches("notice:")
-        .trim_start_matches("warning:");
-    TITLES
-        .iter()
-        .any(|title| subject.trim_start().starts_with(title))
+    let subject = subject.trim_start_matches("notice:").trim_start_matches("warning:");
+    TITLES.iter().any(|title| subject.trim_start().starts_with(title))
 }
 
 /// Whether the reverse-path is null (RFC 5321 section 4.5.5). Vacation programs use it too.
 fn has_null_path(headers: &Headers) -> bool {
-    let is_null = |name| {
-        headers
-            .get(name)
-            .is_some_and(|path| path.trim_end().ends_with("<>"))
-    };
+    let is_null = |name| headers.get(name).is_some_and(|path| path.trim_end().ends_with("<>"));
     is_null("return-path") || is_null("from")
 }
 
@@ -152,9 +135,6 @@ fn is_from_daemon(headers: &Headers) -> bool {
 
 fn is_from(headers: &Headers, names: &[&str]) -> bool {
     let from = headers.get("from").unwrap_or_default().to_lowercase();
-    let from: String = from
-        .chars()
-        .filter(|c| !matches!(c, ' ' | '-' | '_' | '.'))
-        .collect();
+    let from: String = from.chars().filter(|c| !matches!(c, ' ' | '-' | '_' | '.')).collect();
     names.iter().any(|name| from.contains(name))
 }

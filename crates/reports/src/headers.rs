@@ -18,9 +18,7 @@ impl Headers {
     /// The values of all fields called `name`, unfolded.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = String> + 'a {
         let fields = fields(&self.0);
-        fields
-            .filter(move |(field, _)| field.eq_ignore_ascii_case(name))
-            .map(|(_, value)| value)
+        fields.filter(move |(field, _)| field.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }
 
     /// The fields as they were sent, in CRLF lines.

@@ -14,13 +14,8 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
     }
     // Long lines are broken by "!", a line end and a space.
     let json = text.replace("!\r\n ", "").replace("!\n ", "");
-    let event: Value = serde_json::Deserializer::from_str(&json)
-        .into_iter()
-        .next()?
-        .ok()?;
-    let kind = event["notificationType"]
-        .as_str()
-        .or(event["eventType"].as_str())?;
+    let event: Value = serde_json::Deserializer::from_str(&json).into_iter().next()?.ok()?;
+    let kind = event["notificationType"].as_str().or(event["eventType"].as_str())?;
     let recipients = |from: &Value| from.as_array().cloned().unwrap_or_default();
     match kind {
         "Bounce" => {
@@ -65,16 +60,9 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
 }
 
 fn bounced_recipient(bounced: &Value) -> Option<Recipient> {
-    let action = bounced["action"]
-        .as_str()
-        .and_then(Action::parse)
-        .unwrap_or(Action::Failed);
-    let reported = bounced["status"]
-        .as_str()
-        .and_then(|status| status.parse().ok());
-    let diagnostic = bounced["diagnosticCode"]
-        .as_str()
-        .map(crate::fields::untyped);
+    let action = bounced["action"].as_str().and_then(Action::parse).unwrap_or(Action::Failed);
+    let reported = bounced["status"].as_str().and_then(|status| status.parse().ok());
+    let diagnostic = bounced["diagnosticCode"].as_str().map(crate::fields::untyped);
     let said: Vec<String> = diagnostic.map(str::to_owned).into_iter().collect();
     Some(Recipient {
         address: bounced["emailAddress"].as_str()?.to_owned(),

@@ -9,19 +9,11 @@ use crate::headers::field;
 use crate::text::{TEXT_LIMIT, boundary_in, limited, text_of};
 
 /// Fields that occur in message headers, but never in a report's own fields.
-const TRANSPORT_FIELDS: [&str; 5] = [
-    "received",
-    "message-id",
-    "return-path",
-    "dkim-signature",
-    "mime-version",
-];
+const TRANSPORT_FIELDS: [&str; 5] =
+    ["received", "message-id", "return-path", "dkim-signature", "mime-version"];
 
 /// The fields that mark a delivery report: one from each set.
-const STATUS: [&[&str]; 2] = [
-    &["final-recipient", "original-recipient"],
-    &["action", "status"],
-];
+const STATUS: [&[&str]; 2] = [&["final-recipient", "original-recipient"], &["action", "status"]];
 
 /// The fields that mark a feedback report.
 const FEEDBACK: [&[&str]; 2] = [&["feedback-type"], &["user-agent", "version"]];
@@ -50,9 +42,7 @@ pub(crate) struct Parts {
 impl Parts {
     /// The parts of `mail`, or none if it has no headers.
     pub(crate) fn of(mail: &[u8]) -> Option<Self> {
-        let parser = MessageParser::new()
-            .with_mime_headers()
-            .header_text(HeaderName::Subject);
+        let parser = MessageParser::new().with_mime_headers().header_text(HeaderName::Subject);
         let message = parser.parse(mail.trim_ascii_start())?;
         let mut parts = Self {
             headers: headers_of(&message),
@@ -114,9 +104,8 @@ impl Parts {
     }
 
     fn add(&mut self, part: &MessagePart<'_>) {
-        let kind = part
-            .content_type()
-            .map(|kind| (kind.ctype(), kind.subtype().unwrap_or_default()));
+        let kind =
+            part.content_type().map(|kind| (kind.ctype(), kind.subtype().unwrap_or_default()));
         let is = |ctype: &str, subtype: &str| {
             kind.is_some_and(|(c, s)| {
                 c.eq_ignore_ascii_case(ctype) && s.eq_ignore_ascii_case(subtype)
@@ -155,9 +144,7 @@ fn headers_of(message: &Message<'_>) -> Headers {
     };
     let block = root.offset_header as usize..root.offset_body as usize;
     let block = message.raw_message.get(block).unwrap_or_default();
-    Headers::new(&String::from_utf8_lossy(
-        &block[..block.len().min(TEXT_LIMIT)],
-    ))
+    Headers::new(&String::from_utf8_lossy(&block[..block.len().min(TEXT_LIMIT)]))
 }
 
 /// The text of a part that is no mail itself.
@@ -167,9 +154,7 @@ fn text_in<'a>(part: &'a MessagePart<'_>) -> Option<Cow<'a, str>> {
         PartType::Binary(octets) | PartType::InlineBinary(octets) => octets,
         PartType::Html(_) | PartType::Message(_) | PartType::Multipart(_) => return None,
     };
-    Some(String::from_utf8_lossy(
-        &contents[..contents.len().min(TEXT_LIMIT)],
-    ))
+    Some(String::from_utf8_lossy(&contents[..contents.len().min(TEXT_LIMIT)]))
 }
 
 /// Whether `text` has one of the fields in each of the sets.

@@ -25,26 +25,16 @@ impl Recipient {
     /// The refusal as an SMTP reply. If the report quotes no reply code, the class of its status gives 450 or 550.
     pub fn reply(&self) -> Reply {
         let said = self.said.first().map_or("", String::as_str);
-        let code = match (
-            self.said.iter().find_map(|said| codes_in(said)),
-            self.status,
-        ) {
+        let code = match (self.said.iter().find_map(|said| codes_in(said)), self.status) {
             (Some((code, _)), _) => code,
             (None, Some(EnhancedCode(4, ..))) => 450,
             (None, _) => 550,
         };
         // Each line of a reply repeats the codes.
         let (last, continued) = (code.to_string(), format!("{code}-"));
-        let status = self
-            .status
-            .map(|status| status.to_string())
-            .unwrap_or_default();
-        let words = said
-            .split_whitespace()
-            .map(|word| word.trim_start_matches(&continued));
-        let words: Vec<&str> = words
-            .filter(|word| !["", &last, &status].contains(word))
-            .collect();
+        let status = self.status.map(|status| status.to_string()).unwrap_or_default();
+        let words = said.split_whitespace().map(|word| word.trim_start_matches(&continued));
+        let words: Vec<&str> = words.filter(|word| !["", &last, &status].contains(word)).collect();
         Reply::new(code, self.status, &words.join(" "))
     }
 }
@@ -78,17 +68,9 @@ impl Action {
 
     /// Parses the name, including non-standard ones.
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        let known = [
-            Self::Failed,
-            Self::Delayed,
-            Self::Delivered,
-            Self::Relayed,
-            Self::Expanded,
-        ];
+        let known = [Self::Failed, Self::Delayed, Self::Delivered, Self::Relayed, Self::Expanded];
         let name = name.split(|c: char| !c.is_ascii_alphabetic()).next()?;
-        known
-            .into_iter()
-            .find(|action| name.eq_ignore_ascii_case(action.name()))
+        known.into_iter().find(|action| name.eq_ignore_ascii_case(action.name()))
     }
 
     /// The first digit of the status code that goes with it.
@@ -116,11 +98,7 @@ pub(crate) fn status(
         None => Some(EnhancedCode(action?.class(), 0, 0)),
     };
     let quoted_status = quoted.and_then(|(_, enhanced)| enhanced);
-    quoted_status
-        .filter(is_exact)
-        .or(reported)
-        .or(quoted_status)
-        .or_else(implied)
+    quoted_status.filter(is_exact).or(reported).or(quoted_status).or_else(implied)
 }
 
 /// The reply code in a text, and the enhanced code after it.
@@ -149,10 +127,7 @@ pub(crate) fn reply_in(text: &str) -> Option<usize> {
     let is_code = |at: usize| {
         let code = &bytes[at..];
         matches!(code, [b'4' | b'5', b'0'..=b'9', b'0'..=b'9', ..])
-            && matches!(
-                code.get(3),
-                None | Some(b' ' | b'-' | b':' | b',' | b'\n' | b'\r' | b'\t')
-            )
+            && matches!(code.get(3), None | Some(b' ' | b'-' | b':' | b',' | b'\n' | b'\r' | b'\t'))
             && at.checked_sub(1).is_none_or(|before| {
                 matches!(
                     bytes[before],

@@ -82,12 +82,7 @@ pub fn read(mail: &[u8]) -> Report {
         .or_else(|| free_form::read(&parts))
         .or_else(|| automatic::read_unmarked(&parts))
         .unwrap_or(Kind::Unread(Unread::NoReport));
-    Report {
-        kind,
-        original: parts.original,
-        subject: parts.subject,
-        text: parts.text,
-    }
+    Report { kind, original: parts.original, subject: parts.subject, text: parts.text }
 }
 
 /// Turns a bare CR into a line end that the parser knows. CR CR LF, which a second conversion to CRLF makes, is one line end.

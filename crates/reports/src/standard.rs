@@ -18,10 +18,7 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
     let found = groups.iter().filter_map(|group| recipient(group, parts));
     for found in found.take(MAX_RECIPIENTS) {
         // An alias can lead to one address twice.
-        if !recipients
-            .iter()
-            .any(|known| address::same(&known.address, &found.address))
-        {
+        if !recipients.iter().any(|known| address::same(&known.address, &found.address)) {
             recipients.push(found);
         }
     }
@@ -34,13 +31,8 @@ pub(crate) fn read(parts: &Parts) -> Option<Kind> {
 fn recipient(group: &Group, parts: &Parts) -> Option<Recipient> {
     let address = address_of(group, parts)?;
     let reported = group.get("status");
-    let code = reported.and_then(|status| {
-        status
-            .split_whitespace()
-            .next()?
-            .parse::<EnhancedCode>()
-            .ok()
-    });
+    let code =
+        reported.and_then(|status| status.split_whitespace().next()?.parse::<EnhancedCode>().ok());
     let action = group.get("action").and_then(Action::parse);
     let action = action.unwrap_or(match code {
         Some(EnhancedCode(2, ..)) => Action::Delivered,
@@ -49,11 +41,7 @@ fn recipient(group: &Group, parts: &Parts) -> Option<Recipient> {
     });
     let mut said = Vec::new();
     let diagnostic = group.get("diagnostic-code").and_then(diagnostic);
-    said.extend(
-        diagnostic
-            .as_deref()
-            .and_then(|first| continued(first, &parts.text)),
-    );
+    said.extend(diagnostic.as_deref().and_then(|first| continued(first, &parts.text)));
     said.extend(diagnostic);
     let comment = reported.and_then(|status| status.split_once('('));
     said.extend(comment.map(|(_, comment)| comment.trim_end_matches(')').to_owned()));
@@ -71,35 +59,20 @@ fn recipient(group: &Group, parts: &Parts) -> Option<Recipient> {
 
 /// The final recipient: the one that the reporting server knows. It may be a program, or hidden.
 fn address_of(group: &Group, parts: &Parts) -> Option<String> {
-    let names = [
-        "final-recipient",
-        "original-recipient",
-        "x-actual-recipient",
-    ];
-    let mut values = names
-        .into_iter()
-        .filter_map(|name| group.get(name))
-        .peekable();
+    let names = ["final-recipient", "original-recipient", "x-actual-recipient"];
+    let mut values = names.into_iter().filter_map(|name| group.get(name)).peekable();
     values.peek()?;
     let is_plain = |value: &&str| !value.contains(['|', '/']) || !value.contains(' ');
-    let plain: Vec<_> = values
-        .map(untyped)
-        .filter(is_plain)
-        .filter_map(address::first)
-        .collect();
+    let plain: Vec<_> = values.map(untyped).filter(is_plain).filter_map(address::first).collect();
     let outside = plain.iter().find(|address| !address::is_internal(address));
     let plain = outside.or(plain.first()).copied();
     let failed = || parts.headers.get("x-failed-recipients");
-    let address = plain.map(str::to_owned).or_else(|| {
-        failed()
-            .as_deref()
-            .and_then(address::first)
-            .map(str::to_owned)
-    });
+    let address = plain
+        .map(str::to_owned)
+        .or_else(|| failed().as_deref().and_then(address::first).map(str::to_owned));
     let last = group.get("final-recipient").map(untyped);
     address.or_else(|| {
-        last.and_then(|last| address::first(last).or_else(|| local(last)))
-            .map(str::to_owned)
+        last.and_then(|last| address::first(last).or_else(|| local(last))).map(str::to_owned)
     })
 }
 
@@ -120,9 +93,7 @@ fn diagnostic(value: &str) -> Option<String> {
 fn continued(first: &str, text: &str) -> Option<String> {
     let code = first.get(..3).filter(|_| first[3..].starts_with('-'))?;
     let start = text.find(&format!("<<< {first}"))?;
-    let lines = text[start..]
-        .lines()
-        .map_while(|line| line.strip_prefix("<<< "));
+    let lines = text[start..].lines().map_while(|line| line.strip_prefix("<<< "));
     let reply: Vec<_> = lines.take_while(|line| line.starts_with(code)).collect();
     Some(reply.join(" "))
 }

@@ -19,10 +19,7 @@ const INLINE: [&str; 16] = [
 /// The first informative text part, and the parts before it, where gateways put warnings. Falls
 /// back to the raw body if the MIME structure is broken.
 pub(crate) fn text_of(message: &Message<'_>) -> String {
-    let parts = message
-        .text_body
-        .iter()
-        .filter_map(|id| message.parts.get(*id as usize));
+    let parts = message.text_body.iter().filter_map(|id| message.parts.get(*id as usize));
     let mut all = String::new();
     for text in parts.filter_map(readable) {
         all.push_str(limited(&text));
@@ -64,11 +61,7 @@ fn lines_of(html: &str) -> String {
             Some((tag, words)) if at > 0 => (tag, words),
             _ => ("a", piece),
         };
-        let name = tag
-            .split([' ', '\t', '\r', '\n'])
-            .next()
-            .unwrap_or_default()
-            .to_lowercase();
+        let name = tag.split([' ', '\t', '\r', '\n']).next().unwrap_or_default().to_lowercase();
         match name.as_str() {
             "style" | "script" | "head" => is_hidden = true,
             "/style" | "/script" | "/head" => is_hidden = false,
@@ -87,9 +80,7 @@ fn lines_of(html: &str) -> String {
 pub(crate) fn boundary_in(text: &str) -> Option<&str> {
     let lines = || text.lines().map(str::trim_end);
     let is_part = |(line, next): &(&str, &str)| {
-        let is_header = next
-            .get(..8)
-            .is_some_and(|start| start.eq_ignore_ascii_case("content-"));
+        let is_header = next.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("content-"));
         let is_outer = next.to_ascii_lowercase().contains("multipart/");
         line.len() > 2
             && line.starts_with("--")

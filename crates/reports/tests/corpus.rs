@@ -18,10 +18,7 @@ const MIN_REPORT_ACCURACY: f64 = 0.95;
 const MIN_REPLY_ACCURACY: f64 = 0.85;
 
 /// The folder of the collection: `POSTRIDER_CORPUS`, or beside the checkout.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a test has no configuration to read it from"
-)]
+#[expect(clippy::disallowed_methods, reason = "a test has no configuration to read it from")]
 fn corpus() -> PathBuf {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/corpus");
     std::env::var_os("POSTRIDER_CORPUS").map_or(beside, PathBuf::from)
@@ -50,10 +47,7 @@ fn kind(kind: &Kind) -> &'static str {
 
 fn names<'a>(row: &'a Value, one: &str, more: &str) -> Vec<&'a str> {
     let more = row[more].as_array().into_iter().flatten();
-    let all = row[one]
-        .as_str()
-        .into_iter()
-        .chain(more.filter_map(Value::as_str));
+    let all = row[one].as_str().into_iter().chain(more.filter_map(Value::as_str));
     all.collect()
 }
 
@@ -69,11 +63,7 @@ fn judge(recipient: &Recipient, classifier: &Classifier) -> Judged {
     let has_arrived = !matches!(recipient.action, Action::Failed | Action::Delayed);
     Judged {
         address: recipient.address.clone(),
-        group: if has_arrived {
-            "delivered"
-        } else {
-            found.reason.group()
-        },
+        group: if has_arrived { "delivered" } else { found.reason.group() },
         is_hard: found.suppresses && recipient.action == Action::Failed,
     }
 }
@@ -81,11 +71,7 @@ fn judge(recipient: &Recipient, classifier: &Classifier) -> Judged {
 /// Whether the reader found the labelled recipient, why it was refused, and whether it is to be suppressed.
 fn is_right(row: &Value, found: &[Judged]) -> bool {
     let mut addresses = names(row, "recipient", "accept_recipients").into_iter();
-    let is = |address: &str| {
-        found
-            .iter()
-            .find(|found| found.address.eq_ignore_ascii_case(address))
-    };
+    let is = |address: &str| found.iter().find(|found| found.address.eq_ignore_ascii_case(address));
     let found = match row["recipient"].is_null() {
         true => found.first(),
         false => addresses.find_map(is),
@@ -94,15 +80,11 @@ fn is_right(row: &Value, found: &[Judged]) -> bool {
         return false;
     };
     let reasons = names(row, "reason", "accept_reasons");
-    let known = Reason::ALL
-        .iter()
-        .filter(|known| reasons.contains(&known.name()));
+    let known = Reason::ALL.iter().filter(|known| reasons.contains(&known.name()));
     let mut groups = names(row, "group", "accept_groups");
     groups.extend(known.map(|known| known.group()));
     (groups.is_empty() || groups.contains(&found.group))
-        && row["hard"]
-            .as_bool()
-            .is_none_or(|expected| expected == found.is_hard)
+        && row["hard"].as_bool().is_none_or(|expected| expected == found.is_hard)
 }
 
 #[test]
@@ -116,10 +98,7 @@ fn reports_of_the_world_are_understood() {
         let read = reports::read(&std::fs::read(corpus().join("mails").join(file)).unwrap()).kind;
         let mut is_all_right = names(&case, "kind", "accept_kind").contains(&kind(&read));
         if let Kind::Delivery(recipients) = read {
-            let found: Vec<_> = recipients
-                .iter()
-                .map(|found| judge(found, &classifier))
-                .collect();
+            let found: Vec<_> = recipients.iter().map(|found| judge(found, &classifier)).collect();
             for row in case["results"].as_array().into_iter().flatten() {
                 is_all_right &= is_right(row, &found);
                 let is_hard =

@@ -16,10 +16,7 @@ static CLASSIFIER: LazyLock<Option<Classifier>> = LazyLock::new(|| Classifier::b
 
 /// Samples with pieces moved elsewhere, and bytes in between.
 fn damaged() -> impl Strategy<Value = Vec<u8>> {
-    let mails = SAMPLES
-        .split("=== ")
-        .skip(1)
-        .filter_map(|sample| Some(sample.split_once('\n')?.1));
+    let mails = SAMPLES.split("=== ").skip(1).filter_map(|sample| Some(sample.split_once('\n')?.1));
     let damage = (
         any::<Index>(),
         0..200_usize,

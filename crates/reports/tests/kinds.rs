@@ -129,22 +129,14 @@ fn automatic_replies_are_recognised() {
 fn other_mail_is_left_unread() {
     let ordinary = "From: ann@example.com\r\nSubject: Returned goods\r\n\r\nUser unknown? Ask bob@example.com.\r\n";
     let nameless = "From: MAILER-DAEMON@example.com\r\nSubject: failure notice\r\n\r\nIt did not work out.\r\n";
-    for (mail, expected) in [
-        (ordinary, Unread::NoReport),
-        (nameless, Unread::NoRecipient),
-        ("", Unread::NoMail),
-    ] {
+    for (mail, expected) in
+        [(ordinary, Unread::NoReport), (nameless, Unread::NoRecipient), ("", Unread::NoMail)]
+    {
         let kind = read(mail.as_bytes()).kind;
-        assert!(
-            matches!(kind, Kind::Unread(why) if why == expected),
-            "{kind:?}"
-        );
+        assert!(matches!(kind, Kind::Unread(why) if why == expected), "{kind:?}");
     }
-    let receipt = report(
-        "disposition-notification",
-        "Disposition: displayed\r\n",
-        "message/rfc822",
-    );
+    let receipt =
+        report("disposition-notification", "Disposition: displayed\r\n", "message/rfc822");
     assert!(matches!(receipt.kind, Kind::Unread(Unread::NoReport)));
 }
 
@@ -202,14 +194,10 @@ fn a_report_about_thousands_is_cut() {
         format!("Final-Recipient: rfc822; ann{number}@example.com\r\nAction: failed\r\n\r\n")
     };
     let fields: String = (0..1000).map(fields).collect();
-    let text: String = (0..1000)
-        .map(|number| format!("<ann{number}@example.com>: no\r\n"))
-        .collect();
+    let text: String =
+        (0..1000).map(|number| format!("<ann{number}@example.com>: no\r\n")).collect();
     let in_text = format!("From: MAILER-DAEMON@example.com\r\n\r\n{text}");
-    let reports = [
-        report("delivery-status", &fields, "message/rfc822"),
-        read(in_text.as_bytes()),
-    ];
+    let reports = [report("delivery-status", &fields, "message/rfc822"), read(in_text.as_bytes())];
     for report in reports {
         assert!(matches!(report.kind, Kind::Delivery(found) if found.len() == 100));
     }
@@ -219,10 +207,7 @@ fn a_report_about_thousands_is_cut() {
 fn actions_are_told_apart() {
     let cases = [
         ("Action: delivered\r\nStatus: 2.0.0", Action::Delivered),
-        (
-            "Action: Delayed (for now)\r\nStatus: 4.4.1",
-            Action::Delayed,
-        ),
+        ("Action: Delayed (for now)\r\nStatus: 4.4.1", Action::Delayed),
         ("Status: 4.4.1", Action::Delayed),
         ("Action: failed", Action::Failed),
     ];

@@ -70,11 +70,7 @@ pub fn address_entry(address: IpAddr) -> String {
 pub fn domain_entries(domain: &Domain) -> Vec<String> {
     let name = domain.as_str();
     let registered = psl::domain_str(name).filter(|registered| *registered != name);
-    [name]
-        .into_iter()
-        .chain(registered)
-        .map(String::from)
-        .collect()
+    [name].into_iter().chain(registered).map(String::from).collect()
 }
 
 /// Two entries that show whether a list works (RFC 5782 section 5).
@@ -103,22 +99,14 @@ impl TestEntries {
     pub fn domains(present: &str) -> Self {
         let shown = [present, "invalid"].map(String::from);
         let [present, absent] = shown.clone();
-        Self {
-            present,
-            absent,
-            shown,
-        }
+        Self { present, absent, shown }
     }
 
     fn addresses(form: fn(Ipv4Addr) -> IpAddr) -> Self {
         let addresses = [2, 1].map(|last| form(Ipv4Addr::new(127, 0, 0, last)));
         let [present, absent] = addresses.map(address_entry);
         let shown = addresses.map(|address| address.to_string());
-        Self {
-            present,
-            absent,
-            shown,
-        }
+        Self { present, absent, shown }
     }
 
     /// Why a list with these answers cannot be trusted. `None` if it works.
@@ -149,17 +137,8 @@ mod tests {
     #[test]
     fn an_error_code_is_never_a_listing() {
         assert_eq!(standing(&[]), Standing::Clean);
-        for code in [
-            "127.0.0.2",
-            "127.0.0.11",
-            "127.0.1.2",
-            "127.0.1.106",
-            "127.0.0.254",
-        ] {
-            assert_eq!(
-                standing(&[code]),
-                Standing::Listed(vec![code.parse().unwrap()])
-            );
+        for code in ["127.0.0.2", "127.0.0.11", "127.0.1.2", "127.0.1.106", "127.0.0.254"] {
+            assert_eq!(standing(&[code]), Standing::Listed(vec![code.parse().unwrap()]));
         }
         for code in [
             "127.255.255.254",
@@ -170,10 +149,7 @@ mod tests {
             "192.0.2.80",
         ] {
             assert!(matches!(standing(&[code]), Standing::Unknown(why) if why.contains(code)));
-            assert!(matches!(
-                standing(&["127.0.0.2", code]),
-                Standing::Unknown(_)
-            ));
+            assert!(matches!(standing(&["127.0.0.2", code]), Standing::Unknown(_)));
         }
     }
 

@@ -103,19 +103,13 @@ pub enum ReportError {
 impl Report {
     /// The sum of its rows.
     pub fn counts(&self) -> Counts {
-        self.rows
-            .iter()
-            .map(Row::counts)
-            .fold(Counts::default(), Counts::plus)
+        self.rows.iter().map(Row::counts).fold(Counts::default(), Counts::plus)
     }
 }
 
 impl Row {
     fn counts(&self) -> Counts {
-        Counts {
-            messages: self.count,
-            passed: if self.passed { self.count } else { 0 },
-        }
+        Counts { messages: self.count, passed: if self.passed { self.count } else { 0 } }
     }
 }
 
@@ -128,10 +122,7 @@ impl Counts {
     /// Keeps the failures exact, so that a forged count of passes cannot erase them.
     fn plus(self, other: Self) -> Self {
         let messages = self.messages.saturating_add(other.messages);
-        Self {
-            messages,
-            passed: messages - self.failed().saturating_add(other.failed()),
-        }
+        Self { messages, passed: messages - self.failed().saturating_add(other.failed()) }
     }
 }
 
@@ -153,10 +144,7 @@ pub fn mailbox(domain: &SendingDomain) -> String {
 /// The beginning of the SHA-256 of `parts`.
 fn digest(parts: &[&str]) -> u128 {
     let digest = Sha256::digest(parts.join("\0"));
-    digest
-        .iter()
-        .take(16)
-        .fold(0, |number, byte| (number << 8) | u128::from(*byte))
+    digest.iter().take(16).fold(0, |number, byte| (number << 8) | u128::from(*byte))
 }
 
 /// Whether `name` is `parent` or below it.

@@ -77,12 +77,7 @@ pub struct Change {
 impl WarmUp {
     /// A warm-up that has counted nothing before `cursor`.
     pub fn new(schedule: Schedule, first_stage: u32, cursor: String) -> Self {
-        Self {
-            schedule,
-            first_stage,
-            cursor,
-            providers: BTreeMap::new(),
-        }
+        Self { schedule, first_stage, cursor, providers: BTreeMap::new() }
     }
 
     /// Reads the stored form.
@@ -156,11 +151,6 @@ impl WarmUp {
 impl Change {
     fn of(provider: &str, progress: &Progress, step: Option<Step>) -> Option<Self> {
         let step = step.filter(|step| !matches!(step, Step::HeldUnused | Step::HeldUnclear(_)))?;
-        Some(Self {
-            provider: provider.to_owned(),
-            day: progress.day,
-            step,
-            stage: progress.stage,
-        })
+        Some(Self { provider: provider.to_owned(), day: progress.day, step, stage: progress.stage })
     }
 }

@@ -50,20 +50,11 @@ impl Queue {
                 accepted_at: self.now,
                 cohort: Cohort::of(&campaign, domain),
                 at: self.now,
-                progress: if name == "reset" {
-                    Progress::Spared
-                } else {
-                    Progress::Accepted
-                },
+                progress: if name == "reset" { Progress::Spared } else { Progress::Accepted },
             };
             self.backlogs.count(&accepted);
             let is_dead = number / domains.len() * percent % 100 < percent;
-            self.waiting.push_back(Job {
-                name,
-                domain,
-                is_dead,
-                accepted,
-            });
+            self.waiting.push_back(Job { name, domain, is_dead, accepted });
         }
         self
     }
@@ -74,28 +65,16 @@ impl Queue {
             self.now += Duration::from_secs(1);
             let mut left = rate;
             self.waiting.retain(|job| {
-                let Step {
-                    job: id,
-                    accepted_at,
-                    cohort,
-                    ..
-                } = job.accepted;
+                let Step { job: id, accepted_at, cohort, .. } = job.accepted;
                 let mut holds = self.holds.iter().filter(|(_, until)| self.now < *until);
                 let waits = left == 0
                     || [job.domain, "all"].contains(&self.silent)
                     || holds.any(|(it, _)| it.hold.holds(id, accepted_at, cohort));
                 if !waits {
                     left -= 1;
-                    let progress = if job.is_dead {
-                        Progress::DeadAddress
-                    } else {
-                        Progress::Answered
-                    };
-                    self.backlogs.count(&Step {
-                        at: self.now,
-                        progress,
-                        ..job.accepted
-                    });
+                    let progress =
+                        if job.is_dead { Progress::DeadAddress } else { Progress::Answered };
+                    self.backlogs.count(&Step { at: self.now, progress, ..job.accepted });
                 }
                 waits
             });
@@ -123,22 +102,14 @@ impl Queue {
 
 const GMAIL: &[&str] = &["gmail.com"];
 const YAHOO: &[&str] = &["yahoo.com"];
-const SEVERAL: &[&str] = &[
-    "gmail.com",
-    "gmail.com",
-    "gmail.com",
-    "yahoo.com",
-    "aol.com",
-];
+const SEVERAL: &[&str] = &["gmail.com", "gmail.com", "gmail.com", "yahoo.com", "aol.com"];
 
 #[test]
 fn a_bought_list_is_held_and_later_mail_is_sent() {
     for name in ["list", "named", "renamed"] {
         for (domains, rate) in [(GMAIL, 100), (SEVERAL, 100), (GMAIL, 1)] {
             let mut queue = Queue::default();
-            queue
-                .submit(name, domains, 5000, 30)
-                .run(100 / rate as u32, rate);
+            queue.submit(name, domains, 5000, 30).run(100 / rate as u32, rate);
             for _ in 0..100 {
                 queue.submit("later", domains, 1, 0).run(1, rate);
             }
@@ -163,26 +134,17 @@ fn a_second_list_has_its_own_hold() {
 fn a_bot_holds_no_mail_for_readers_or_of_another_cohort() {
     let mut queue = Queue::default();
     for _ in 0..50 {
-        queue
-            .submit("bot", GMAIL, 100, 100)
-            .submit("reset", GMAIL, 1, 0);
-        queue
-            .submit("named", GMAIL, 1, 0)
-            .submit("receipt", YAHOO, 10, 0);
+        queue.submit("bot", GMAIL, 100, 100).submit("reset", GMAIL, 1, 0);
+        queue.submit("named", GMAIL, 1, 0).submit("receipt", YAHOO, 10, 0);
     }
     assert!(queue.held("bot") > 4500);
-    assert_eq!(
-        ["reset", "named", "receipt"].map(|name| queue.held(name)),
-        [0; 3]
-    );
+    assert_eq!(["reset", "named", "receipt"].map(|name| queue.held(name)), [0; 3]);
 }
 
 #[test]
 fn good_mail_behind_a_bot_is_sent() {
     let mut queue = Queue::default();
-    queue
-        .submit("bot", GMAIL, 200, 100)
-        .submit("invoices", GMAIL, 5000, 1);
+    queue.submit("bot", GMAIL, 200, 100).submit("invoices", GMAIL, 5000, 1);
     assert_eq!(queue.held("invoices"), 0);
     assert_eq!(queue.holds[0].0.stage, Stage::Lapsed);
 }
@@ -200,10 +162,7 @@ fn a_small_backlog_and_a_trickle_are_not_held() {
 #[test]
 fn mail_that_waits_because_of_an_outage_is_not_held() {
     for (silent, is_held) in [("all", false), ("gmail.com", false), ("", true)] {
-        let mut queue = Queue {
-            silent,
-            ..Queue::default()
-        };
+        let mut queue = Queue { silent, ..Queue::default() };
         queue.submit("receipts", GMAIL, 3000, 30);
         for _ in 0..20 {
             queue.submit("bot", YAHOO, 20, 100).run(1, 100);

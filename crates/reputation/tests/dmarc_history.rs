@@ -17,11 +17,8 @@ fn day(number: i64) -> Timestamp {
 }
 
 fn domain() -> SendingDomain {
-    let mut domain = SendingDomain::new(
-        "acme".parse().unwrap(),
-        "news.shop.example".parse().unwrap(),
-        day(0),
-    );
+    let mut domain =
+        SendingDomain::new("acme".parse().unwrap(), "news.shop.example".parse().unwrap(), day(0));
     domain.keys.push(DkimKey {
         selector: "s1".into(),
         algorithm: DkimAlgorithm::Rsa,
@@ -62,19 +59,10 @@ fn add(
     number: i64,
     room: usize,
 ) -> Result<Added, ReportError> {
-    let (domain, sources) = (
-        domain(),
-        HashMap::from([(OUR_ADDRESS.parse().unwrap(), "mta-1".to_owned())]),
-    );
+    let (domain, sources) =
+        (domain(), HashMap::from([(OUR_ADDRESS.parse().unwrap(), "mta-1".to_owned())]));
     let mut history = History::decode(stored, &domain);
-    let added = history.add(
-        report,
-        Own {
-            domain: &domain,
-            sources: &sources,
-        },
-        day(number),
-    );
+    let added = history.add(report, Own { domain: &domain, sources: &sources }, day(number));
     *stored = history.encode(room);
     added
 }
@@ -83,13 +71,7 @@ fn add(
 fn after(days: i64, rows: &[Row]) -> Summary {
     let mut stored = Vec::new();
     for number in 1..=days {
-        add(
-            &mut stored,
-            &report(number, rows.to_vec()),
-            number,
-            64 << 10,
-        )
-        .unwrap();
+        add(&mut stored, &report(number, rows.to_vec()), number, 64 << 10).unwrap();
     }
     History::decode(&stored, &domain()).summary(30, day(days))
 }
@@ -97,31 +79,13 @@ fn after(days: i64, rows: &[Row]) -> Summary {
 #[test]
 fn rows_are_sorted_by_what_only_our_mail_has() {
     let check = |domain: &str, selector: &str, passed| {
-        vec![Check {
-            domain: domain.into(),
-            selector: selector.into(),
-            passed,
-        }]
+        vec![Check { domain: domain.into(), selector: selector.into(), passed }]
     };
     let (return_path, foreign) = ("bounces.news.shop.example", || row("198.51.100.1", 1, true));
     for (row, origin, name) in [
         (row(OUR_ADDRESS, 1, false), Origin::Ours, "mta-1"),
-        (
-            Row {
-                spf: check(return_path, "", true),
-                ..foreign()
-            },
-            Origin::Ours,
-            "",
-        ),
-        (
-            Row {
-                spf: check(return_path, "", false),
-                ..foreign()
-            },
-            Origin::Forwarded,
-            "",
-        ),
+        (Row { spf: check(return_path, "", true), ..foreign() }, Origin::Ours, ""),
+        (Row { spf: check(return_path, "", false), ..foreign() }, Origin::Forwarded, ""),
         (
             Row {
                 dkim: check("news.shop.example", "s1", true),
@@ -131,61 +95,26 @@ fn rows_are_sorted_by_what_only_our_mail_has() {
             Origin::Forwarded,
             "uni.example",
         ),
+        (Row { is_forwarded: true, ..foreign() }, Origin::Forwarded, ""),
         (
-            Row {
-                is_forwarded: true,
-                ..foreign()
-            },
-            Origin::Forwarded,
-            "",
-        ),
-        (
-            Row {
-                dkim: check("news.shop.example", "crm", true),
-                ..foreign()
-            },
+            Row { dkim: check("news.shop.example", "crm", true), ..foreign() },
             Origin::Other,
             "news.shop.example",
         ),
-        (
-            Row {
-                dkim: check("crm.example", "s1", true),
-                ..foreign()
-            },
-            Origin::Other,
-            "crm.example",
-        ),
-        (
-            Row {
-                spf: check("forged.example", "", false),
-                ..foreign()
-            },
-            Origin::Other,
-            "",
-        ),
+        (Row { dkim: check("crm.example", "s1", true), ..foreign() }, Origin::Other, "crm.example"),
+        (Row { spf: check("forged.example", "", false), ..foreign() }, Origin::Other, ""),
     ] {
         let sender = after(1, std::slice::from_ref(&row)).senders.remove(0);
-        assert_eq!(
-            (sender.origin, sender.name.as_str()),
-            (origin, name),
-            "{row:?}"
-        );
+        assert_eq!((sender.origin, sender.name.as_str()), (origin, name), "{row:?}");
     }
 }
 
 #[test]
 fn reject_is_safe_only_after_a_week_in_which_our_mail_passed() {
-    let ours = |passed, failed| {
-        vec![
-            row(OUR_ADDRESS, passed, true),
-            row(OUR_ADDRESS, failed, false),
-        ]
-    };
+    let ours =
+        |passed, failed| vec![row(OUR_ADDRESS, passed, true), row(OUR_ADDRESS, failed, false)];
     let with = |other: Row| [ours(1000, 0), vec![other]].concat();
-    let forwarded = |count| Row {
-        is_forwarded: true,
-        ..row("198.51.100.1", count, false)
-    };
+    let forwarded = |count| Row { is_forwarded: true, ..row("198.51.100.1", count, false) };
     for (days, rows, expected) in [
         (0, vec![], Readiness::TooEarly),
         (6, ours(1000, 0), Readiness::TooEarly),
@@ -193,11 +122,7 @@ fn reject_is_safe_only_after_a_week_in_which_our_mail_passed() {
         (7, ours(990, 10), Readiness::Safe),
         (1, ours(989, 11), Readiness::NotSafe),
         (7, with(row("198.51.100.1", 50, true)), Readiness::Safe),
-        (
-            7,
-            with(row("198.51.100.1", 1, false)),
-            Readiness::CheckOthers,
-        ),
+        (7, with(row("198.51.100.1", 1, false)), Readiness::CheckOthers),
         (7, with(forwarded(10)), Readiness::Safe),
         (7, with(forwarded(11)), Readiness::CheckOthers),
     ] {
@@ -212,43 +137,22 @@ fn a_report_counts_once_for_30_days_and_only_for_its_domain() {
     let first = report(1, vec![row(OUR_ADDRESS, 1, true)]);
     assert_eq!(add(&mut stored, &first, 1, room), Ok(Added::Counted));
     assert_eq!(add(&mut stored, &first, 3, room), Ok(Added::Repeated));
-    let about = |domain: &str| Report {
-        domain: domain.into(),
-        ..first.clone()
-    };
+    let about = |domain: &str| Report { domain: domain.into(), ..first.clone() };
     assert!(add(&mut stored, &about("workshop.example"), 3, room).is_err());
     let mut of_parent = about("shop.example");
     of_parent.rows = vec![
         row(OUR_ADDRESS, 10, true),
-        Row {
-            header_from: "shop.example".into(),
-            ..row(OUR_ADDRESS, 100, true)
-        },
+        Row { header_from: "shop.example".into(), ..row(OUR_ADDRESS, 100, true) },
     ];
     assert_eq!(add(&mut stored, &of_parent, 3, room), Ok(Added::Counted));
-    let messages = |days, now| {
-        History::decode(&stored, &domain())
-            .summary(days, day(now))
-            .ours
-            .messages
-    };
+    let messages =
+        |days, now| History::decode(&stored, &domain()).summary(days, day(now)).ours.messages;
     assert_eq!(
-        [
-            messages(30, 30),
-            messages(2, 3),
-            messages(30, 31),
-            messages(30, 33)
-        ],
+        [messages(30, 30), messages(2, 3), messages(30, 31), messages(30, 33)],
         [11, 10, 10, 0]
     );
-    let added_again = SendingDomain {
-        added_at: day(4),
-        ..domain()
-    };
-    assert_eq!(
-        History::decode(&stored, &added_again).summary(30, day(4)),
-        Summary::default()
-    );
+    let added_again = SendingDomain { added_at: day(4), ..domain() };
+    assert_eq!(History::decode(&stored, &added_again).summary(30, day(4)), Summary::default());
 }
 
 #[test]
@@ -257,10 +161,7 @@ fn a_forged_report_erases_no_failure() {
     let forged = report(1, vec![row("198.51.100.1", u64::MAX, true)]);
     let real = report(1, vec![row("198.51.100.1", 7, false)]);
     for with_the_same_id in [forged, real] {
-        assert_eq!(
-            add(&mut stored, &with_the_same_id, 1, room),
-            Ok(Added::Counted)
-        );
+        assert_eq!(add(&mut stored, &with_the_same_id, 1, room), Ok(Added::Counted));
     }
     let summary = History::decode(&stored, &domain()).summary(30, day(1));
     assert_eq!(summary.others.failed(), 7);
@@ -295,10 +196,7 @@ fn unauthenticated_reports_change_and_displace_nothing() {
         add(&mut stored, &report(number, real.to_vec()), number, room).unwrap();
         for name in 0..25 {
             let address = format!("203.0.{name}.{number}");
-            let mut flood = forged(vec![
-                row(OUR_ADDRESS, 9000, false),
-                row(&address, 9000, false),
-            ]);
+            let mut flood = forged(vec![row(OUR_ADDRESS, 9000, false), row(&address, 9000, false)]);
             flood.reporter = address;
             add(&mut stored, &flood, number, room).unwrap();
         }
@@ -310,19 +208,11 @@ fn unauthenticated_reports_change_and_displace_nothing() {
         [Readiness::TooEarly, Readiness::Safe]
     );
     let (mut mixed, control) = (summary(&stored), after(7, &real));
-    assert_eq!(
-        (mixed.reports, mixed.unauthenticated_reports),
-        (7 * 27, 7 * 26)
-    );
-    mixed
-        .senders
-        .retain(|sender| sender.origin != Origin::Unauthenticated);
+    assert_eq!((mixed.reports, mixed.unauthenticated_reports), (7 * 27, 7 * 26));
+    mixed.senders.retain(|sender| sender.origin != Origin::Unauthenticated);
     mixed.reporters.retain(|reporter| reporter.is_authenticated);
-    (
-        mixed.reports,
-        mixed.unauthenticated_reports,
-        mixed.unauthenticated,
-    ) = (7, 0, Counts::default());
+    (mixed.reports, mixed.unauthenticated_reports, mixed.unauthenticated) =
+        (7, 0, Counts::default());
     assert_eq!(mixed, control);
 }
 
@@ -349,29 +239,10 @@ fn a_flood_keeps_the_totals_exact_in_bounded_room() {
             ..row("", 1, false)
         });
         let rows = rows.chain([row(OUR_ADDRESS, u64::MAX, true)]).collect();
-        add(
-            &mut stored,
-            &report(number as i64, rows),
-            number as i64,
-            room,
-        )
-        .unwrap();
-        assert!(
-            stored.len() <= room,
-            "{} bytes on day {number}",
-            stored.len()
-        );
+        add(&mut stored, &report(number as i64, rows), number as i64, room).unwrap();
+        assert!(stored.len() <= room, "{} bytes on day {number}", stored.len());
     }
     let summary = History::decode(&stored, &domain()).summary(30, day(40));
-    assert_eq!(
-        (summary.reports, summary.others),
-        (
-            30,
-            Counts {
-                messages: 15_000,
-                passed: 0
-            }
-        )
-    );
+    assert_eq!((summary.reports, summary.others), (30, Counts { messages: 15_000, passed: 0 }));
     assert_eq!(summary.ours.messages, u64::MAX);
 }

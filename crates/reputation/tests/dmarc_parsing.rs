@@ -41,10 +41,7 @@ fn zip(files: &[&[u8]], method: CompressionMethod) -> Vec<u8> {
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
     for (number, file) in files.iter().enumerate() {
         archive
-            .start_file(
-                number.to_string(),
-                SimpleFileOptions::default().compression_method(method),
-            )
+            .start_file(number.to_string(), SimpleFileOptions::default().compression_method(method))
             .unwrap();
         archive.write_all(file).unwrap();
     }
@@ -59,38 +56,22 @@ fn mail(fields: &str, body: &str) -> Vec<u8> {
 fn figures(input: &[u8]) -> Result<Vec<(usize, u64, u64)>, ReportError> {
     let reports = read(input)?.into_iter();
     Ok(reports
-        .map(|report| {
-            (
-                report.rows.len(),
-                report.counts().messages,
-                report.counts().passed,
-            )
-        })
+        .map(|report| (report.rows.len(), report.counts().messages, report.counts().passed))
         .collect())
 }
 
 /// Checks the DMARC reports that `expected.jsonl` in `folder` names, and returns their number.
 fn check_folder(folder: &Path) -> usize {
     let cases = std::fs::read_to_string(folder.join("expected.jsonl")).unwrap();
-    let cases = cases
-        .lines()
-        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let cases = cases.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let cases: Vec<Value> = cases.filter(|case| case["kind"] == "dmarc").collect();
     for case in &cases {
         let file = case["file"].as_str().unwrap();
         let reports = read(&std::fs::read(folder.join(file)).unwrap());
-        let Ok([report]) = reports.as_deref() else {
-            panic!("{file}: {reports:?}")
-        };
+        let Ok([report]) = reports.as_deref() else { panic!("{file}: {reports:?}") };
         let counts = report.counts();
         assert_eq!(
-            json!([
-                report.reporter,
-                report.id,
-                report.rows.len(),
-                counts.messages,
-                counts.passed
-            ]),
+            json!([report.reporter, report.id, report.rows.len(), counts.messages, counts.passed]),
             json!(
                 ["reporter", "report_id", "records", "messages", "passes"].map(|name| &case[name])
             ),
@@ -107,10 +88,7 @@ fn every_sample_gives_its_figures() {
 
 #[test]
 #[ignore = "needs the collection in POSTRIDER_CORPUS: make corpus"]
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a test has no configuration to read it from"
-)]
+#[expect(clippy::disallowed_methods, reason = "a test has no configuration to read it from")]
 fn every_report_of_the_corpus_gives_its_figures() {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/corpus");
     let corpus = std::env::var_os("POSTRIDER_CORPUS").map_or(beside, PathBuf::from);
@@ -132,34 +110,19 @@ fn a_report_is_found_by_its_content() {
     );
     let inputs = [
         ("bytes after gzip", [&packed[..], b"\r\n\0\0"].concat()),
-        (
-            "gzip without its checksum",
-            packed[..packed.len() - 8].to_vec(),
-        ),
+        ("gzip without its checksum", packed[..packed.len() - 8].to_vec()),
         ("two members", [gzip(first), gzip(second)].concat()),
         ("gzip twice", gzip(&packed)),
         (
             "gzip in zip, after another file",
-            zip(
-                &[b"\0\x05\x16\x07", b"", &packed],
-                CompressionMethod::Stored,
-            ),
+            zip(&[b"\0\x05\x16\x07", b"", &packed], CompressionMethod::Stored),
         ),
         ("a wrong type", mail(encoded, &base64)),
         ("no padding", mail(encoded, base64.trim_end_matches('='))),
-        (
-            "a footer",
-            mail(encoded, &format!("{base64}\r\n\r\n-- \r\nScanned.\r\n")),
-        ),
+        ("a footer", mail(encoded, &format!("{base64}\r\n\r\n-- \r\nScanned.\r\n"))),
         ("undeclared base64", mail("Subject: report", &base64)),
-        (
-            "declared base64 that is none",
-            mail(encoded, &xml.replace("><", ">\r\n<")),
-        ),
-        (
-            "binary",
-            [mail("Content-Type: application/zip", ""), packed.clone()].concat(),
-        ),
+        ("declared base64 that is none", mail(encoded, &xml.replace("><", ">\r\n<"))),
+        ("binary", [mail("Content-Type: application/zip", ""), packed.clone()].concat()),
         (
             "quoted-printable",
             mail(
@@ -175,30 +138,15 @@ fn a_report_is_found_by_its_content() {
             "a byte order mark",
             format!("\u{feff}\n<?xml version=\"1.0\" encoding=\"UTF-16\"?>{xml}\0").into_bytes(),
         ),
-        (
-            "UTF-16",
-            format!("\u{feff}{xml}")
-                .encode_utf16()
-                .flat_map(u16::to_le_bytes)
-                .collect(),
-        ),
-        (
-            "UTF-16, big-endian",
-            xml.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        ),
+        ("UTF-16", format!("\u{feff}{xml}").encode_utf16().flat_map(u16::to_le_bytes).collect()),
+        ("UTF-16, big-endian", xml.encode_utf16().flat_map(u16::to_be_bytes).collect()),
     ];
     for (name, input) in inputs {
         assert_eq!(figures(&input), Ok(vec![(2, 7, 5)]), "{name}");
     }
-    let two = zip(
-        &[xml.as_bytes(), xml.as_bytes()],
-        CompressionMethod::Deflated,
-    );
+    let two = zip(&[xml.as_bytes(), xml.as_bytes()], CompressionMethod::Deflated);
     assert_eq!(figures(&two), Ok(vec![(2, 7, 5); 2]));
-    assert_eq!(
-        figures(&mail("Subject: cheap watches", "<b>feedback</b>")),
-        Err(NoReport)
-    );
+    assert_eq!(figures(&mail("Subject: cheap watches", "<b>feedback</b>")), Err(NoReport));
 }
 
 #[test]
@@ -207,10 +155,8 @@ fn sloppy_xml_gives_the_right_figures() {
     for sloppy in [
         xml.to_uppercase(),
         xml.replace('<', "<d:").replace("<d:/", "</d:"),
-        xml.replace(">5<", ">\n  5\n<")
-            .replace(">pass<", "><![CDATA[ Pass ]]><"),
-        xml.replace(">5<", ">&#53;<")
-            .replace("Mail Co", "Mail & Co &nbsp;"),
+        xml.replace(">5<", ">\n  5\n<").replace(">pass<", "><![CDATA[ Pass ]]><"),
+        xml.replace(">5<", ">&#53;<").replace("Mail Co", "Mail & Co &nbsp;"),
         xml.replace(">none</comment>", ">a < b</comment>"),
         xml.replace(">none</comment>", ">from <ann@a.example></comment>"),
         xml.replace(
@@ -242,23 +188,13 @@ fn doubtful_figures_are_refused() {
         format!("{HEAD}{FAILS}{PASSES}{FAILS}</feedback>")
             .replace(">none</comment>", ">a <b isn't</comment>"),
     ] {
-        assert!(
-            matches!(figures(doubtful.as_bytes()), Err(Damaged(_))),
-            "{doubtful}"
-        );
+        assert!(matches!(figures(doubtful.as_bytes()), Err(Damaged(_))), "{doubtful}");
     }
     let packed = gzip(&xml);
-    for input in [
-        xml.as_bytes(),
-        &packed,
-        &zip(&[xml.as_bytes()], CompressionMethod::Deflated),
-    ] {
+    for input in [xml.as_bytes(), &packed, &zip(&[xml.as_bytes()], CompressionMethod::Deflated)] {
         for end in 0..input.len() {
             let found = figures(&input[..end]);
-            assert!(
-                found.is_err() || found == Ok(vec![(2, 7, 5)]),
-                "cut at {end}: {found:?}"
-            );
+            assert!(found.is_err() || found == Ok(vec![(2, 7, 5)]), "cut at {end}: {found:?}");
         }
     }
 }
@@ -278,40 +214,24 @@ fn no_damaged_sample_causes_a_panic() {
 #[test]
 fn bombs_take_bounded_memory() {
     let megabyte = gzip(vec![b' '; 1 << 20]);
-    let laughs: String = (1..30)
-        .map(|n| format!("<!ENTITY e{n} \"&e{0};&e{0};&e{0};\">", n - 1))
-        .collect();
+    let laughs: String =
+        (1..30).map(|n| format!("<!ENTITY e{n} \"&e{0};&e{0};&e{0};\">", n - 1)).collect();
     let entities = format!(
         "<!DOCTYPE feedback [<!ENTITY e0 SYSTEM \"file:///etc/passwd\">{laughs}]>{}",
         xml()
     );
-    let many_parts = mail(
-        "Content-Type: multipart/mixed; boundary=b",
-        &"--b\n".repeat(500_000),
-    );
+    let many_parts = mail("Content-Type: multipart/mixed; boundary=b", &"--b\n".repeat(500_000));
     let inputs = [
         ("1 GiB in gzip in gzip", gzip(megabyte.repeat(1024)), 128),
-        (
-            "the same in zip",
-            zip(&[&megabyte.repeat(40)], CompressionMethod::Deflated),
-            80,
-        ),
-        (
-            "many files",
-            zip(&[&b"x"[..]; 2000], CompressionMethod::Stored),
-            1,
-        ),
+        ("the same in zip", zip(&[&megabyte.repeat(40)], CompressionMethod::Deflated), 80),
+        ("many files", zip(&[&b"x"[..]; 2000], CompressionMethod::Stored), 1),
         (
             "many ends of a zip64 directory",
             [b"PK\x03\x04".to_vec(), b"PK\x06\x06".repeat(100_000)].concat(),
             1,
         ),
         ("many parts", many_parts, 1),
-        (
-            "many records",
-            gzip(format!("{HEAD}{}</feedback>", "<record/>".repeat(200_000))),
-            32,
-        ),
+        ("many records", gzip(format!("{HEAD}{}</feedback>", "<record/>".repeat(200_000))), 32),
     ];
     for (name, input, mebibytes) in inputs {
         let used = allocation_counter::measure(|| {
@@ -322,10 +242,7 @@ fn bombs_take_bounded_memory() {
     }
     let used = allocation_counter::measure(|| {
         let reports = read(entities.replace("Mail Co", "&e29;&e0;").as_bytes()).unwrap();
-        assert_eq!(
-            (reports[0].reporter.as_str(), reports[0].counts().messages),
-            ("&e29;&e0;", 7)
-        );
+        assert_eq!((reports[0].reporter.as_str(), reports[0].counts().messages), ("&e29;&e0;", 7));
         assert!(read(entities.replace(">5<", ">&e29;<").as_bytes()).is_err());
     });
     assert!(used.bytes_max < 64 << 10, "{used:?}");

@@ -34,12 +34,7 @@ impl Sender {
 
     /// Counts results of mail that was sent at `sent_at`.
     fn count(&mut self, (class, campaign): (Class, &str), sent_at: Timestamp, counts: &Counts) {
-        let mail = Mail {
-            sent_at,
-            class: Some(class),
-            campaign,
-            from_domain: campaign,
-        };
+        let mail = Mail { sent_at, class: Some(class), campaign, from_domain: campaign };
         self.results.count(&mail, counts);
     }
 
@@ -77,8 +72,7 @@ impl Sender {
 
     fn review(&mut self, is_suspended: impl Fn() -> bool) {
         self.now += Duration::from_millis(1);
-        self.results
-            .review(&self.tenant, &self.policy, self.now, |_| is_suspended());
+        self.results.review(&self.tenant, &self.policy, self.now, |_| is_suspended());
         self.results.mark_carried_out();
     }
 }
@@ -102,11 +96,7 @@ impl Random {
 fn simulate(random: &mut Random, bad: Outcome, rate: f64) -> Option<u64> {
     let (mut sender, mut next_bad) = (Sender::new(), random.gap(rate));
     (STEP..=CAMPAIGN_SIZE).step_by(STEP as usize).find(|sent| {
-        let mut counts = Counts {
-            tried: STEP,
-            delivered: STEP,
-            ..Counts::default()
-        };
+        let mut counts = Counts { tried: STEP, delivered: STEP, ..Counts::default() };
         while next_bad <= *sent {
             counts += &Counts::of(bad, 0, "yahoo");
             next_bad += random.gap(rate);
@@ -139,19 +129,12 @@ fn good_campaigns_go_on_and_bad_ones_are_paused() {
 #[test]
 fn a_campaign_is_blamed_before_its_class() {
     let mut sender = Sender::new();
-    sender
-        .send((Bulk, ""), 50, 0)
-        .send((Bulk, "spring"), 60, 30);
+    sender.send((Bulk, ""), 50, 0).send((Bulk, "spring"), 60, 30);
     assert_eq!(sender.found(), ["bulk spring"]);
     let (_, finding) = sender.results.findings(&sender.tenant).remove(0);
-    assert_eq!(
-        finding.reason,
-        "18 of 60 addresses are dead (30.00 %); the line is 5 %"
-    );
+    assert_eq!(finding.reason, "18 of 60 addresses are dead (30.00 %); the line is 5 %");
     // Some mail is on its way when the pause begins.
-    sender
-        .send((Bulk, "spring"), 500, 30)
-        .send((Bulk, "summer"), 200, 1);
+    sender.send((Bulk, "spring"), 500, 30).send((Bulk, "summer"), 200, 1);
     assert_eq!(sender.found(), ["bulk spring"]);
 }
 
@@ -165,19 +148,11 @@ fn new_names_do_not_help() {
 
     let mut sender = Sender::new();
     for number in 0..3000 {
-        sender.send(
-            (Bulk, &format!("{number:0200}")),
-            1,
-            u64::from(number % 3 == 0) * 100,
-        );
+        sender.send((Bulk, &format!("{number:0200}")), 1, u64::from(number % 3 == 0) * 100);
     }
     assert_eq!(sender.found(), ["bulk"]);
     let record = GuardRecord::Results(Box::new(sender.results));
-    assert!(
-        record.encode().len() < 64 << 10,
-        "{}",
-        record.encode().len()
-    );
+    assert!(record.encode().len() < 64 << 10, "{}", record.encode().len());
     assert_eq!(GuardRecord::decode(&record.encode()), Ok(record));
 }
 
@@ -187,9 +162,7 @@ fn transactional_mail_has_a_line_twice_as_high() {
     sender.send((Transactional, ""), 99, 100);
     assert_eq!(sender.found(), [""; 0], "too few to judge");
     let mut sender = Sender::new();
-    sender
-        .send((Transactional, ""), 3000, 9)
-        .send((Bulk, ""), 3000, 9);
+    sender.send((Transactional, ""), 3000, 9).send((Bulk, ""), 3000, 9);
     assert_eq!(sender.found(), ["bulk"]);
     sender.send((Transactional, ""), 1000, 30);
     assert_eq!(sender.found(), ["transactional", "bulk"]);
@@ -207,11 +180,7 @@ fn transactional_mail_is_paused_only_by_choice() {
             let before = sender.results.findings(&sender.tenant);
             assert_eq!(before[0].1.is_pause, is_pause, "{campaign} {outcome:?}");
             sender.found();
-            assert_eq!(
-                sender.results.findings(&sender.tenant),
-                before,
-                "it is told once"
-            );
+            assert_eq!(sender.results.findings(&sender.tenant), before, "it is told once");
             assert_eq!(sender.policy.portion(Transactional).is_some(), is_pause);
         }
     }
@@ -233,9 +202,7 @@ fn a_good_past_does_not_hide_a_bad_list() {
 fn late_reports_count_against_the_mail_that_they_are_about() {
     let (mut sender, mail) = (Sender::new(), (Bulk, ""));
     let early = sender.send(mail, 10, 0).now;
-    sender
-        .send(mail, 50_000, 0)
-        .report(mail, early, Complaint, 100);
+    sender.send(mail, 50_000, 0).report(mail, early, Complaint, 100);
     assert_eq!(sender.found(), [""; 0], "0.2 % of the campaign");
     sender.report(mail, early, Complaint, 200);
     assert_eq!(sender.found(), ["bulk"]);
@@ -268,10 +235,7 @@ fn one_recipient_cannot_pause_a_tenant() {
         }
         let total = sender.results.total().total(sender.now);
         assert_eq!(
-            (
-                sender.found().len(),
-                total.complaints + total.dead_addresses
-            ),
+            (sender.found().len(), total.complaints + total.dead_addresses),
             (is_paused.into(), 50),
             "{outcome:?} of {recipients}, every {seconds} s"
         );
@@ -285,9 +249,7 @@ fn resumed_mail_is_counted_anew() {
         assert_eq!(sender.send(mail, 200, 30).found(), [name]);
         let before = sender.send(mail, 200, 0).now;
         sender.resume();
-        sender
-            .send(mail, 100, 1)
-            .report(mail, before, LateDeadAddress, 60);
+        sender.send(mail, 100, 1).report(mail, before, LateDeadAddress, 60);
         assert_eq!(sender.found(), [""; 0]);
         assert_eq!(sender.send(mail, 100, 30).found(), [name]);
     }
@@ -297,11 +259,7 @@ fn resumed_mail_is_counted_anew() {
 fn greylisting_does_not_make_a_list_look_dead() {
     let (mut sender, mail) = (Sender::new(), (Bulk, "spring"));
     for number in 0..10_000 {
-        let outcome = if number % 50 == 0 {
-            DeadAddress
-        } else {
-            Deferred
-        };
+        let outcome = if number % 50 == 0 { DeadAddress } else { Deferred };
         sender.count(mail, sender.now, &Counts::of(outcome, 1, "yahoo"));
     }
     assert_eq!(sender.found(), [""; 0]);
@@ -331,17 +289,9 @@ fn the_policy_decides_what_follows() {
     assert_eq!(is_pause(&mut sender, Action::Off), None);
     assert_eq!(is_pause(&mut sender, Action::Warn), Some(false));
     sender.send(mail, 1500, 0);
-    assert_eq!(
-        is_pause(&mut sender, Action::Warn),
-        None,
-        "it has recovered"
-    );
+    assert_eq!(is_pause(&mut sender, Action::Warn), None, "it has recovered");
     sender.send(mail, 500, 30);
     assert_eq!(is_pause(&mut sender, Action::Warn), Some(false));
     assert_eq!(is_pause(&mut sender, Action::Pause), Some(true));
-    assert_eq!(
-        is_pause(&mut sender, Action::Off),
-        Some(true),
-        "only resume ends a pause"
-    );
+    assert_eq!(is_pause(&mut sender, Action::Off), Some(true), "only resume ends a pause");
 }

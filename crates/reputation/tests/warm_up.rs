@@ -162,12 +162,7 @@ fn another_schedule_raises_no_cap_and_forgets_no_message() {
 #[test]
 fn small_providers_step_back_only_for_the_blocks_of_three_domains() {
     let mut warm_up = at_stage(10);
-    for host in [
-        "a.one.example",
-        "b.one.example",
-        "one.example",
-        "two.example",
-    ] {
+    for host in ["a.one.example", "b.one.example", "one.example", "two.example"] {
         count(&mut warm_up, host, 1, 50, Outcome::Blocked);
     }
     assert_eq!(warm_up.cap("other"), Some(3_800));

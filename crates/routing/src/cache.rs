@@ -76,11 +76,7 @@ impl<V> Entry<V> {
 
 impl<V: Clone + Send + Sync + 'static> Cache<V> {
     pub(crate) fn new(capacity: u64, serve_stale: Duration, clock: Arc<dyn Clock>) -> Self {
-        Self {
-            slots: Bounded::new(capacity),
-            serve_stale,
-            clock,
-        }
+        Self { slots: Bounded::new(capacity), serve_stale, clock }
     }
 
     /// Returns the cached value for `key`, or runs `ask`.
@@ -90,15 +86,9 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
     where
         F: Future<Output = Resolved<V>>,
     {
-        let slot = self
-            .slots
-            .get_with_by_ref(key, async { Arc::default() })
-            .await;
+        let slot = self.slots.get_with_by_ref(key, async { Arc::default() }).await;
         let mut entry = slot.lock().await;
-        if let Some(known) = entry
-            .as_ref()
-            .filter(|known| known.is_fresh(self.clock.now()))
-        {
+        if let Some(known) = entry.as_ref().filter(|known| known.is_fresh(self.clock.now())) {
             return known.value.clone();
         }
         let answer = ask().await;
@@ -133,11 +123,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
             && let Some(known) = known.filter(usable)
         {
             tracing::warn!(name = key, %error, "dns does not answer, using its last answer");
-            return Entry {
-                known_at: now,
-                lifetime: MIN_TTL,
-                ..known
-            };
+            return Entry { known_at: now, lifetime: MIN_TTL, ..known };
         }
         let lifetime = answer.lifetime();
         let until = lifetime.saturating_add(self.serve_stale);

@@ -36,12 +36,8 @@ impl Routing {
     /// Whether `domain` is proven to be signed. That can be so although [`Self::signed_route`] fails.
     pub async fn is_signed(&self, domain: &Domain) -> bool {
         let domain = domain.as_str();
-        let asking = async {
-            Ok((
-                self.dnssec.is_signed(&absolute(domain)?).await,
-                Duration::ZERO,
-            ))
-        };
+        let asking =
+            async { Ok((self.dnssec.is_signed(&absolute(domain)?).await, Duration::ZERO)) };
         let proven = self.signed_domains.get(domain, || Resolved::of(asking));
         proven.await.unwrap_or(false)
     }
@@ -69,10 +65,7 @@ impl Routing {
         &self,
         domain: &str,
     ) -> Result<(Option<Arc<Route>>, Duration), RouteError> {
-        let found = self
-            .dnssec
-            .lookup(&absolute(domain)?, RecordType::MX)
-            .await?;
+        let found = self.dnssec.lookup(&absolute(domain)?, RecordType::MX).await?;
         let Some(records) = &found.records else {
             return Ok((None, found.ttl));
         };
@@ -120,21 +113,10 @@ impl Routing {
             };
             let found = self.dnssec.lookup(&name, RecordType::TLSA).await?;
             ttl = ttl.min(found.ttl);
-            let records: Vec<Tlsa> = found
-                .records
-                .into_iter()
-                .flatten()
-                .filter_map(tlsa)
-                .collect();
+            let records: Vec<Tlsa> = found.records.into_iter().flatten().filter_map(tlsa).collect();
             if !records.is_empty() {
                 let base_domain = host_name(base);
-                return Ok((
-                    Some(Arc::new(TlsaRecords {
-                        base_domain,
-                        records,
-                    })),
-                    ttl,
-                ));
+                return Ok((Some(Arc::new(TlsaRecords { base_domain, records })), ttl));
             }
         }
         Ok((None, ttl.min(MAX_NEGATIVE_TTL)))
@@ -142,10 +124,8 @@ impl Routing {
 }
 
 fn absolute(name: &str) -> Result<Name, RouteError> {
-    Name::from_ascii(format!("{name}.")).map_err(|error| RouteError::Unanswered {
-        name: name.to_owned(),
-        source: error.into(),
-    })
+    Name::from_ascii(format!("{name}."))
+        .map_err(|error| RouteError::Unanswered { name: name.to_owned(), source: error.into() })
 }
 
 fn tlsa(data: RData) -> Option<Tlsa> {

@@ -43,10 +43,7 @@ impl Dialable {
     /// Allows public addresses except `own`, and everything in `opened`, which overrides every
     /// other rule.
     pub fn new(opened: Vec<IpNet>, own: Vec<IpAddr>) -> Self {
-        let own = own
-            .into_iter()
-            .map(|address| address.to_canonical())
-            .collect();
+        let own = own.into_iter().map(|address| address.to_canonical()).collect();
         Self { opened, own }
     }
 
@@ -61,16 +58,9 @@ impl Dialable {
         }
         match special::find(reached) {
             None => Ok(()),
-            Some(Special {
-                network,
-                purpose,
-                source_document,
-            }) => Err(NotDialable::Special {
-                address,
-                network: *network,
-                purpose,
-                source_document,
-            }),
+            Some(Special { network, purpose, source_document }) => {
+                Err(NotDialable::Special { address, network: *network, purpose, source_document })
+            }
         }
     }
 }
@@ -174,9 +164,7 @@ mod tests {
 
     #[test]
     fn a_refusal_says_which_network_it_is_and_what_reserves_it() {
-        let refusal = Dialable::default()
-            .check(ip("169.254.169.254"))
-            .unwrap_err();
+        let refusal = Dialable::default().check(ip("169.254.169.254")).unwrap_err();
         assert_eq!(
             refusal.to_string(),
             "169.254.169.254 is in 169.254.0.0/16: link-local (RFC 3927)"
@@ -187,10 +175,7 @@ mod tests {
     fn our_own_address_is_refused_in_either_spelling() {
         let dialable = Dialable::new(vec![], vec![ip("::ffff:8.8.4.4"), ip("2a00:1450::2")]);
         for own in ["8.8.4.4", "::ffff:8.8.4.4", "2a00:1450::2"] {
-            assert_eq!(
-                dialable.check(ip(own)),
-                Err(NotDialable::Own { address: ip(own) })
-            );
+            assert_eq!(dialable.check(ip(own)), Err(NotDialable::Own { address: ip(own) }));
         }
     }
 

@@ -43,10 +43,9 @@ impl Mx {
     /// `None` if the record has another type.
     pub(crate) fn of(data: &RData) -> Option<Self> {
         match data {
-            RData::MX(mx) => Some(Self {
-                preference: mx.preference,
-                exchange: host_name(&mx.exchange),
-            }),
+            RData::MX(mx) => {
+                Some(Self { preference: mx.preference, exchange: host_name(&mx.exchange) })
+            }
             _ => None,
         }
     }
@@ -148,10 +147,7 @@ impl Dns {
             })
         };
         Ok(Self {
-            servers: servers
-                .into_iter()
-                .map(asking)
-                .collect::<Result<_, NetError>>()?,
+            servers: servers.into_iter().map(asking).collect::<Result<_, NetError>>()?,
             timeout: settings.timeout,
             permits,
             pace: Pace::new(),
@@ -334,9 +330,7 @@ impl Server {
 pub(crate) fn servers(settings: &Settings) -> Vec<NameServerConfig> {
     if settings.dns_servers.is_empty() {
         let servers = system::name_servers().into_iter();
-        return servers
-            .map(|address| name_server(&SocketAddr::new(address, PORT)))
-            .collect();
+        return servers.map(|address| name_server(&SocketAddr::new(address, PORT))).collect();
     }
     settings.dns_servers.iter().map(name_server).collect()
 }
@@ -353,12 +347,10 @@ fn not_found<T>(error: NetError) -> Lookup<T> {
     match error {
         NetError::Timeout => Lookup::TimedOut,
         NetError::Dns(DnsError::NoRecordsFound(none)) => match none.response_code {
-            ResponseCode::NXDomain => Lookup::NoName {
-                ttl: seconds(none.negative_ttl),
-            },
-            ResponseCode::NoError => Lookup::NoData {
-                ttl: none.negative_ttl.map(|ttl| seconds(Some(ttl))),
-            },
+            ResponseCode::NXDomain => Lookup::NoName { ttl: seconds(none.negative_ttl) },
+            ResponseCode::NoError => {
+                Lookup::NoData { ttl: none.negative_ttl.map(|ttl| seconds(Some(ttl))) }
+            }
             _ => Lookup::Failed(DnsError::ResponseCode(none.response_code).into()),
         },
         other => Lookup::Failed(other),

@@ -43,16 +43,8 @@ const MAX_SIGNERS: usize = 32;
 const MAX_TIMEOUTS: u32 = 3;
 /// Top-level domains that the public root zone will never have (RFC 6761, RFC 6762, ICANN). Local resolvers answer for
 /// them without a proof.
-const PRIVATE_DOMAINS: [&str; 8] = [
-    "corp",
-    "example",
-    "home",
-    "internal",
-    "invalid",
-    "local",
-    "localhost",
-    "test",
-];
+const PRIVATE_DOMAINS: [&str; 8] =
+    ["corp", "example", "home", "internal", "invalid", "local", "localhost", "test"];
 
 /// The validated result of a lookup.
 #[derive(Debug)]
@@ -303,10 +295,7 @@ fn usable_signers(records: Vec<RData>) -> Vec<DS> {
 /// Reads DNSKEY records in the format of a zone file.
 fn anchors(text: &str) -> Result<BTreeMap<Name, TrustAnchors>, String> {
     let mut anchors = BTreeMap::new();
-    for entry in Parser::new(text)
-        .parse()
-        .map_err(|error| error.to_string())?
-    {
+    for entry in Parser::new(text).parse().map_err(|error| error.to_string())? {
         if let Entry::DNSKEY(record) = entry {
             let mut apex = record.name().clone();
             apex.set_fqdn(true);

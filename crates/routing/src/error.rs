@@ -85,10 +85,7 @@ pub enum RouteError {
 
 impl RouteError {
     pub(crate) fn not_validated(name: &Name, problem: impl ToString) -> Self {
-        Self::NotValidated {
-            name: shown(name),
-            problem: problem.to_string(),
-        }
+        Self::NotValidated { name: shown(name), problem: problem.to_string() }
     }
 
     /// Whether trying again can help.

@@ -70,9 +70,7 @@ impl StsPolicy {
         let lines = text.trim_start_matches('\u{feff}').lines();
         let fields: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(':')).collect();
         let values = |name: &'static str| {
-            let named = fields
-                .iter()
-                .filter(move |(key, _)| key.trim_ascii() == name);
+            let named = fields.iter().filter(move |(key, _)| key.trim_ascii() == name);
             named.map(|(_, value)| value.trim_ascii())
         };
         // Of a repeated field, the first counts. Unknown fields are ignored.
@@ -97,12 +95,10 @@ impl StsPolicy {
     /// Whether the policy names `host`, which is in lower case (section 4.1).
     pub fn allows(&self, host: &str) -> bool {
         let parent = host.split_once('.').map(|(_, parent)| parent);
-        self.mx
-            .iter()
-            .any(|pattern| match pattern.strip_prefix("*.") {
-                Some(suffix) => parent == Some(suffix),
-                None => pattern == host,
-            })
+        self.mx.iter().any(|pattern| match pattern.strip_prefix("*.") {
+            Some(suffix) => parent == Some(suffix),
+            None => pattern == host,
+        })
     }
 }
 
@@ -139,10 +135,9 @@ impl Routing {
                 let id = policy_id(records).map(|id| StsRecord::Id(id.into()));
                 (id.unwrap_or(StsRecord::Missing), *ttl)
             }
-            Lookup::NoData { .. } | Lookup::NoName { .. } => (
-                StsRecord::Missing,
-                lookup.negative_ttl().unwrap_or_default(),
-            ),
+            Lookup::NoData { .. } | Lookup::NoName { .. } => {
+                (StsRecord::Missing, lookup.negative_ttl().unwrap_or_default())
+            }
             Lookup::Failed(_) | Lookup::TimedOut => (StsRecord::Unanswered, UNANSWERED_TTL),
         };
         Resolved::new(Ok(record), ttl.min(MAX_NEGATIVE_TTL))
@@ -190,12 +185,7 @@ pub fn fuzz_sts_policy(body: &[u8]) {
         return;
     };
     assert!(policy.max_age.as_secs() <= MAX_AGE_SECONDS);
-    assert!(
-        policy
-            .mx
-            .iter()
-            .all(|mx| policy.allows(&mx.replace('*', "a")))
-    );
+    assert!(policy.mx.iter().all(|mx| policy.allows(&mx.replace('*', "a"))));
     assert!(!policy.allows(""));
     assert_eq!(StsPolicy::parse(policy.to_string().as_bytes()), Ok(policy));
 }
@@ -210,12 +200,7 @@ mod tests {
     fn a_wildcard_stands_for_exactly_one_label() {
         let policy = StsPolicy::parse(POLICY.as_bytes()).unwrap();
         assert!(policy.allows("h-v1.mx.microsoft") && policy.allows("mx.a.test"));
-        for host in [
-            "x.h-v1.mx.microsoft",
-            "mx.microsoft",
-            "amx.microsoft",
-            "b.mx.a.test",
-        ] {
+        for host in ["x.h-v1.mx.microsoft", "mx.microsoft", "amx.microsoft", "b.mx.a.test"] {
             assert!(!policy.allows(host), "{host}");
         }
     }
@@ -223,10 +208,7 @@ mod tests {
     #[test]
     fn spaces_unknown_fields_and_repetitions_are_ignored() {
         let sloppy = "version:STSv1 \n\nmode: enforce\nmode: none\nx: y\nmx: *.MX.microsoft.\nmx:\tmx.a.test\nmax_age: 86400";
-        assert_eq!(
-            StsPolicy::parse(sloppy.as_bytes()),
-            StsPolicy::parse(POLICY.as_bytes())
-        );
+        assert_eq!(StsPolicy::parse(sloppy.as_bytes()), StsPolicy::parse(POLICY.as_bytes()));
         let withdrawn = StsPolicy::parse(b"version: STSv1\nmode: none\nmax_age: 0").unwrap();
         assert_eq!(withdrawn.mode, StsMode::None);
     }
@@ -251,19 +233,13 @@ mod tests {
             for text in [format!("{odd}\n{POLICY}"), format!("{POLICY}{odd}")] {
                 let policy = StsPolicy::parse(text.as_bytes()).expect(odd);
                 assert_eq!(policy.mode, StsMode::Enforce, "{odd}");
-                assert!(
-                    policy.allows("mx.a.test") && !policy.allows("mx.b.test"),
-                    "{odd}"
-                );
+                assert!(policy.allows("mx.a.test") && !policy.allows("mx.b.test"), "{odd}");
             }
         }
         let parse = |text: String| StsPolicy::parse(text.as_bytes()).unwrap();
         assert_eq!(parse(format!("\u{feff}{POLICY}")), parse(POLICY.into()));
         for long in ["31557601", "9999999999", "99999999999999999999999"] {
-            assert_eq!(
-                parse(POLICY.replace("86400", long)).max_age.as_secs(),
-                31_557_600
-            );
+            assert_eq!(parse(POLICY.replace("86400", long)).max_age.as_secs(), 31_557_600);
         }
         let only_an_address = "version: STSv1\nmode: enforce\nmx: 192.0.2.5\nmax_age: 1";
         assert!(!parse(only_an_address.into()).allows("mx.a.test"));
@@ -279,10 +255,7 @@ mod tests {
             ("86400", "+1"),
             ("86400", ""),
         ] {
-            assert!(
-                StsPolicy::parse(POLICY.replace(field, wrong).as_bytes()).is_err(),
-                "{wrong}"
-            );
+            assert!(StsPolicy::parse(POLICY.replace(field, wrong).as_bytes()).is_err(), "{wrong}");
         }
     }
 
@@ -292,21 +265,13 @@ mod tests {
             let records: Vec<String> = records.iter().map(ToString::to_string).collect();
             policy_id(&records).map(String::from)
         };
-        assert_eq!(
-            id(&["v=spf1 -all", "v=STSv1 ; x=y; id=1a ;"]),
-            Some("1a".into())
-        );
+        assert_eq!(id(&["v=spf1 -all", "v=STSv1 ; x=y; id=1a ;"]), Some("1a".into()));
         for odd in ["x", "", "id=", "x=a b", "ü=ü", "v=STSv2"] {
             let record = format!("v=STSv1; {odd}; id=1; {odd}");
             assert_eq!(id(&[&record, odd]), Some("1".into()), "{odd}");
         }
         assert_eq!(id(&["v=STSv1; id=1", "v=STSv1; id=2"]), None);
-        for invalid in [
-            "v=STSv1;",
-            "v=STSv1; id=",
-            "id=1; v=STSv1",
-            "v=STSv10; id=1",
-        ] {
+        for invalid in ["v=STSv1;", "v=STSv1; id=", "id=1; v=STSv1", "v=STSv10; id=1"] {
             assert_eq!(id(&[invalid]), None, "{invalid}");
         }
     }

@@ -77,10 +77,7 @@ impl Providers {
         let unknown = hosts.iter().filter(|host| self.rule_for(&[host]).is_none());
         let mut by_domain: HashMap<&str, Vec<&str>> = HashMap::new();
         for host in unknown {
-            by_domain
-                .entry(registered_domain(host))
-                .or_default()
-                .push(host);
+            by_domain.entry(registered_domain(host)).or_default().push(host);
         }
         let provider = |host: &&str| match self.rule_for(&[host]) {
             Some(rule) => Provider::new(&rule.name),
@@ -111,10 +108,7 @@ fn check(rule: &ProviderRule) -> Result<(), ProviderError> {
     let wrong = rule.hosts.iter().find(|host| !is_specific(host)).cloned();
     match wrong.or_else(|| rule.hosts.is_empty().then(String::new)) {
         None => Ok(()),
-        Some(host) => Err(ProviderError::Host {
-            name: rule.name.clone(),
-            host,
-        }),
+        Some(host) => Err(ProviderError::Host { name: rule.name.clone(), host }),
     }
 }
 
@@ -141,10 +135,7 @@ fn name_of_set(hosts: &[&str]) -> String {
 /// The longest common suffix of `a` and `b`, in whole labels.
 fn common_suffix<'a>(a: &'a str, b: &str) -> &'a str {
     let labels = a.rsplit('.').zip(b.rsplit('.'));
-    let shared = labels
-        .take_while(|(x, y)| x == y)
-        .map(|(x, _)| x.len() + 1)
-        .sum::<usize>();
+    let shared = labels.take_while(|(x, y)| x == y).map(|(x, _)| x.len() + 1).sum::<usize>();
     &a[a.len() - shared.saturating_sub(1)..]
 }
 
@@ -182,13 +173,7 @@ mod tests {
     #[test]
     fn the_hosts_that_providers_publish_get_their_names() {
         let known: [(&[&str], &str); 9] = [
-            (
-                &[
-                    "gmail-smtp-in.l.google.com",
-                    "alt1.gmail-smtp-in.l.google.com",
-                ],
-                "google",
-            ),
+            (&["gmail-smtp-in.l.google.com", "alt1.gmail-smtp-in.l.google.com"], "google"),
             (&["aspmx.l.google.com", "aspmx2.googlemail.com"], "google"),
             (&["mta5.am0.yahoodns.net", "mta6.am0.yahoodns.net"], "yahoo"),
             (&["outlook-com.olc.protection.outlook.com"], "outlook"),
@@ -213,18 +198,9 @@ mod tests {
     #[test]
     fn a_host_neither_gets_nor_changes_the_name_of_those_beside_it() {
         for (hosts, expected) in [
-            (
-                &["aspmx.l.google.com", "mx.evil.test"][..],
-                "google mx.evil.test",
-            ),
-            (
-                &["mx.evil.test", "aspmx.l.google.com"],
-                "mx.evil.test google",
-            ),
-            (
-                &["mx1.a.test", "mx2.a.test", "mx.evil.test"],
-                "a.test mx.evil.test",
-            ),
+            (&["aspmx.l.google.com", "mx.evil.test"][..], "google mx.evil.test"),
+            (&["mx.evil.test", "aspmx.l.google.com"], "mx.evil.test google"),
+            (&["mx1.a.test", "mx2.a.test", "mx.evil.test"], "a.test mx.evil.test"),
             (&["mx1.free.fr", "home.free.fr"], "free-fr home.free.fr"),
         ] {
             assert_eq!(name(hosts), expected);
@@ -234,19 +210,13 @@ mod tests {
     #[test]
     fn a_name_that_only_looks_like_a_providers_is_not() {
         assert_eq!(name(&["mx.notgoogle.com"]), "mx.notgoogle.com");
-        assert_eq!(
-            name(&["mx.google.com.evil.test"]),
-            "mx.google.com.evil.test"
-        );
+        assert_eq!(name(&["mx.google.com.evil.test"]), "mx.google.com.evil.test");
     }
 
     #[test]
     fn an_unknown_set_is_named_by_what_its_hosts_share() {
         assert_eq!(name(&["mx2.example.com", "mx1.example.com"]), "example.com");
-        assert_eq!(
-            name(&["a.mx.example.com", "b.mx.example.com"]),
-            "mx.example.com"
-        );
+        assert_eq!(name(&["a.mx.example.com", "b.mx.example.com"]), "mx.example.com");
         assert_eq!(name(&["mx.example.com", "amx.example.com"]), "example.com");
         assert_eq!(name(&["example.com", "mx.example.com"]), "example.com");
         assert_eq!(name(&["mx.example.com"]), "mx.example.com");
@@ -261,15 +231,9 @@ mod tests {
 
     #[test]
     fn an_extra_rule_comes_before_the_built_in_ones() {
-        let extra = ProviderRule {
-            name: "ours".into(),
-            hosts: vec![".l.google.com".into()],
-        };
+        let extra = ProviderRule { name: "ours".into(), hosts: vec![".l.google.com".into()] };
         let providers = Providers::with(vec![extra]).unwrap();
-        assert_eq!(
-            providers.of_each(&["aspmx.l.google.com"])[0].as_str(),
-            "ours"
-        );
+        assert_eq!(providers.of_each(&["aspmx.l.google.com"])[0].as_str(), "ours");
         assert_eq!(providers.of_each(&["mx.google.com"])[0].as_str(), "google");
     }
 

@@ -32,10 +32,7 @@ pub struct Records(Dns);
 impl Records {
     /// Uses these servers. Empty: the system's servers.
     pub fn new(dns_servers: Vec<SocketAddr>) -> Result<Self, StartError> {
-        let settings = Settings {
-            dns_servers,
-            ..Settings::default()
-        };
+        let settings = Settings { dns_servers, ..Settings::default() };
         Ok(Self(Dns::new(&settings)?))
     }
 

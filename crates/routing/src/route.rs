@@ -82,10 +82,7 @@ impl Route {
         exchangers.truncate(MAX_EXCHANGERS);
         let providers = name(&exchangers);
         let provider = providers.first()?.clone();
-        let foreign = exchangers
-            .iter()
-            .zip(providers)
-            .filter(|(_, of)| *of != provider);
+        let foreign = exchangers.iter().zip(providers).filter(|(_, of)| *of != provider);
         Some(Self {
             foreign: foreign.map(|(one, of)| (one.host.clone(), of)).collect(),
             provider,
@@ -97,10 +94,7 @@ impl Route {
 
     /// The route to a relay, which is its own provider.
     pub fn to_relay(host: &str) -> Self {
-        let exchangers = vec![Exchanger {
-            preference: 0,
-            host: host.to_owned(),
-        }];
+        let exchangers = vec![Exchanger { preference: 0, host: host.to_owned() }];
         Self {
             provider: Provider::new(host),
             foreign: Vec::new(),
@@ -199,13 +193,10 @@ mod tests {
     use super::*;
 
     fn route(hosts: &[(u16, &str)]) -> Option<Route> {
-        let exchangers = hosts.iter().map(|(preference, host)| Exchanger {
-            preference: *preference,
-            host: (*host).into(),
-        });
-        Route::over(exchangers.collect(), |all| {
-            vec![Provider::new("any"); all.len()]
-        })
+        let exchangers = hosts
+            .iter()
+            .map(|(preference, host)| Exchanger { preference: *preference, host: (*host).into() });
+        Route::over(exchangers.collect(), |all| vec![Provider::new("any"); all.len()])
     }
 
     #[test]
@@ -223,10 +214,7 @@ mod tests {
     #[test]
     fn the_fifty_preferred_hosts_are_considered() {
         let names: Vec<_> = (0..100).map(|i| format!("mx{i}.example.test")).collect();
-        let hosts: Vec<_> = (0..100)
-            .rev()
-            .zip(names.iter().map(String::as_str))
-            .collect();
+        let hosts: Vec<_> = (0..100).rev().zip(names.iter().map(String::as_str)).collect();
         let route = route(&hosts).unwrap();
         assert_eq!(route.exchangers().len(), 50);
         assert_eq!(route.exchangers().last().unwrap().preference, 49);
@@ -254,12 +242,7 @@ mod tests {
     #[test]
     fn every_order_of_equals_is_as_likely_as_any_other() {
         const DRAWS: usize = 24_000;
-        let hosts = [
-            (10, "a.test"),
-            (10, "b.test"),
-            (10, "c.test"),
-            (10, "d.test"),
-        ];
+        let hosts = [(10, "a.test"), (10, "b.test"), (10, "c.test"), (10, "d.test")];
         let route = route(&hosts).unwrap();
         let mut rng = StdRng::seed_from_u64(5321);
         let mut counts = std::collections::BTreeMap::new();
@@ -270,10 +253,8 @@ mod tests {
         }
         assert_eq!(counts.len(), 24);
         let expected = DRAWS as f64 / 24.0;
-        let chi_square: f64 = counts
-            .values()
-            .map(|&n| (f64::from(n) - expected).powi(2) / expected)
-            .sum();
+        let chi_square: f64 =
+            counts.values().map(|&n| (f64::from(n) - expected).powi(2) / expected).sum();
         assert!(chi_square < 49.7, "{chi_square}: {counts:?}");
     }
 }

@@ -65,11 +65,7 @@ impl Routing {
             dnssec: Dnssec::new(&settings, Arc::clone(&dns), Arc::clone(&clock))?,
             dns,
             providers: Providers::with(settings.providers)?,
-            own_hosts: settings
-                .own_hosts
-                .iter()
-                .map(|host| normalise(host))
-                .collect(),
+            own_hosts: settings.own_hosts.iter().map(|host| normalise(host)).collect(),
             routes: Cache::new(capacity, stale, Arc::clone(&clock)),
             signed_routes: Cache::new(capacity, stale, Arc::clone(&clock)),
             signed_domains: Cache::new(capacity, Duration::ZERO, Arc::clone(&clock)),
@@ -101,10 +97,7 @@ impl Routing {
             return Ok(vec![literal]);
         }
         let host = normalise(host);
-        let addresses = self
-            .addresses
-            .get(&host, || self.ask_for_addresses(&host))
-            .await?;
+        let addresses = self.addresses.get(&host, || self.ask_for_addresses(&host)).await?;
         Ok(addresses.to_vec())
     }
 
@@ -135,11 +128,7 @@ impl Routing {
             return Err(RouteError::NullMx { domain });
         }
         let usable = |mx: &Mx| is_host_name(&mx.exchange);
-        let hosts = records
-            .into_iter()
-            .filter(usable)
-            .map(Exchanger::from)
-            .collect();
+        let hosts = records.into_iter().filter(usable).map(Exchanger::from).collect();
         let Some(route) = self.route_over(hosts) else {
             return Err(RouteError::NoUsableExchanger { domain });
         };
@@ -147,12 +136,7 @@ impl Routing {
         let Some(own) = route.exchangers().iter().find(is_own).map(|e| e.preference) else {
             return Ok(Arc::new(route));
         };
-        let preferred = route
-            .exchangers()
-            .iter()
-            .filter(|e| e.preference < own)
-            .cloned()
-            .collect();
+        let preferred = route.exchangers().iter().filter(|e| e.preference < own).cloned().collect();
         let route = self.route_over(preferred);
         route.map(Arc::new).ok_or(RouteError::LoopsBack { domain })
     }
@@ -168,10 +152,7 @@ impl Routing {
 
     pub(crate) fn own_exchanger(&self, domain: String) -> Result<Arc<Route>, RouteError> {
         let own = self.own_hosts.contains(&domain);
-        let host = Exchanger {
-            preference: 0,
-            host: domain.clone(),
-        };
+        let host = Exchanger { preference: 0, host: domain.clone() };
         let route = self.route_over(vec![host]).filter(|_| !own);
         route.map(Arc::new).ok_or(RouteError::LoopsBack { domain })
     }
@@ -199,10 +180,7 @@ impl Routing {
 
 impl From<Mx> for Exchanger {
     fn from(mx: Mx) -> Self {
-        Self {
-            preference: mx.preference,
-            host: mx.exchange,
-        }
+        Self { preference: mx.preference, host: mx.exchange }
     }
 }
 
@@ -216,16 +194,9 @@ fn both_families(
     let name = host.to_owned();
     let none = |error, ttl| Resolved::new(Err(error), ttl);
     match (ipv4, ipv6) {
-        (
-            Lookup::Found {
-                records: v4,
-                ttl: a,
-            },
-            Lookup::Found {
-                records: v6,
-                ttl: b,
-            },
-        ) => Resolved::new(Ok(alternating(v4, v6)), a.min(b)),
+        (Lookup::Found { records: v4, ttl: a }, Lookup::Found { records: v6, ttl: b }) => {
+            Resolved::new(Ok(alternating(v4, v6)), a.min(b))
+        }
         // Cache the result even if the AAAA query failed, so that it is not repeated for each
         // connection.
         (Lookup::Found { records, ttl }, ipv6) => {
@@ -274,24 +245,9 @@ mod tests {
 
     #[test]
     fn families_take_turns_and_five_addresses_are_enough() {
-        let of = |prefix: &str| {
-            (1..=9)
-                .map(|i| format!("{prefix}{i}").parse().unwrap())
-                .collect()
-        };
-        let shown: Vec<_> = alternating(of("192.0.2."), of("2001:db8::"))
-            .iter()
-            .map(IpAddr::to_string)
-            .collect();
-        assert_eq!(
-            shown,
-            [
-                "192.0.2.1",
-                "2001:db8::1",
-                "192.0.2.2",
-                "2001:db8::2",
-                "192.0.2.3"
-            ]
-        );
+        let of = |prefix: &str| (1..=9).map(|i| format!("{prefix}{i}").parse().unwrap()).collect();
+        let shown: Vec<_> =
+            alternating(of("192.0.2."), of("2001:db8::")).iter().map(IpAddr::to_string).collect();
+        assert_eq!(shown, ["192.0.2.1", "2001:db8::1", "192.0.2.2", "2001:db8::2", "192.0.2.3"]);
     }
 }

@@ -20,9 +20,7 @@ pub(crate) struct Special {
 
 /// The row that `address` falls under.
 pub(crate) fn find(address: IpAddr) -> Option<&'static Special> {
-    SPECIAL
-        .iter()
-        .find(|special| special.network.contains(&address))
+    SPECIAL.iter().find(|special| special.network.contains(&address))
 }
 
 const fn v4(
@@ -45,10 +43,7 @@ const fn v6(
     source_document: &'static str,
 ) -> Special {
     Special {
-        network: IpNet::V6(Ipv6Net::new_assert(
-            Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0),
-            length,
-        )),
+        network: IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0), length)),
         purpose,
         source_document,
     }
@@ -57,11 +52,7 @@ const fn v6(
 /// `::last` as a single address.
 const fn one(last: u16, purpose: &'static str, source_document: &'static str) -> Special {
     let address = Ipv6Addr::new(0, 0, 0, 0, 0, 0, 0, last);
-    Special {
-        network: IpNet::V6(Ipv6Net::new_assert(address, 128)),
-        purpose,
-        source_document,
-    }
+    Special { network: IpNet::V6(Ipv6Net::new_assert(address, 128)), purpose, source_document }
 }
 
 /// Every row.

@@ -31,11 +31,7 @@ pub enum ConfigError {
 }
 
 fn list(faults: &[Fault]) -> String {
-    faults
-        .iter()
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join("\n")
+    faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 impl ConfigError {
@@ -182,11 +178,7 @@ pub fn check_environment(keys: &[String]) -> Result<(), ConfigError> {
 /// as `POSTRIDER_SERVER`, name no key and have no double underscore.
 fn misspelt(name: &str, keys: &[String]) -> Option<Fault> {
     let rest = name.strip_prefix("POSTRIDER_")?.trim_start_matches('_');
-    let spelling = |text: &str| {
-        text.replace("__", "_")
-            .replace('.', "_")
-            .to_ascii_lowercase()
-    };
+    let spelling = |text: &str| text.replace("__", "_").replace('.', "_").to_ascii_lowercase();
     let meant = keys.iter().find(|key| spelling(key) == spelling(rest));
     let key = match meant {
         Some(key) => key.replace('.', "__").to_ascii_uppercase(),
@@ -209,17 +201,12 @@ fn format_of(path: &Path) -> FileFormat {
 }
 
 fn read(path: &Path) -> Result<String, ConfigError> {
-    std::fs::read_to_string(path).map_err(|problem| ConfigError::NoFile {
-        file: path.to_owned(),
-        problem,
-    })
+    std::fs::read_to_string(path)
+        .map_err(|problem| ConfigError::NoFile { file: path.to_owned(), problem })
 }
 
 /// The environment variable `name`, if it is set, is text, and is not empty.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "the one place that reads the environment"
-)]
+#[allow(clippy::disallowed_methods, reason = "the one place that reads the environment")]
 pub fn environment(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
@@ -243,10 +230,7 @@ mod tests {
 
     impl Default for Raw {
         fn default() -> Self {
-            Self {
-                listen: "127.0.0.1:1".into(),
-                limit: 10,
-            }
+            Self { listen: "127.0.0.1:1".into(), limit: 10 }
         }
     }
 
@@ -285,20 +269,13 @@ mod tests {
         let raw: Raw = load_config(Some(&path), &[], Ok).unwrap();
         assert_eq!(raw.limit, 3);
         let missing = load_config(Some(Path::new("/nowhere")), &[], Ok::<Raw, _>);
-        assert!(
-            missing
-                .unwrap_err()
-                .to_string()
-                .starts_with("read /nowhere: ")
-        );
+        assert!(missing.unwrap_err().to_string().starts_with("read /nowhere: "));
     }
 
     #[test]
     fn a_renamed_section_works_under_both_names() {
         let listen = |sections: &[&str], variable: Option<&str>| {
-            let text = sections
-                .iter()
-                .map(|it| format!("{it}.listen = 'file {it}'\n"));
+            let text = sections.iter().map(|it| format!("{it}.listen = 'file {it}'\n"));
             let file = File::from_str(&text.collect::<String>(), FileFormat::Toml);
             let variable = variable.map(|it| (format!("{it}.listen"), format!("env {it}").into()));
             let config = Config::builder()
@@ -316,12 +293,7 @@ mod tests {
 
     #[test]
     fn an_unknown_key_is_refused_by_name() {
-        assert!(
-            load("lisen = \"x\"")
-                .unwrap_err()
-                .to_string()
-                .contains("lisen")
-        );
+        assert!(load("lisen = \"x\"").unwrap_err().to_string().contains("lisen"));
     }
 
     #[test]
@@ -331,10 +303,7 @@ mod tests {
         std::fs::write(&path, "listen = \"user:password@host\"").unwrap();
         let refused = load_config(Some(&path), &["listen".to_owned()], Ok::<Raw, _>);
         let text = refused.unwrap_err().to_string();
-        assert_eq!(
-            text,
-            "listen: must be a list, even with one item; write [\"...\"]"
-        );
+        assert_eq!(text, "listen: must be a list, even with one item; write [\"...\"]");
     }
 
     #[test]
@@ -345,10 +314,7 @@ mod tests {
             ("POSTRIDER_NATS_REPLICAS", "POSTRIDER__NATS__REPLICAS"),
             ("POSTRIDER__NATS_REPLICAS", "POSTRIDER__NATS__REPLICAS"),
             ("POSTRIDER_NATS__COPIES", "POSTRIDER__NATS__COPIES"),
-            (
-                "POSTRIDER_INGEST_SMTP_HOSTNAME",
-                "POSTRIDER__INGEST__SMTP__HOSTNAME",
-            ),
+            ("POSTRIDER_INGEST_SMTP_HOSTNAME", "POSTRIDER__INGEST__SMTP__HOSTNAME"),
         ] {
             let fault = misspelt(name, &keys).unwrap().to_string();
             assert!(fault.ends_with(&format!("write {right}")), "{fault}");
@@ -372,14 +338,8 @@ mod tests {
             assert_eq!(faults.parse_socket("dns", text, 53), None);
         }
         let text = faults.finish(Some(())).unwrap_err().to_string();
-        let examples: Vec<&str> = text
-            .lines()
-            .filter_map(|line| line.rsplit(' ').next())
-            .collect();
-        assert_eq!(
-            examples,
-            [r#""8.8.8.8:53""#, r#""127.0.0.1:53""#, r#""[::1]:53""#]
-        );
+        let examples: Vec<&str> = text.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+        assert_eq!(examples, [r#""8.8.8.8:53""#, r#""127.0.0.1:53""#, r#""[::1]:53""#]);
     }
 
     #[test]
@@ -388,9 +348,6 @@ mod tests {
         let listen: Option<std::net::SocketAddr> = faults.parse("listen", "nowhere");
         let _: Option<model::Rate> = faults.parse("rate", "fast");
         let text = faults.finish(listen).unwrap_err().to_string();
-        assert!(
-            text.contains("ingest.listen: ") && text.contains("ingest.rate: "),
-            "{text}"
-        );
+        assert!(text.contains("ingest.listen: ") && text.contains("ingest.rate: "), "{text}");
     }
 }

@@ -32,18 +32,13 @@ pub struct Faults {
 impl Faults {
     /// An empty collection for `section`.
     pub fn new(section: &'static str) -> Self {
-        Self {
-            section,
-            found: Vec::new(),
-        }
+        Self { section, found: Vec::new() }
     }
 
     /// Records an error for `key` of this section.
     pub fn add(&mut self, key: &str, problem: impl fmt::Display) {
-        self.found.push(Fault {
-            key: format!("{}.{key}", self.section),
-            problem: problem.to_string(),
-        });
+        self.found
+            .push(Fault { key: format!("{}.{key}", self.section), problem: problem.to_string() });
     }
 
     /// Parses `text`, and records an error if that fails.

@@ -10,14 +10,7 @@ const LOW_LIMIT: usize = 4096;
 pub fn raise_open_files() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let is_raised = current != maximum
-        && setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: maximum,
-                maximum,
-            },
-        )
-        .is_ok();
+        && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
     let limit = open_files();
     if limit < LOW_LIMIT {
         tracing::warn!(
@@ -43,10 +36,7 @@ mod tests {
     #[test]
     fn the_limit_is_raised_as_far_as_the_system_allows() {
         let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-        let low = Rlimit {
-            current: Some(256),
-            maximum,
-        };
+        let low = Rlimit { current: Some(256), maximum };
         setrlimit(Resource::Nofile, low).unwrap();
         assert_eq!(open_files(), 256);
         let limit = raise_open_files();

@@ -37,10 +37,7 @@ impl Readiness {
 impl Health {
     /// Registers `service`, initially as not ready.
     pub fn of(&self, service: &'static str) -> ServiceHealth {
-        let health = ServiceHealth {
-            service,
-            all: self.clone(),
-        };
+        let health = ServiceHealth { service, all: self.clone() };
         health.not_ready("is starting");
         health
     }

@@ -77,11 +77,8 @@ pub async fn serve_http(
     tasks: Tasks,
     router: Router,
 ) {
-    let limits = HttpLimits {
-        connections: max_connections,
-        body_bytes: 0,
-        timeout: CONNECTION_TIMEOUT,
-    };
+    let limits =
+        HttpLimits { connections: max_connections, body_bytes: 0, timeout: CONNECTION_TIMEOUT };
     serve_http_with(listener, limits, tasks, router).await;
 }
 
@@ -115,10 +112,7 @@ pub async fn serve_http_with(
             stage: stage.subscribe(),
             end: end.clone(),
         });
-        tasks.spawn(
-            "http request",
-            serve_one(stream, router.clone(), limits, stage, end),
-        );
+        tasks.spawn("http request", serve_one(stream, router.clone(), limits, stage, end));
     }
 }
 

@@ -110,11 +110,7 @@ impl Tasks {
                 Ok(Err(error)) => error.context(name),
                 Err(panic) => anyhow::Error::new(panic).context(name),
             };
-            tracing::error!(
-                task = name,
-                error = format!("{failed:#}"),
-                "vital task failed"
-            );
+            tracing::error!(task = name, error = format!("{failed:#}"), "vital task failed");
             lock(&this.failure).get_or_insert(failed);
             this.shutdown.request();
         });
@@ -134,10 +130,7 @@ impl Tasks {
     /// Waits until every task has ended. After `deadline`, returns the names of the others.
     pub async fn finish(&self, deadline: Duration) -> Result<(), StillBusy> {
         self.tracker.close();
-        if tokio::time::timeout(deadline, self.tracker.wait())
-            .await
-            .is_ok()
-        {
+        if tokio::time::timeout(deadline, self.tracker.wait()).await.is_ok() {
             return Ok(());
         }
         Err(StillBusy(lock(&self.running).clone()))
@@ -232,10 +225,7 @@ mod tests {
         let tasks = Tasks::new(Shutdown::default());
         tasks.spawn_vital("listener", async { anyhow::bail!("address in use") });
         tasks.shutdown().requested().await;
-        assert_eq!(
-            format!("{:#}", tasks.failure().unwrap()),
-            "listener: address in use"
-        );
+        assert_eq!(format!("{:#}", tasks.failure().unwrap()), "listener: address in use");
         assert_eq!(tasks.finish(Duration::from_secs(1)).await, Ok(()));
     }
 

@@ -63,25 +63,18 @@ impl NewKey {
             return Err(ImportError::Selector);
         }
         let (algorithm, (private, public)) = match read_pem(pem)? {
-            PrivateKeyDer::Pkcs1(der) => (
-                DkimAlgorithm::Rsa,
-                rsa(RsaKeyPair::from_der(der.secret_pkcs1_der()))?,
-            ),
+            PrivateKeyDer::Pkcs1(der) => {
+                (DkimAlgorithm::Rsa, rsa(RsaKeyPair::from_der(der.secret_pkcs1_der()))?)
+            }
             PrivateKeyDer::Pkcs8(der) => match Ed25519KeyPair::from_pkcs8(der.secret_pkcs8_der()) {
                 Ok(pair) => (DkimAlgorithm::Ed25519, ed25519(&pair)?),
-                Err(_) => (
-                    DkimAlgorithm::Rsa,
-                    rsa(RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()))?,
-                ),
+                Err(_) => {
+                    (DkimAlgorithm::Rsa, rsa(RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()))?)
+                }
             },
             _ => return Err(ImportError::Invalid),
         };
-        Ok(Self {
-            selector: selector.to_ascii_lowercase(),
-            algorithm,
-            private,
-            public,
-        })
+        Ok(Self { selector: selector.to_ascii_lowercase(), algorithm, private, public })
     }
 }
 
@@ -100,11 +93,7 @@ fn read_pem(pem: &str) -> Result<PrivateKeyDer<'static>, ImportError> {
         return Err(ImportError::Encrypted);
     }
     // A key that was copied from a configuration file is often indented.
-    let lines: Vec<&str> = pem
-        .trim_start_matches('\u{feff}')
-        .lines()
-        .map(str::trim)
-        .collect();
+    let lines: Vec<&str> = pem.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
     PrivateKeyDer::from_pem_slice(lines.join("\n").as_bytes()).map_err(|_| ImportError::NotPem)
 }
 
@@ -120,16 +109,11 @@ fn rsa(parsed: Result<RsaKeyPair, KeyRejected>) -> Result<(Vec<u8>, Vec<u8>), Im
     }
     let (private, public) = rsa_parts(&pair).ok_or(ImportError::Invalid)?;
     let mut signature = vec![0; pair.public_modulus_len()];
-    pair.sign(
-        &RSA_PKCS1_SHA256,
-        &SystemRandom::new(),
-        PROBE,
-        &mut signature,
-    )
-    .and_then(|()| {
-        UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &public).verify(PROBE, &signature)
-    })
-    .map_err(|_| ImportError::Invalid)?;
+    pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), PROBE, &mut signature)
+        .and_then(|()| {
+            UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &public).verify(PROBE, &signature)
+        })
+        .map_err(|_| ImportError::Invalid)?;
     Ok((private, public))
 }
 
@@ -186,14 +170,7 @@ mod tests {
         ] {
             assert_eq!(NewKey::import("s1", &pem).unwrap_err(), error, "{pem}");
         }
-        for selector in [
-            "",
-            "s1.",
-            "s1._domainkey",
-            "s1; d=x",
-            "s1\r\n",
-            &"s".repeat(64),
-        ] {
+        for selector in ["", "s1.", "s1._domainkey", "s1; d=x", "s1\r\n", &"s".repeat(64)] {
             let error = NewKey::import(selector, &good).unwrap_err();
             assert_eq!(error, ImportError::Selector, "{selector:?}");
         }
@@ -214,23 +191,14 @@ mod tests {
         der[12..268].copy_from_slice(&victim.public[33..289]);
         assert_eq!(import("RSA PRIVATE KEY", &der), Err(ImportError::Invalid));
         // Modulus and exponent, d = 3, and zeros for the primes and their helpers: nothing contradicts the modulus.
-        let bare = [
-            &[0x30, 0x82, 0x01, 0x1f][..],
-            &der[4..273],
-            &[2, 1, 3],
-            &[2, 1, 0].repeat(5),
-        ]
-        .concat();
+        let bare = [&[0x30, 0x82, 0x01, 0x1f][..], &der[4..273], &[2, 1, 3], &[2, 1, 0].repeat(5)]
+            .concat();
         assert_eq!(import("RSA PRIVATE KEY", &bare), Err(ImportError::Invalid));
 
         // Version 2 of PKCS #8 ends with the public key.
         let [own, victim] = [(); 2].map(|()| NewKey::generate(DkimAlgorithm::Ed25519).unwrap());
         assert_eq!(import("PRIVATE KEY", &own.private), Ok(()));
-        let forged = [
-            own.private.strip_suffix(&own.public[..]).unwrap(),
-            &victim.public,
-        ]
-        .concat();
+        let forged = [own.private.strip_suffix(&own.public[..]).unwrap(), &victim.public].concat();
         assert_eq!(import("PRIVATE KEY", &forged), Err(ImportError::Invalid));
     }
 }

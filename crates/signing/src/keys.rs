@@ -132,9 +132,8 @@ pub fn check_secret<'a>(
     sealer: Option<&Sealer>,
 ) -> Result<(), Undecryptable> {
     let is_readable = |key: &DkimKey| sealer.is_some_and(|sealer| sealer.has_sealed(&key.sealed));
-    let mut others = domains
-        .into_iter()
-        .filter(|domain| !domain.keys_at(KeyStage::Active).all(is_readable));
+    let mut others =
+        domains.into_iter().filter(|domain| !domain.keys_at(KeyStage::Active).all(is_readable));
     let Some(first) = others.next() else {
         return Ok(());
     };
@@ -165,10 +164,8 @@ pub(crate) fn open(
     sealer: Option<&Sealer>,
 ) -> Result<Secret, KeyError> {
     let (name, selector) = (&domain.name, &key.selector);
-    let sealer = sealer.ok_or_else(|| KeyError::NoSecret {
-        domain: name.clone(),
-        selector: selector.clone(),
-    })?;
+    let sealer = sealer
+        .ok_or_else(|| KeyError::NoSecret { domain: name.clone(), selector: selector.clone() })?;
     let private = sealer.open(&key.sealed, &place(&domain.tenant, name, selector));
     let private = private.map_err(|source| KeyError::Sealed {
         domain: name.clone(),
@@ -184,10 +181,7 @@ pub(crate) fn open(
             Ed25519Key::from_pkcs8_maybe_unchecked_der(&private).map(Secret::Ed25519)
         }
     };
-    secret.map_err(|_| KeyError::Invalid {
-        domain: name.clone(),
-        selector: selector.clone(),
-    })
+    secret.map_err(|_| KeyError::Invalid { domain: name.clone(), selector: selector.clone() })
 }
 
 /// The associated data that binds a key to its tenant, domain and selector, so that keys cannot be
@@ -216,8 +210,5 @@ pub(crate) fn rsa_parts(pair: &RsaKeyPair) -> Option<(Vec<u8>, Vec<u8>)> {
 /// The private key as PKCS #8, and the 32 bytes of the public key (RFC 8463 section 4.2).
 pub(crate) fn ed25519_parts(pair: &Ed25519KeyPair) -> Option<(Vec<u8>, Vec<u8>)> {
     let private = pair.to_pkcs8().ok()?;
-    Some((
-        private.as_ref().to_vec(),
-        pair.public_key().as_ref().to_vec(),
-    ))
+    Some((private.as_ref().to_vec(), pair.public_key().as_ref().to_vec()))
 }

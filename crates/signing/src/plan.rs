@@ -112,13 +112,8 @@ fn field_names(section: &[u8]) -> impl Iterator<Item = &str> {
 }
 
 fn is_signed(name: &str) -> bool {
-    let is_mime = name
-        .get(..8)
-        .is_some_and(|begin| begin.eq_ignore_ascii_case("content-"));
-    is_mime
-        || SIGNED
-            .iter()
-            .any(|signed| signed.eq_ignore_ascii_case(name))
+    let is_mime = name.get(..8).is_some_and(|begin| begin.eq_ignore_ascii_case("content-"));
+    is_mime || SIGNED.iter().any(|signed| signed.eq_ignore_ascii_case(name))
 }
 
 /// Reads the author of a message.

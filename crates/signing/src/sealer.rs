@@ -125,16 +125,10 @@ mod tests {
         let sealer = Sealer::new(SECRET).unwrap();
         let sealed = sealer.seal(b"key", "acme/shop.example/s1").unwrap();
         let open = |sealer: &Sealer, sealed: &[u8], place| sealer.open(sealed, place);
-        assert_eq!(
-            open(&sealer, &sealed, "acme/shop.example/s1").unwrap(),
-            b"key"
-        );
+        assert_eq!(open(&sealer, &sealed, "acme/shop.example/s1").unwrap(), b"key");
         assert_eq!(open(&sealer, &sealed, "eve/x/s1"), Err(SealError::Damaged));
         let other = Sealer::new(&"ab".repeat(32)).unwrap();
-        assert_eq!(
-            open(&other, &sealed, "acme/shop.example/s1"),
-            Err(SealError::OtherSecret)
-        );
+        assert_eq!(open(&other, &sealed, "acme/shop.example/s1"), Err(SealError::OtherSecret));
         for at in ID_LEN..sealed.len() {
             let mut tampered = sealed.clone();
             tampered[at] ^= 1;

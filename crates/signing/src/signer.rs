@@ -37,17 +37,13 @@ impl Signer {
             let domain = domain.name.clone();
             return Err(KeyError::None { domain });
         }
-        Ok(Self {
-            domain: domain.name.to_string(),
-            keys,
-        })
+        Ok(Self { domain: domain.name.to_string(), keys })
     }
 
     /// The maximum size of the result of [`sign`](Self::sign), in bytes.
     pub fn longest(&self, plan: &Plan) -> usize {
         let each = self.keys.iter();
-        each.map(|(selector, _)| plan.longest(&self.domain, selector))
-            .sum()
+        each.map(|(selector, _)| plan.longest(&self.domain, selector)).sum()
     }
 
     /// Signs a message: one header field for each key, to put in front of the message. `plan` must be that of the

@@ -56,11 +56,7 @@ impl Claim {
             Signature::of(&parsed, author.domain())
         });
         let signatures = signatures.take(MAX_SIGNATURES).collect();
-        Some(Self {
-            author,
-            body_offset,
-            signatures,
-        })
+        Some(Self { author, body_offset, signatures })
     }
 }
 
@@ -111,10 +107,7 @@ mod tests {
         let now = Timestamp::UNIX_EPOCH;
         let mut domain = SendingDomain::new("acme".parse().unwrap(), domain.parse().unwrap(), now);
         domain.keys = vec![key.seal(&domain, &sealer, KeyStage::Active, now).unwrap()];
-        let (signer, mail) = (
-            Signer::open(&domain, Some(&sealer)).unwrap(),
-            MAIL.as_bytes(),
-        );
+        let (signer, mail) = (Signer::open(&domain, Some(&sealer)).unwrap(), MAIL.as_bytes());
         let field = signer.sign(&Plan::of(b"", mail), b"", mail).unwrap();
         String::from_utf8(field).unwrap() + MAIL
     }
@@ -136,9 +129,8 @@ mod tests {
                 (format!("From: dmarc@corp.mail.example\r\n{good}"), false),
                 (MAIL.to_owned(), false),
             ] {
-                let mut signatures = Claim::of(mail.as_bytes())
-                    .into_iter()
-                    .flat_map(|claim| claim.signatures);
+                let mut signatures =
+                    Claim::of(mail.as_bytes()).into_iter().flat_map(|claim| claim.signatures);
                 let is_proven = signatures.any(|signature| signature.is_by(&key.record()));
                 assert_eq!(is_proven, expected, "{mail}");
             }

@@ -15,10 +15,7 @@ pub struct Rules {
 
 impl Default for Rules {
     fn default() -> Self {
-        Self {
-            soft_bounces: 5,
-            soft_bounce_window: Duration::from_secs(30 * 24 * 3600),
-        }
+        Self { soft_bounces: 5, soft_bounce_window: Duration::from_secs(30 * 24 * 3600) }
     }
 }
 

@@ -152,9 +152,7 @@ pub fn tidy(shard: &mut SuppressionShard, rules: &Rules, now: Timestamp) {
         let ended_at = known.removed_at.or(known.expires_at);
         ended_at.is_none_or(|ended_at| !is_older(ended_at, RETENTION, now))
     });
-    shard
-        .soft_bounces
-        .retain_mut(|known| soft_bounces::tidy(known, rules, now));
+    shard.soft_bounces.retain_mut(|known| soft_bounces::tidy(known, rules, now));
 }
 
 /// Whether `at` is more than `age` before `now`.
@@ -199,10 +197,7 @@ fn count(shard: &mut SuppressionShard, event: &RecipientEvent, rules: &Rules) {
     if !soft_bounces::count(counted(shard, event), event, rules) {
         return;
     }
-    let (scope, reason) = (
-        SuppressionScope::All,
-        SuppressionReason::RepeatedSoftBounces,
-    );
+    let (scope, reason) = (SuppressionScope::All, SuppressionReason::RepeatedSoftBounces);
     let new = Suppression {
         expires_at: at.saturating_add(rules.soft_bounce_window).ok(),
         ..suppression(event, scope, reason)

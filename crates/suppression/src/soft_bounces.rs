@@ -33,11 +33,7 @@ pub(crate) fn count(counted: &mut SoftBounces, event: &RecipientEvent, rules: &R
     if bounces.any(|known| known.event_id == event.id) || Some(event.at) <= ended_at {
         return false;
     }
-    counted.bounces.push(SoftBounce {
-        event_id: event.id.clone(),
-        at: event.at,
-        by_report,
-    });
+    counted.bounces.push(SoftBounce { event_id: event.id.clone(), at: event.at, by_report });
     counted.bounces.sort_by_key(|bounce| bounce.at);
     let is_outside = |bounce: &SoftBounce| is_older(bounce.at, rules.soft_bounce_window, latest);
     counted.bounces.retain(|bounce| !is_outside(bounce));
@@ -52,9 +48,7 @@ pub(crate) fn count(counted: &mut SoftBounces, event: &RecipientEvent, rules: &R
 pub(crate) fn delivered(counted: &mut SoftBounces, event: &RecipientEvent) {
     let at = event.at;
     counted.delivered_at = counted.delivered_at.max(Some(at));
-    counted
-        .bounces
-        .retain(|bounce| bounce.by_report || bounce.at > at);
+    counted.bounces.retain(|bounce| bounce.by_report || bounce.at > at);
     let mut bounces = counted.bounces.iter();
     let has_come_back = bounces.any(|bounce| is_same_job(&bounce.event_id, &event.id));
     let is_first = counted.arrival.as_ref().is_none_or(|first| at < first.at);
@@ -68,9 +62,7 @@ pub(crate) fn delivered(counted: &mut SoftBounces, event: &RecipientEvent) {
 pub(crate) fn tidy(counted: &mut SoftBounces, rules: &Rules, now: Timestamp) -> bool {
     settle(counted, now);
     let window = rules.soft_bounce_window;
-    counted
-        .bounces
-        .retain(|bounce| !is_older(bounce.at, window, now));
+    counted.bounces.retain(|bounce| !is_older(bounce.at, window, now));
     let is_remembered = |at: &Timestamp| !is_older(*at, RETENTION, now);
     counted.delivered_at = counted.delivered_at.filter(is_remembered);
     counted.arrived_at = counted.arrived_at.filter(is_remembered);

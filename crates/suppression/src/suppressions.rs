@@ -139,11 +139,7 @@ impl Suppressions {
             return;
         }
         let (before, now) = (shard.marks.len(), marks.len());
-        *shard = Shard {
-            revision,
-            marks,
-            unnamed_since,
-        };
+        *shard = Shard { revision, marks, unnamed_since };
         self.0.count.fetch_add(now, Ordering::AcqRel);
         self.0.count.fetch_sub(before, Ordering::AcqRel);
     }
@@ -178,10 +174,7 @@ impl Suppressions {
         };
         find(mail.recipient).or_else(|| {
             let found = find(RecipientKey::of_domain(mail.domain))?;
-            Some(Suppressed {
-                is_whole_domain: true,
-                ..found
-            })
+            Some(Suppressed { is_whole_domain: true, ..found })
         })
     }
 
@@ -297,11 +290,7 @@ impl Mark {
 fn end(expires_at: Option<Timestamp>) -> u32 {
     let minute = expires_at.map_or(0, |end| (end.as_second() + 59) / 60);
     let minute = u32::try_from(minute).unwrap_or_default();
-    if minute >> (u32::BITS - REASON_BITS) == 0 {
-        minute
-    } else {
-        0
-    }
+    if minute >> (u32::BITS - REASON_BITS) == 0 { minute } else { 0 }
 }
 
 fn code(reason: SuppressionReason) -> u32 {

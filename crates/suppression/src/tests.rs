@@ -40,10 +40,7 @@ fn event(kind: EventKind, at: Timestamp) -> RecipientEvent {
 }
 
 fn soft_bounce(at: Timestamp) -> RecipientEvent {
-    RecipientEvent {
-        bounce_class: Some(BounceClass::MailboxFull),
-        ..event(EventKind::Expired, at)
-    }
+    RecipientEvent { bounce_class: Some(BounceClass::MailboxFull), ..event(EventKind::Expired, at) }
 }
 
 fn all(events: &[RecipientEvent]) -> SuppressionShard {
@@ -109,14 +106,9 @@ fn check(events: &[(&str, RecipientEvent)], expected: Expect) {
 
 #[test]
 fn each_event_stops_its_own_mail() {
-    let dead = |kind| RecipientEvent {
-        is_dead_address: true,
-        ..event(kind, day(0))
-    };
-    let failed = |class| RecipientEvent {
-        bounce_class: Some(class),
-        ..event(EventKind::Bounced, day(0))
-    };
+    let dead = |kind| RecipientEvent { is_dead_address: true, ..event(kind, day(0)) };
+    let failed =
+        |class| RecipientEvent { bounce_class: Some(class), ..event(EventKind::Bounced, day(0)) };
     let unsubscribed = |list: &str| RecipientEvent {
         list: list.to_owned(),
         ..event(EventKind::Unsubscribed, day(0))
@@ -214,10 +206,7 @@ fn messages_that_come_back_after_their_delivery_add_up() {
 
 #[test]
 fn a_repeated_event_changes_nothing() {
-    let dead = RecipientEvent {
-        is_dead_address: true,
-        ..event(EventKind::Bounced, day(0))
-    };
+    let dead = RecipientEvent { is_dead_address: true, ..event(EventKind::Bounced, day(0)) };
     let mut events = vec![dead, event(EventKind::Complained, day(1))];
     events.extend((0..4).map(|at| soft_bounce(day(at))));
     let once = all(&events);
@@ -278,10 +267,7 @@ fn a_tenant_cannot_end_a_suppression_of_the_administrator() {
     let remove =
         |shard: &mut _, caller, at| shard::remove(shard, Some(&acme()), ann(), None, caller, at);
     for own_end in [None, Some(day(1)), Some(day(9))] {
-        let own = Suppression {
-            origin: TENANT,
-            ..manual(Some(acme()), own_end)
-        };
+        let own = Suppression { origin: TENANT, ..manual(Some(acme()), own_end) };
         for order in [[&own, &locked], [&locked, &own]] {
             let mut shard = SuppressionShard::default();
             for one in order {
@@ -301,10 +287,8 @@ fn a_tenant_cannot_end_a_suppression_of_the_administrator() {
 
 #[test]
 fn a_tenant_can_end_an_unsubscription_that_the_administrator_imported() {
-    let imported = Suppression {
-        reason: SuppressionReason::Unsubscribe,
-        ..manual(Some(acme()), None)
-    };
+    let imported =
+        Suppression { reason: SuppressionReason::Unsubscribe, ..manual(Some(acme()), None) };
     let mut shard = SuppressionShard::default();
     shard::add(&mut shard, imported, day(0));
     let removed = shard::remove(&mut shard, Some(&acme()), ann(), None, TENANT, day(1));
@@ -328,14 +312,8 @@ fn a_suppressed_domain_stops_mail_to_its_addresses_alone() {
         ];
         mails.map(|mail| stopped(&shard, mail, day(1)).is_some())
     };
-    assert_eq!(
-        of_domain("B.example", SuppressionScope::All),
-        [true, true, false]
-    );
-    assert_eq!(
-        of_domain("b.example", SuppressionScope::Bulk),
-        [false, true, false]
-    );
+    assert_eq!(of_domain("B.example", SuppressionScope::All), [true, true, false]);
+    assert_eq!(of_domain("b.example", SuppressionScope::Bulk), [false, true, false]);
     assert_eq!(of_domain("a.b.example", SuppressionScope::All), [false; 3]);
 }
 
@@ -359,11 +337,7 @@ fn a_suppression_gets_its_address_from_any_later_event() {
     let unnamed = known(&all(std::slice::from_ref(&complaint)));
     assert!(unnamed.lacks_address(&acme(), ann()));
     assert_eq!(unnamed.unnamed_since(0), Some(day(0)));
-    for kind in [
-        EventKind::Delivered,
-        EventKind::Suppressed,
-        EventKind::Complained,
-    ] {
+    for kind in [EventKind::Delivered, EventKind::Suppressed, EventKind::Complained] {
         let named = RecipientEvent {
             recipient: Some("ann@b.example".parse().unwrap()),
             ..event(kind, day(1))
@@ -405,10 +379,7 @@ fn a_suppression_takes_sixteen_octets_of_memory() {
     let keys = (0..MANY as u64).map(|number| RecipientKey::from_bytes(number.to_be_bytes()));
     let mut shards = vec![SuppressionShard::default(); usize::from(crate::SHARDS)];
     for recipient_key in keys {
-        let one = Suppression {
-            recipient_key,
-            ..manual(Some(acme()), None)
-        };
+        let one = Suppression { recipient_key, ..manual(Some(acme()), None) };
         let number = known.shard_of(Some(&acme()), recipient_key);
         shards[usize::from(number)].suppressions.push(one);
     }

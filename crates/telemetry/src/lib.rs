@@ -74,9 +74,8 @@ impl Telemetry {
             let (_, protocol) = settings.signals.iter().find(|(sent, _)| *sent == signal)?;
             Some((exporters.as_ref()?, *protocol))
         };
-        let reader = sending(Signal::Metrics)
-            .map(|(to, protocol)| to.metrics(protocol))
-            .transpose()?;
+        let reader =
+            sending(Signal::Metrics).map(|(to, protocol)| to.metrics(protocol)).transpose()?;
         let spans = sending(Signal::Traces)
             .map(|(to, protocol)| to.traces(protocol, resource.clone()))
             .transpose()?;

@@ -54,9 +54,7 @@ pub fn check_filter(filter: &str) -> Result<(), String> {
              \"delivery=debug\""
         ));
     }
-    EnvFilter::try_new(filter)
-        .map(drop)
-        .map_err(|error| format!("{filter:?}: {error}"))
+    EnvFilter::try_new(filter).map(drop).map_err(|error| format!("{filter:?}: {error}"))
 }
 
 /// Starts the log of this process; `filter` is a directive list such as "info,delivery=debug".
@@ -95,11 +93,7 @@ where
             .flatten_event(true)
             .with_current_span(true)
             .boxed(),
-        LogFormat::Text => lines
-            .with_writer(out)
-            .compact()
-            .fmt_fields(EscapedFields)
-            .boxed(),
+        LogFormat::Text => lines.with_writer(out).compact().fmt_fields(EscapedFields).boxed(),
     };
     lines.with_filter(FilterFn::new(is_safe_to_log)).boxed()
 }
@@ -112,9 +106,7 @@ where
 {
     let is_ours =
         |line: &Metadata<'_>| is_safe_to_log(line) && !SENSITIVE_TARGETS.contains(&library(line));
-    OpenTelemetryTracingBridge::new(sender)
-        .with_filter(FilterFn::new(is_ours))
-        .boxed()
+    OpenTelemetryTracingBridge::new(sender).with_filter(FilterFn::new(is_ours)).boxed()
 }
 
 /// Whether a line is certain to hold no secret, whatever `log.filter` allows.
@@ -140,12 +132,8 @@ fn watched(
 /// console listens on loopback port 6669, or at `TOKIO_CONSOLE_BIND`.
 #[cfg(feature = "tokio-console")]
 fn watched(lines: Box<dyn Layer<Registry> + Send + Sync>, filter: EnvFilter) -> impl Subscriber {
-    let tasks = console_subscriber::ConsoleLayer::builder()
-        .with_default_env()
-        .spawn();
-    Registry::default()
-        .with(lines.with_filter(filter))
-        .with(tasks)
+    let tasks = console_subscriber::ConsoleLayer::builder().with_default_env().spawn();
+    Registry::default().with(lines.with_filter(filter)).with(tasks)
 }
 
 #[cfg(test)]

@@ -70,10 +70,6 @@ impl Metric {
             Kind::Counter => "_total",
             Kind::Gauge | Kind::Histogram(_) => "",
         };
-        format!(
-            "{}{}{total}",
-            self.name.replace('.', "_"),
-            self.unit.suffix()
-        )
+        format!("{}{}{total}", self.name.replace('.', "_"), self.unit.suffix())
     }
 }

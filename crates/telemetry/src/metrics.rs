@@ -36,18 +36,12 @@ impl Metrics {
             .scope_info_enabled(false)
             .build()
             .context("prepare metrics for Prometheus")?;
-        let mut provider = SdkMeterProvider::builder()
-            .with_resource(resource)
-            .with_reader(reader);
+        let mut provider = SdkMeterProvider::builder().with_resource(resource).with_reader(reader);
         if let Some(sender) = sender {
             provider = provider.with_reader(sender);
         }
         let provider = provider.build();
-        let metrics = Self {
-            meter: provider.meter("postrider"),
-            registry,
-            provider,
-        };
+        let metrics = Self { meter: provider.meter("postrider"), registry, provider };
         process::observe(&metrics);
         Ok(metrics)
     }
@@ -55,9 +49,7 @@ impl Metrics {
     /// All values, in the text format of Prometheus.
     pub fn text(&self) -> anyhow::Result<String> {
         let families = self.registry.gather();
-        TextEncoder::new()
-            .encode_to_string(&families)
-            .context("write metrics as text")
+        TextEncoder::new().encode_to_string(&families).context("write metrics as text")
     }
 
     /// Creates a counter.
@@ -65,10 +57,7 @@ impl Metrics {
         debug_assert_eq!(metric.kind, Kind::Counter, "{}", metric.name);
         let builder = self.meter.u64_counter(metric.name);
         let builder = builder.with_description(metric.about);
-        Counter {
-            metric,
-            counter: builder.with_unit(metric.unit.ucum()).build(),
-        }
+        Counter { metric, counter: builder.with_unit(metric.unit.ucum()).build() }
     }
 
     /// Creates a histogram.
@@ -80,10 +69,7 @@ impl Metrics {
         let builder = self.meter.f64_histogram(metric.name);
         let builder = builder.with_description(metric.about);
         let builder = builder.with_unit(metric.unit.ucum());
-        Histogram {
-            metric,
-            histogram: builder.with_boundaries(bounds).build(),
-        }
+        Histogram { metric, histogram: builder.with_boundaries(bounds).build() }
     }
 
     /// Creates a gauge for values that a task measures from time to time. It has no series until then.
@@ -187,8 +173,7 @@ pub struct Readings<'a> {
 impl Readings<'_> {
     /// The value of the series with these `labels`, in the order in which the metric names them.
     pub fn set(&mut self, value: f64, labels: &[&str]) {
-        self.observer
-            .observe(value, &attributes(self.metric, labels));
+        self.observer.observe(value, &attributes(self.metric, labels));
     }
 }
 

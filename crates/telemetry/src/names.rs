@@ -17,18 +17,12 @@ pub struct Names {
 impl Names {
     /// Allows only these names.
     pub fn closed(names: impl IntoIterator<Item = String>) -> Self {
-        Self {
-            known: RwLock::new(names.into_iter().collect()),
-            max: 0,
-        }
+        Self { known: RwLock::new(names.into_iter().collect()), max: 0 }
     }
 
     /// Allows the first `max` names that are seen.
     pub fn first(max: usize) -> Self {
-        Self {
-            known: RwLock::default(),
-            max,
-        }
+        Self { known: RwLock::default(), max }
     }
 
     /// `name` if it has its own series, otherwise [`OTHER`].

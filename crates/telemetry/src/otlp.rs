@@ -95,11 +95,7 @@ impl Exporters {
             .enable_all()
             .build()
             .context("start the runtime for telemetry")?;
-        Ok(Self {
-            collector,
-            reach: Reach::default(),
-            runtime: Some(runtime),
-        })
+        Ok(Self { collector, reach: Reach::default(), runtime: Some(runtime) })
     }
 
     /// By default the library trusts no certificate authority. Its default remains for a machine without a list of
@@ -121,11 +117,9 @@ impl Exporters {
     fn over_http<B: WithExportConfig>(&self, builder: B, signal: Signal) -> B {
         let builder = builder.with_protocol(opentelemetry_otlp::Protocol::HttpBinary);
         match &self.collector {
-            Collector::At(url) => builder.with_endpoint(format!(
-                "{}/v1/{}",
-                url.trim_end_matches('/'),
-                signal.name()
-            )),
+            Collector::At(url) => {
+                builder.with_endpoint(format!("{}/v1/{}", url.trim_end_matches('/'), signal.name()))
+            }
             Collector::FromEnvironment | Collector::None => builder,
         }
     }
@@ -147,9 +141,7 @@ impl Exporters {
         let builder = MetricExporter::builder;
         let exporter = self.build(|| match protocol {
             Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
-            Protocol::Http => self
-                .over_http(builder().with_http(), Signal::Metrics)
-                .build(),
+            Protocol::Http => self.over_http(builder().with_http(), Signal::Metrics).build(),
         })?;
         Ok(PeriodicReader::builder(exporter).build())
     }
@@ -162,9 +154,7 @@ impl Exporters {
         let builder = SpanExporter::builder;
         let exporter = self.build(|| match protocol {
             Protocol::Grpc => self.over_grpc(|| builder().with_tonic(), |grpc| grpc.build()),
-            Protocol::Http => self
-                .over_http(builder().with_http(), Signal::Traces)
-                .build(),
+            Protocol::Http => self.over_http(builder().with_http(), Signal::Traces).build(),
         })?;
         let provider = SdkTracerProvider::builder().with_resource(resource);
         Ok(provider.with_batch_exporter(exporter).build())

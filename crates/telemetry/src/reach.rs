@@ -41,10 +41,7 @@ pub(crate) struct Watched<E> {
 
 impl<E> Watched<E> {
     pub(crate) fn new(exporter: E, reach: &Reach) -> Self {
-        Self {
-            exporter,
-            reach: reach.clone(),
-        }
+        Self { exporter, reach: reach.clone() }
     }
 }
 

@@ -16,9 +16,7 @@ pub(crate) struct Bucket {
 impl Bucket {
     /// Starts empty, because the worker does not know how much was just sent.
     pub(crate) fn empty(terms: &LeaseTerms, now: Instant) -> Self {
-        Self {
-            full_at: now + full(terms),
-        }
+        Self { full_at: now + full(terms) }
     }
 
     /// Takes one token, or returns the time until the next one.
@@ -54,16 +52,10 @@ mod tests {
     async fn an_empty_bucket_gives_its_first_token_after_one_interval() {
         let terms = terms(10, 5);
         let mut bucket = Bucket::empty(&terms, Instant::now());
-        assert_eq!(
-            bucket.take(&terms, Instant::now()),
-            Err(Duration::from_millis(100))
-        );
+        assert_eq!(bucket.take(&terms, Instant::now()), Err(Duration::from_millis(100)));
         tokio::time::advance(Duration::from_millis(100)).await;
         assert_eq!(bucket.take(&terms, Instant::now()), Ok(()));
-        assert_eq!(
-            bucket.take(&terms, Instant::now()),
-            Err(Duration::from_millis(100))
-        );
+        assert_eq!(bucket.take(&terms, Instant::now()), Err(Duration::from_millis(100)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -71,23 +63,15 @@ mod tests {
         let terms = terms(10, 5);
         let mut bucket = Bucket::empty(&terms, Instant::now());
         tokio::time::advance(Duration::from_secs(3600)).await;
-        let taken = (0..10)
-            .filter(|_| bucket.take(&terms, Instant::now()).is_ok())
-            .count();
+        let taken = (0..10).filter(|_| bucket.take(&terms, Instant::now()).is_ok()).count();
         assert_eq!(taken, 5);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_raised_rate_is_not_held_back_by_the_debt_of_the_old_one() {
-        let slow = LeaseTerms {
-            interval: Duration::from_secs(3600),
-            ..terms(1, 1)
-        };
+        let slow = LeaseTerms { interval: Duration::from_secs(3600), ..terms(1, 1) };
         let mut bucket = Bucket::empty(&slow, Instant::now());
         let fast = terms(10, 1);
-        assert_eq!(
-            bucket.take(&fast, Instant::now()),
-            Err(Duration::from_millis(100))
-        );
+        assert_eq!(bucket.take(&fast, Instant::now()), Err(Duration::from_millis(100)));
     }
 }

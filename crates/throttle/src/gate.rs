@@ -275,11 +275,7 @@ impl Gate {
             Decision::RateLimited { wait } | Decision::ConnectionsInUse { wait } => wait,
             Decision::SlowExchanger => Duration::ZERO,
         };
-        state.denial = Some(Denial {
-            until: now + wait,
-            limits: *limits,
-            class,
-        });
+        state.denial = Some(Denial { until: now + wait, limits: *limits, class });
         Err(Wait::for_token(wait))
     }
 
@@ -342,9 +338,7 @@ impl Gate {
     /// The cached user count, if it needs a refresh.
     pub(crate) fn outdated_users(&self) -> Option<i32> {
         let state = self.state();
-        let is_new = state
-            .users_known_at
-            .is_some_and(|at| at.elapsed() < USER_COUNT_TTL);
+        let is_new = state.users_known_at.is_some_and(|at| at.elapsed() < USER_COUNT_TTL);
         (!is_new).then_some(state.users)
     }
 
@@ -438,10 +432,7 @@ mod tests {
             source: "mta-1".parse().unwrap(),
         };
         let limits = Limits::new(Some("1/h".parse().unwrap()), 1);
-        let (gate, time) = (
-            Gate::new("test", Scope::Path(path), &limits),
-            Duration::from_secs(5),
-        );
+        let (gate, time) = (Gate::new("test", Scope::Path(path), &limits), Duration::from_secs(5));
         let waits = gate.use_share_for(&limits, time).unwrap_err();
         assert_eq!(waits.retry_after, time);
         let asked = gate.take_cached(&limits, &limits, Mode::Shared, Class::Bulk);

@@ -36,11 +36,7 @@ pub(crate) async fn run(inner: Arc<Inner>, released: UnboundedReceiver<Release>)
 
 async fn keep_beating(inner: Arc<Inner>, released: UnboundedReceiver<Release>) {
     let mode = inner.link.watch_mode();
-    let mut heartbeat = Heartbeat {
-        inner,
-        released,
-        mode,
-    };
+    let mut heartbeat = Heartbeat { inner, released, mode };
     loop {
         let result = match heartbeat.inner.link.connection() {
             Some(connection) => heartbeat.beat_on(&connection).await,
@@ -110,8 +106,7 @@ impl Heartbeat {
                     return Ok(());
                 }
             }
-            self.pause(wait.mul_f64(rand::random_range(0.5..1.0)))
-                .await?;
+            self.pause(wait.mul_f64(rand::random_range(0.5..1.0))).await?;
             wait = (wait * 2).min(MAX_BACKOFF);
         }
     }
@@ -120,11 +115,7 @@ impl Heartbeat {
     /// local share opens. Otherwise one worker with an unstable connection would keep all workers
     /// on their local shares forever.
     fn beat_kind(&self) -> BeatKind {
-        let Settings {
-            deadline,
-            return_jitter: shares_open,
-            ..
-        } = self.inner.settings;
+        let Settings { deadline, return_jitter: shares_open, .. } = self.inner.settings;
         match self.inner.link.outage_duration() {
             Some(time) if time + deadline >= shares_open => BeatKind::AfterOutage,
             Some(_) | None => BeatKind::Regular,
@@ -243,13 +234,7 @@ impl Heartbeat {
     ) -> Result<(), Unavailable> {
         let (batch, mut aside) = (std::mem::take(batch), Vec::new());
         let mut commands = redis::pipe();
-        for Release {
-            gate,
-            id,
-            address,
-            change,
-        } in &batch
-        {
+        for Release { gate, id, address, change } in &batch {
             match change {
                 Change::SetAside => aside.push(self.slot(gate, *id, Some(address))),
                 Change::Free => {
@@ -274,11 +259,7 @@ impl Heartbeat {
             return;
         };
         let mut commands = redis::pipe();
-        commands
-            .cmd("ZREM")
-            .arg(&self.inner.workers_key)
-            .arg(&self.inner.worker)
-            .ignore();
+        commands.cmd("ZREM").arg(&self.inner.workers_key).arg(&self.inner.worker).ignore();
         // If this fails, the registration expires.
         let _ = self.inner.link.run_commands(&connection, &commands).await;
     }

@@ -122,10 +122,7 @@ mod tests {
 
     #[test]
     fn a_path_without_a_rate_has_no_terms() {
-        assert_eq!(
-            LeaseTerms::of(&Limits::new(None, 1), Duration::from_millis(200)),
-            None
-        );
+        assert_eq!(LeaseTerms::of(&Limits::new(None, 1), Duration::from_millis(200)), None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -139,20 +136,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_returned_token_keeps_its_expiry() {
-        let (mut lease, soon) = (
-            TokenLease::default(),
-            Instant::now() + Duration::from_millis(200),
-        );
+        let (mut lease, soon) =
+            (TokenLease::default(), Instant::now() + Duration::from_millis(200));
         lease.fill(2, soon);
         assert!(lease.spend(Instant::now()));
         lease.put_back(soon);
         assert!(lease.spend(Instant::now()));
         lease.fill(1, soon + Duration::from_millis(200));
         lease.put_back(soon);
-        assert!(
-            !lease.spend(Instant::now()),
-            "the token belongs to the previous lease"
-        );
+        assert!(!lease.spend(Instant::now()), "the token belongs to the previous lease");
     }
 
     #[tokio::test(start_paused = true)]

@@ -50,14 +50,8 @@ impl Limits {
 
     /// The limits of a sending domain: none, until the provider refuses its mail.
     pub fn of_domain() -> Self {
-        let start = Start {
-            rate: None,
-            connections: 1,
-        };
-        Self {
-            start: Some(start),
-            ..Self::new(None, 1)
-        }
+        let start = Start { rate: None, connections: 1 };
+        Self { start: Some(start), ..Self::new(None, 1) }
     }
 
     /// Adds the daily cap of a warm-up. A twelfth of it may be used in one hour, and the last fifth of both is kept
@@ -92,10 +86,7 @@ impl Limits {
 
     /// Sets the burst: how many messages may go at once after a pause. The minimum is 1.
     pub fn with_burst(self, burst: u32) -> Self {
-        Self {
-            burst: burst.max(1),
-            ..self
-        }
+        Self { burst: burst.max(1), ..self }
     }
 
     /// The rate limit. None: no limit.
@@ -159,10 +150,7 @@ mod tests {
         let share = Limits::new(Some(Rate::per_second(10)), 2).share(4, PathUse::Among(4));
         assert_eq!(share.connections(), 1);
         assert_eq!(share.burst(), 2);
-        assert_eq!(
-            share.rate().unwrap().interval(),
-            Rate::per_second(10).interval() * 4
-        );
+        assert_eq!(share.rate().unwrap().interval(), Rate::per_second(10).interval() * 4);
     }
 
     #[test]
@@ -173,11 +161,6 @@ mod tests {
 
     #[test]
     fn a_closed_path_stays_closed_when_shared() {
-        assert_eq!(
-            Limits::new(None, 0)
-                .share(3, PathUse::Among(3))
-                .connections(),
-            0
-        );
+        assert_eq!(Limits::new(None, 0).share(3, PathUse::Among(3)).connections(), 0);
     }
 }

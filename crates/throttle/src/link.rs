@@ -124,9 +124,7 @@ impl Link {
 
     /// Opens a new connection, but does not use it yet.
     pub(crate) async fn dial(&self) -> Result<Connection, Unavailable> {
-        let dialled = self
-            .client
-            .get_multiplexed_async_connection_with_config(&self.config);
+        let dialled = self.client.get_multiplexed_async_connection_with_config(&self.config);
         let redis = match timeout(self.connect_timeout, dialled).await {
             Ok(Ok(redis)) => redis,
             Ok(Err(error)) => return Err(self.start_outage(&mut self.state(), &error)),
@@ -134,10 +132,7 @@ impl Link {
         };
         let mut state = self.state();
         state.dialled += 1;
-        Ok(Connection {
-            redis,
-            generation: state.dialled,
-        })
+        Ok(Connection { redis, generation: state.dialled })
     }
 
     /// How long the current outage has lasted. `None` if there is no outage.
@@ -189,8 +184,6 @@ impl Link {
 
 impl std::fmt::Debug for Link {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Link")
-            .field("mode", &self.mode())
-            .finish_non_exhaustive()
+        f.debug_struct("Link").field("mode", &self.mode()).finish_non_exhaustive()
     }
 }

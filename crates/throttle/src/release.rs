@@ -29,12 +29,7 @@ pub(crate) enum Change {
 impl Release {
     pub(crate) fn new(gate: &Arc<Gate>, id: SlotId, address: &Address, change: Change) -> Self {
         gate.releases.begun.fetch_add(1, Ordering::Relaxed);
-        Self {
-            gate: Arc::clone(gate),
-            id,
-            address: address.clone(),
-            change,
-        }
+        Self { gate: Arc::clone(gate), id, address: address.clone(), change }
     }
 }
 
@@ -57,10 +52,6 @@ impl Releases {
     pub(crate) async fn flushed(&self) {
         let begun = self.begun.load(Ordering::Relaxed);
         // Cannot fail: `self` owns the sender.
-        let _ = self
-            .ended
-            .subscribe()
-            .wait_for(|ended| *ended >= begun)
-            .await;
+        let _ = self.ended.subscribe().wait_for(|ended| *ended >= begun).await;
     }
 }

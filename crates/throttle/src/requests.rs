@@ -31,11 +31,7 @@ impl Inner {
             return Ok(());
         }
         let class = waiter.class();
-        if let Some(rate) = gate
-            .limits()
-            .rate()
-            .filter(|_| !gate.token_queue.lets_pass(class))
-        {
+        if let Some(rate) = gate.limits().rate().filter(|_| !gate.token_queue.lets_pass(class)) {
             return Err(Wait::for_token(rate.interval()));
         }
         self.admit_message(gate, waiter).await?;
@@ -118,10 +114,7 @@ impl Inner {
     ) -> Result<Decision, Unavailable> {
         let member = self.member(slot.id());
         let aside_key = slot.gate.aside_key(&slot.address);
-        let replaces = slot
-            .gate
-            .slot_table()
-            .released_recently(self.settings.slot_ttl);
+        let replaces = slot.gate.slot_table().released_recently(self.settings.slot_ttl);
         let is_first = slot.gate.slot_table().len() == 0;
         let request = AdmitRequest {
             rate_key: &slot.gate.rate_key,
@@ -151,11 +144,7 @@ impl Inner {
             rate_key: &gate.rate_key,
             slots_key: &gate.slots_key,
             slot: None,
-            tokens: Some(TokenRequest {
-                terms,
-                wanted: gate.demand(&terms),
-                class,
-            }),
+            tokens: Some(TokenRequest { terms, wanted: gate.demand(&terms), class }),
             known_users: gate.outdated_users(),
         };
         self.admit(connection, gate, &request).await

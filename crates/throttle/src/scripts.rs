@@ -175,8 +175,7 @@ impl Scripts {
                 .arg((wanted / 2).max(1)),
             None => call.arg(0).arg(0).arg(0).arg(0),
         };
-        call.arg(u8::from(slot.replaces))
-            .arg(u8::from(slot.is_first));
+        call.arg(u8::from(slot.replaces)).arg(u8::from(slot.is_first));
         let class = request.tokens.map(|tokens| tokens.class);
         let known_users = request.known_users.map(|users| users.to_string());
         call.arg(class.map_or("", Class::as_str))
@@ -212,8 +211,6 @@ impl Scripts {
 impl Caller<'_> {
     fn add_arguments(&self, call: &mut ScriptInvocation<'_>) {
         let slot_ttl = u64::try_from(self.slot_ttl.as_micros()).unwrap_or(u64::MAX);
-        call.arg(self.remembered_epoch)
-            .arg(self.proposed_epoch)
-            .arg(slot_ttl);
+        call.arg(self.remembered_epoch).arg(self.proposed_epoch).arg(slot_ttl);
     }
 }

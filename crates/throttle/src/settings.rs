@@ -30,11 +30,7 @@ pub struct Settings {
 impl Settings {
     /// The defaults for a worker of a cell.
     pub fn for_worker(cell: impl Into<String>, worker: impl Into<String>) -> Self {
-        Self {
-            cell: cell.into(),
-            worker: worker.into(),
-            ..Self::default()
-        }
+        Self { cell: cell.into(), worker: worker.into(), ..Self::default() }
     }
 }
 

@@ -69,18 +69,11 @@ impl OwnedSlot {
 
     /// Exchanges the slot for a new one that is set aside.
     fn set_aside(&self) {
-        let Self {
-            throttle,
-            gate,
-            address,
-            ..
-        } = self;
+        let Self { throttle, gate, address, .. } = self;
         let aside = throttle.inner.next_slot();
         let id = self.id.swap(aside, Ordering::Relaxed);
         gate.slot_table().vacate(id, aside, address);
-        let _ = throttle
-            .releases
-            .send(Release::new(gate, aside, address, Change::SetAside));
+        let _ = throttle.releases.send(Release::new(gate, aside, address, Change::SetAside));
         drop(Self::of(throttle, Arc::clone(gate), address, id));
     }
 
@@ -128,10 +121,7 @@ pub struct SlotGuard {
 impl SlotGuard {
     /// A slot that was granted to `waiter` with the token of its first message.
     pub(crate) fn granted(slot: OwnedSlot, waiter: Arc<dyn Waiter>) -> Self {
-        Self {
-            has_first_token: AtomicBool::new(true),
-            ..Self::assigned(slot, waiter)
-        }
+        Self { has_first_token: AtomicBool::new(true), ..Self::assigned(slot, waiter) }
     }
 
     /// A slot that another waiter of this worker has given up for `waiter`.
@@ -307,11 +297,6 @@ impl SlotGuard {
     /// Takes the token that came with the slot, and counts its message.
     async fn first_token(&self) -> bool {
         let OwnedSlot { throttle, gate, .. } = &self.slot;
-        self.take_first_token()
-            && throttle
-                .inner
-                .count_message(gate, &self.waiter)
-                .await
-                .is_ok()
+        self.take_first_token() && throttle.inner.count_message(gate, &self.waiter).await.is_ok()
     }
 }

@@ -147,9 +147,7 @@ impl SlotTable {
 
     /// Makes all slots go back to Redis, which grants new ones under a lowered ceiling.
     pub(crate) fn revoke_all(&mut self) {
-        self.slots
-            .values_mut()
-            .for_each(|entry| entry.is_revoked = true);
+        self.slots.values_mut().for_each(|entry| entry.is_revoked = true);
     }
 
     pub(crate) fn is_revoked(&self, id: SlotId) -> bool {
@@ -180,11 +178,7 @@ impl SlotTable {
 
     /// Sets or clears another worker's preemption request. Each request preempts one slot.
     pub(crate) fn set_preemption(&mut self, is_wanted: bool) {
-        self.preemption = if is_wanted {
-            Preemption::Requested
-        } else {
-            Preemption::None
-        };
+        self.preemption = if is_wanted { Preemption::Requested } else { Preemption::None };
     }
 
     /// Whether slot `id` must yield to another worker. If so, no other slot has to.
@@ -213,20 +207,14 @@ impl SlotTable {
         if self.slot_waiters.is_empty() {
             return false;
         }
-        if self
-            .slot_waiters
-            .values()
-            .any(|slot_waiter| slot_waiter.yielding_slot == Some(id))
-        {
+        if self.slot_waiters.values().any(|slot_waiter| slot_waiter.yielding_slot == Some(id)) {
             return true;
         }
         let Some(entry) = self.slots.get(&id) else {
             return false;
         };
-        let (is_protected, holder) = (
-            entry.since.elapsed() < MIN_SLOT_TIME,
-            entry.waiter.next_class(),
-        );
+        let (is_protected, holder) =
+            (entry.since.elapsed() < MIN_SLOT_TIME, entry.waiter.next_class());
         let yields_to = |slot_waiter: &SlotWaiter| match (holder, slot_waiter.waiter.class()) {
             (None, _) | (Some(Class::Bulk), Class::Transactional) => true,
             (Some(Class::Transactional), _) | (Some(Class::Bulk), Class::Bulk) => !is_protected,
@@ -236,9 +224,7 @@ impl SlotTable {
         };
         let mut candidates = self.slot_waiters.values_mut().filter(needs_slot);
         let slot_waiter = candidates.find(|slot_waiter| yields_to(slot_waiter));
-        slot_waiter
-            .map(|slot_waiter| slot_waiter.yielding_slot = Some(id))
-            .is_some()
+        slot_waiter.map(|slot_waiter| slot_waiter.yielding_slot = Some(id)).is_some()
     }
 
     /// Whether `waiter` already has a slot while other waiters have none.
@@ -332,9 +318,7 @@ impl SlotTable {
     /// Lets the waiter that expected slot `id` preempt another slot.
     fn stop_yielding(&mut self, id: SlotId) {
         for slot_waiter in self.slot_waiters.values_mut() {
-            slot_waiter
-                .yielding_slot
-                .take_if(|yielding_slot| *yielding_slot == id);
+            slot_waiter.yielding_slot.take_if(|yielding_slot| *yielding_slot == id);
         }
     }
 }
@@ -367,16 +351,11 @@ mod tests {
         assert!(!slot_table.should_yield_to_waiter(0), "nobody waits");
         let (bulk, _) = slot_table.add_waiter(&mx(), &waiter(Class::Bulk)).unwrap();
         assert!(!slot_table.should_yield_to_waiter(0) && !slot_table.should_yield_to_waiter(1));
-        let (urgent, _) = slot_table
-            .add_waiter(&mx(), &waiter(Class::Transactional))
-            .unwrap();
+        let (urgent, _) = slot_table.add_waiter(&mx(), &waiter(Class::Transactional)).unwrap();
         assert!(!slot_table.should_yield_to_waiter(1) && slot_table.should_yield_to_waiter(0));
         slot_table.remove_waiter(urgent);
         slot_table.remove_waiter(bulk);
-        assert!(
-            !slot_table.should_yield_to_waiter(0),
-            "nobody waits any more"
-        );
+        assert!(!slot_table.should_yield_to_waiter(0), "nobody waits any more");
         slot_table.add_waiter(&mx(), &waiter(Class::Bulk)).unwrap();
         tokio::time::advance(MIN_SLOT_TIME).await;
         assert!(slot_table.should_yield_to_waiter(1));
@@ -386,24 +365,15 @@ mod tests {
     async fn each_waiter_preempts_one_slot() {
         let mut slot_table = table_with(&[Class::Bulk; 3]);
         let wanted = |slot_table: &mut SlotTable| {
-            (0..3)
-                .map(|id| slot_table.should_yield_to_waiter(id))
-                .collect()
+            (0..3).map(|id| slot_table.should_yield_to_waiter(id)).collect()
         };
-        slot_table
-            .add_waiter(&mx(), &waiter(Class::Transactional))
-            .unwrap();
+        slot_table.add_waiter(&mx(), &waiter(Class::Transactional)).unwrap();
         let first: Vec<bool> = wanted(&mut slot_table);
         assert_eq!(first, [true, false, false]);
-        slot_table
-            .add_waiter(&mx(), &waiter(Class::Transactional))
-            .unwrap();
+        slot_table.add_waiter(&mx(), &waiter(Class::Transactional)).unwrap();
         assert_eq!(wanted(&mut slot_table), [true, true, false]);
         slot_table.release(0);
-        assert!(
-            slot_table.should_yield_to_waiter(2),
-            "the first slot went back to Redis"
-        );
+        assert!(slot_table.should_yield_to_waiter(2), "the first slot went back to Redis");
     }
 
     #[tokio::test(start_paused = true)]
@@ -417,24 +387,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn bulk_has_one_slot_in_nine() {
         let mut slot_table = table_with(&[Class::Bulk]);
-        let mut slot_waiters = vec![(
-            "bulk",
-            slot_table
-                .add_waiter(&mx(), &waiter(Class::Bulk))
-                .unwrap()
-                .0,
-        )];
+        let mut slot_waiters =
+            vec![("bulk", slot_table.add_waiter(&mx(), &waiter(Class::Bulk)).unwrap().0)];
         for _ in 0..10 {
-            let slot_waiter = slot_table
-                .add_waiter(&mx(), &waiter(Class::Transactional))
-                .unwrap();
+            let slot_waiter = slot_table.add_waiter(&mx(), &waiter(Class::Transactional)).unwrap();
             slot_waiters.push(("urgent", slot_waiter.0));
         }
         let mut order = Vec::new();
         while slot_table.hand_over(0, 1) {
-            let slot_waiter = slot_waiters
-                .iter()
-                .find(|(_, id)| slot_table.take_assigned(*id) == Some(0));
+            let slot_waiter =
+                slot_waiters.iter().find(|(_, id)| slot_table.take_assigned(*id) == Some(0));
             let (name, id) = *slot_waiter.unwrap();
             assert_eq!(slot_table.remove_waiter(id), None, "it is taken once");
             order.push(name);
@@ -446,9 +408,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slot_for_another_worker_is_not_handed_over_locally() {
         let mut slot_table = table_with(&[Class::Bulk]);
-        slot_table
-            .add_waiter(&mx(), &waiter(Class::Transactional))
-            .unwrap();
+        slot_table.add_waiter(&mx(), &waiter(Class::Transactional)).unwrap();
         slot_table.set_preemption(true);
         assert!(slot_table.should_yield_to_worker(0) && !slot_table.hand_over(0, 1));
     }
@@ -494,10 +454,6 @@ mod tests {
         slot_table.vacate(1, 12, &mx());
         assert!(!slot_table.hand_over(1, 2), "its connection is still open");
         assert!(slot_table.hand_over(0, 3));
-        assert_eq!(
-            slot_table.take_assigned(same),
-            None,
-            "the dead one has room now"
-        );
+        assert_eq!(slot_table.take_assigned(same), None, "the dead one has room now");
     }
 }

@@ -186,11 +186,7 @@ impl Throttle {
         }
         let open_locally =
             |delay| gate.open_from_share(slot.id(), &slot.address, waiter, &share, delay);
-        let tokens = terms.map(|terms| TokenRequest {
-            terms,
-            wanted: 1,
-            class: waiter.class(),
-        });
+        let tokens = terms.map(|terms| TokenRequest { terms, wanted: 1, class: waiter.class() });
         if self.mode() == Mode::Shared {
             // Continue after a timeout. At worst, Redis still counts a released slot.
             let _ = timeout(self.inner.settings.deadline, gate.releases.flushed()).await;
@@ -199,8 +195,7 @@ impl Throttle {
             Some(connection) => {
                 let max_connections = limits.connections();
                 let asked =
-                    self.inner
-                        .request_slot(&connection, slot, waiter, max_connections, tokens);
+                    self.inner.request_slot(&connection, slot, waiter, max_connections, tokens);
                 asked.await
             }
             None => Err(Unavailable),
@@ -214,8 +209,7 @@ impl Throttle {
             }
             // The slot is granted; without a token for it, it is given back.
             Ok(Decision::UseShare { time }) => {
-                gate.use_share_for(&share, time)
-                    .map_err(SlotDenial::MaybeGranted)?;
+                gate.use_share_for(&share, time).map_err(SlotDenial::MaybeGranted)?;
             }
             Ok(Decision::ConnectionsInUse { wait }) => {
                 return match self.inner.limits_slots_locally()
@@ -233,8 +227,7 @@ impl Throttle {
                 return open_locally(delay).map_err(SlotDenial::MaybeGranted);
             }
         }
-        gate.slot_table()
-            .insert(slot.id(), &slot.address, waiter, asked_at);
+        gate.slot_table().insert(slot.id(), &slot.address, waiter, asked_at);
         Ok(())
     }
 

@@ -45,10 +45,7 @@ impl TokenQueue {
         let mut order = self.order();
         order.next += 1;
         let id = order.next;
-        let waiting = Entry {
-            waiter: Arc::clone(waiter),
-            wakeup: Arc::clone(&wakeup),
-        };
+        let waiting = Entry { waiter: Arc::clone(waiter), wakeup: Arc::clone(&wakeup) };
         order.waiting.insert(id, waiting);
         // If a bulk waiter sleeps with the turn, wake it to check the order again.
         if class == Class::Transactional
@@ -58,11 +55,7 @@ impl TokenQueue {
             sleeping.wakeup.notify_one();
         }
         drop(order);
-        Ticket {
-            queue: self,
-            id,
-            wakeup,
-        }
+        Ticket { queue: self, id, wakeup }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -184,9 +177,7 @@ mod tests {
                 ticket.has_turn();
             }
             let turn = queue.order().turn;
-            let index = tickets
-                .iter()
-                .position(|(.., ticket)| Some(ticket.id) == turn);
+            let index = tickets.iter().position(|(.., ticket)| Some(ticket.id) == turn);
             let (name, class, ticket) = tickets.remove(index.unwrap());
             ticket.served(class);
             served.push(name);
@@ -215,9 +206,7 @@ mod tests {
         let mut tickets = vec![join("bulk", Class::Bulk), join("bulk", Class::Bulk)];
         tickets.extend((0..20).map(|_| join("urgent", Class::Transactional)));
         let served = served(&queue, tickets);
-        let bulk: Vec<usize> = (0..served.len())
-            .filter(|turn| served[*turn] == "bulk")
-            .collect();
+        let bulk: Vec<usize> = (0..served.len()).filter(|turn| served[*turn] == "bulk").collect();
         assert_eq!(bulk, [8, 17]);
     }
 
@@ -237,10 +226,8 @@ mod tests {
     fn a_waiter_whose_mail_turns_urgent_while_it_waits_goes_first() {
         let queue = TokenQueue::default();
         let fake = FakeWaiter::new(Class::Bulk);
-        let (first, second) = (
-            queue.join(&waiter(Class::Bulk)),
-            queue.join(&(Arc::clone(&fake) as Arc<dyn Waiter>)),
-        );
+        let (first, second) =
+            (queue.join(&waiter(Class::Bulk)), queue.join(&(Arc::clone(&fake) as Arc<dyn Waiter>)));
         assert!(first.has_turn());
         fake.change(Class::Transactional);
         assert!(!first.has_turn() && second.has_turn());
@@ -262,10 +249,7 @@ mod tests {
     #[tokio::test]
     async fn a_leaving_waiter_passes_the_turn_on() {
         let queue = TokenQueue::default();
-        let (first, second) = (
-            queue.join(&waiter(Class::Bulk)),
-            queue.join(&waiter(Class::Bulk)),
-        );
+        let (first, second) = (queue.join(&waiter(Class::Bulk)), queue.join(&waiter(Class::Bulk)));
         first.turn().await;
         let leaving = async { drop(first) };
         tokio::join!(second.turn(), leaving);

@@ -53,10 +53,7 @@ pub enum Bottleneck {
 impl Bottleneck {
     /// Whether mail waits for tokens.
     pub fn is_rate(&self) -> bool {
-        matches!(
-            self,
-            Self::Rate(_) | Self::LearnedRate(_) | Self::GrowingRate(_)
-        )
+        matches!(self, Self::Rate(_) | Self::LearnedRate(_) | Self::GrowingRate(_))
     }
 }
 
@@ -72,26 +69,17 @@ pub struct Wait {
 impl Wait {
     /// A wait for a token that may be there after `time`.
     pub(crate) fn for_token(time: Duration) -> Self {
-        Self {
-            reason: Reason::RateLimited,
-            retry_after: time,
-        }
+        Self { reason: Reason::RateLimited, retry_after: time }
     }
 
     /// A wait for one of the connections to a slow exchanger.
     pub(crate) fn for_exchanger() -> Self {
-        Self {
-            reason: Reason::SlowExchanger,
-            ..Self::for_connection(Duration::MAX)
-        }
+        Self { reason: Reason::SlowExchanger, ..Self::for_connection(Duration::MAX) }
     }
 
     /// A wait for a connection that is free at the latest after `longest`.
     pub(crate) fn for_connection(longest: Duration) -> Self {
         let retry_after = longest.min(CONNECTION_WAIT.mul_f64(rand::random_range(0.5..1.0)));
-        Self {
-            reason: Reason::ConnectionsInUse,
-            retry_after,
-        }
+        Self { reason: Reason::ConnectionsInUse, retry_after }
     }
 }

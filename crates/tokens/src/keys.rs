@@ -64,10 +64,7 @@ impl Secret {
 impl Keys {
     /// New tokens use `current`. Tokens made with a `former` key stay valid.
     pub fn new(current: &[u8; 32], former: &[[u8; 32]]) -> Self {
-        Self {
-            current: Secret::new(current),
-            former: former.iter().map(Secret::new).collect(),
-        }
+        Self { current: Secret::new(current), former: former.iter().map(Secret::new).collect() }
     }
 
     pub(crate) fn mac(&self, purpose: Purpose, text: &[u8]) -> [u8; MAC_BYTES] {
@@ -75,13 +72,11 @@ impl Keys {
     }
 
     pub(crate) fn verify(&self, purpose: Purpose, found: &[u8], text: &[u8]) -> bool {
-        self.secrets()
-            .any(|secret| verify(secret.key(purpose), found, text))
+        self.secrets().any(|secret| verify(secret.key(purpose), found, text))
     }
 
     pub(crate) fn verify_legacy(&self, found: &[u8], text: &[u8]) -> bool {
-        self.secrets()
-            .any(|secret| verify(&secret.legacy, found, text))
+        self.secrets().any(|secret| verify(&secret.legacy, found, text))
     }
 
     fn secrets(&self) -> impl Iterator<Item = &Secret> {

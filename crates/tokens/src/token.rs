@@ -59,12 +59,7 @@ pub enum Invalid {
 impl Token {
     /// The token of a job that was to be sent at `due_at`. The same job has the same token in every attempt.
     pub fn new(tenant: &Tenant, job: JobId, recipient: RecipientKey, due_at: Timestamp) -> Self {
-        Self {
-            tenant: TenantTag::of(tenant),
-            job,
-            recipient,
-            week: week(due_at),
-        }
+        Self { tenant: TenantTag::of(tenant), job, recipient, week: week(due_at) }
     }
 
     /// The token as text for `purpose`: 63 lower-case letters and digits.
@@ -224,12 +219,8 @@ mod tests {
 
     #[test]
     fn a_token_expires_and_never_comes_back() {
-        let at_age = |days| {
-            check(
-                &token("acme", "a@b.example", days).mint(ReturnPath, &keys(1)),
-                &keys(1),
-            )
-        };
+        let at_age =
+            |days| check(&token("acme", "a@b.example", days).mint(ReturnPath, &keys(1)), &keys(1));
         // A clock may be ahead.
         for good in [-1, 0, 59, 60] {
             assert!(at_age(good).is_ok(), "{good} days");
@@ -284,11 +275,7 @@ mod tests {
         let mut random = StdRng::seed_from_u64(1);
         let (ours, others) = (keys(1), keys(2));
         let good = BASE32
-            .decode(
-                token("acme", "ann@b.example", 3)
-                    .mint(ReturnPath, &ours)
-                    .as_bytes(),
-            )
+            .decode(token("acme", "ann@b.example", 3).mint(ReturnPath, &ours).as_bytes())
             .unwrap();
         let mut forgeries = Vec::new();
         for count in 0..25_000 {
@@ -314,9 +301,7 @@ mod tests {
         let text = BASE32.encode(&good);
         forgeries.extend(["A", "B", "7", ""].map(|last| format!("{}{last}", &text[..62])));
         assert!(forgeries.len() > 99_000);
-        let passed = forgeries
-            .iter()
-            .filter(|text| **text != BASE32.encode(&good));
+        let passed = forgeries.iter().filter(|text| **text != BASE32.encode(&good));
         assert_eq!(passed.filter(|text| check(text, &ours).is_ok()).count(), 0);
     }
 }

@@ -74,10 +74,7 @@ mod tests {
     fn links_need_https_and_a_whole_host() {
         let read = |text: &str| Some(text.parse::<BaseUrl>().ok()?.to_string());
         assert_eq!(read("https://T.example:443/").unwrap(), "https://t.example");
-        assert_eq!(
-            read("http://localhost:2580").unwrap(),
-            "http://localhost:2580"
-        );
+        assert_eq!(read("http://localhost:2580").unwrap(), "http://localhost:2580");
         for wrong in [
             "t.example",
             "http://t.example",

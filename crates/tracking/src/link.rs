@@ -33,11 +33,7 @@ impl LinkKeys {
     /// New links use `current`. Links made with a `former` key stay valid.
     pub fn new(current: &[u8; 32], former: &[[u8; 32]]) -> Self {
         let secrets = std::iter::once(current).chain(former);
-        Self(
-            secrets
-                .map(|secret| hmac::Key::new(HMAC_SHA256, secret))
-                .collect(),
-        )
+        Self(secrets.map(|secret| hmac::Key::new(HMAC_SHA256, secret)).collect())
     }
 }
 
@@ -94,9 +90,7 @@ impl Link {
         };
         keys.0.iter().find(has_signed)?;
         let (&[flags, ref time @ ..], rest) = signed.split_first_chunk::<7>()?;
-        let millisecond = time
-            .iter()
-            .fold(0, |time, byte| time << 8 | i64::from(*byte));
+        let millisecond = time.iter().fold(0, |time, byte| time << 8 | i64::from(*byte));
         let (tenant, rest) = text(rest)?;
         let (campaign, target) = text(rest)?;
         let target = std::str::from_utf8(target).ok()?;
@@ -104,11 +98,7 @@ impl Link {
             mail: Mail {
                 tenant: tenant.parse().ok()?,
                 due_at: Timestamp::from_millisecond(millisecond).ok()?,
-                class: if flags & BULK == 0 {
-                    Class::Transactional
-                } else {
-                    Class::Bulk
-                },
+                class: if flags & BULK == 0 { Class::Transactional } else { Class::Bulk },
                 campaign: campaign.to_owned(),
                 is_individual: flags & INDIVIDUAL != 0,
             },
@@ -147,10 +137,7 @@ mod tests {
             "AwGjGFxQewRhY21lCUZyw7xobGluZ2h0dHBzOi8vc2hvcC5leGFtcGxlLz9hPTEz1rC2JrMGnlSFZSc";
         let keys = LinkKeys::new(&[1; 32], &[]);
         assert_eq!(mail().link(TARGET, &keys), sent);
-        let link = Some(Link {
-            mail: mail(),
-            target: Some(TARGET.into()),
-        });
+        let link = Some(Link { mail: mail(), target: Some(TARGET.into()) });
         assert_eq!(Link::read(sent, &keys), link);
         assert_eq!(Link::read(sent, &LinkKeys::new(&[2; 32], &[[1; 32]])), link);
         assert_eq!(Link::read(sent, &LinkKeys::new(&[2; 32], &[])), None);

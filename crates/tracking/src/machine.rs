@@ -88,44 +88,23 @@ mod tests {
 
     #[test]
     fn machines_are_told_from_people() {
-        let by = |user_agent| Visit {
-            user_agent,
-            ..PERSON
-        };
+        let by = |user_agent| Visit { user_agent, ..PERSON };
         let rules = MachineRules::builtin().unwrap();
         for (visit, reason) in [
             (PERSON, None),
+            (Visit { is_head: true, ..PERSON }, Some("head_request")),
             (
-                Visit {
-                    is_head: true,
-                    ..PERSON
-                },
-                Some("head_request"),
-            ),
-            (
-                Visit {
-                    since_delivery: Some(Duration::from_millis(4999)),
-                    ..PERSON
-                },
+                Visit { since_delivery: Some(Duration::from_millis(4999)), ..PERSON },
                 Some("too_soon"),
             ),
-            (
-                Visit {
-                    links_clicked: 3,
-                    ..PERSON
-                },
-                Some("many_links"),
-            ),
+            (Visit { links_clicked: 3, ..PERSON }, Some("many_links")),
             (by("Mozilla/5.0"), Some("apple_prefetch")),
             (
                 by("Mozilla/5.0 Chrome/42.0.2311.135 Safari/537.36 Edge/12.246 Mozilla/5.0"),
                 Some("gmail_prefetch"),
             ),
             (by("Mozilla/5.0 Chrome/42.0.2311.135 Safari/537.36"), None),
-            (
-                by("Mozilla/5.0 Gecko Firefox/11.0 (via ggpht.com GoogleImageProxy)"),
-                None,
-            ),
+            (by("Mozilla/5.0 Gecko Firefox/11.0 (via ggpht.com GoogleImageProxy)"), None),
             (by("Mozilla/5.0 (Linux; Android 13; CUBOT X70)"), None),
             (by("curl/8.5.0"), Some("scanner")),
             (by(""), Some("scanner")),
@@ -137,12 +116,7 @@ mod tests {
     #[test]
     fn an_apps_link_preview_is_a_machine_and_its_browser_is_not() {
         let rules = MachineRules::builtin().unwrap();
-        let reason = |user_agent| {
-            rules.reason(&Visit {
-                user_agent,
-                ..PERSON
-            })
-        };
+        let reason = |user_agent| rules.reason(&Visit { user_agent, ..PERSON });
         for preview in [
             "WhatsApp/2.23.20.0 A",
             "TelegramBot (like TwitterBot)",

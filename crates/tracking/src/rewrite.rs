@@ -162,10 +162,7 @@ impl Rewriter {
             let rest = host.strip_suffix(exempt);
             rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
         };
-        self.settings
-            .exempt_hosts
-            .iter()
-            .any(|exempt| is_below(exempt.as_str()))
+        self.settings.exempt_hosts.iter().any(|exempt| is_below(exempt.as_str()))
     }
 }
 
@@ -191,20 +188,12 @@ fn href(html: &[u8], anchor: &Anchor) -> Option<String> {
     }
     // The quote, or else `=` or a space.
     let before = &html[anchor.href.start - 1..anchor.href.start];
-    let quote = if matches!(before, b"\"" | b"'") {
-        before
-    } else {
-        &[]
-    };
+    let quote = if matches!(before, b"\"" | b"'") { before } else { &[] };
     let tag = [b"<a h=", quote, value, quote, b">"].concat();
-    Tokenizer::new(tag.as_slice())
-        .flatten()
-        .find_map(|token| match token {
-            Token::StartTag(mut tag) => {
-                String::from_utf8(tag.attributes.pop_first()?.1.value.0).ok()
-            }
-            _ => None,
-        })
+    Tokenizer::new(tag.as_slice()).flatten().find_map(|token| match token {
+        Token::StartTag(mut tag) => String::from_utf8(tag.attributes.pop_first()?.1.value.0).ok(),
+        _ => None,
+    })
 }
 
 /// Whether the link whose content begins `html` has the word "unsubscribe".
@@ -213,7 +202,5 @@ fn says_unsubscribe(html: &[u8]) -> bool {
     let Some(word) = memmem::find(&content, b"unsubscribe") else {
         return false;
     };
-    ["</a", "<a"]
-        .iter()
-        .all(|tag| memmem::find(&content[..word], tag.as_bytes()).is_none())
+    ["</a", "<a"].iter().all(|tag| memmem::find(&content[..word], tag.as_bytes()).is_none())
 }

@@ -11,9 +11,8 @@ use memchr::{memchr, memchr_iter, memmem};
 /// The most links that are kept of a document. Each takes memory, and time to examine, even if it is not tracked.
 pub(crate) const MAX_ANCHORS: usize = 2000;
 /// The elements whose content is text, whatever it looks like.
-const RAW_TEXT: [&str; 9] = [
-    "style", "title", "script", "textarea", "xmp", "iframe", "noembed", "noframes", "noscript",
-];
+const RAW_TEXT: [&str; 9] =
+    ["style", "title", "script", "textarea", "xmp", "iframe", "noembed", "noframes", "noscript"];
 /// The elements that are links. Outlook's buttons are the shapes of VML.
 const LINKS: [&str; 2] = ["a", "area"];
 const OUTLOOK_LINKS: [&str; 6] = ["a", "area", "v:roundrect", "v:rect", "v:oval", "v:shape"];
@@ -115,10 +114,7 @@ fn conditional_links(html: &[u8], text: Range<usize>) -> impl Iterator<Item = An
         if let Some(anchor) = cursor.element(name, &OUTLOOK_LINKS)?
             && matches!(html[anchor.href.start - 1], b'"' | b'\'')
         {
-            return Some(Anchor {
-                is_conditional,
-                ..anchor
-            });
+            return Some(Anchor { is_conditional, ..anchor });
         }
     };
     std::iter::from_fn(next)
@@ -197,10 +193,7 @@ impl<'a> Cursor<'a> {
         let start = self.at + "!--".len();
         let text = &self.html[start..];
         let is_end = |end: &usize| {
-            matches!(
-                text[..*end],
-                [] | [b'-'] | [.., b'-', b'-'] | [.., b'-', b'-', b'!']
-            )
+            matches!(text[..*end], [] | [b'-'] | [.., b'-', b'-'] | [.., b'-', b'-', b'!'])
         };
         self.at = start + memchr_iter(b'>', text).find(is_end)? + 1;
         Some(start..self.at - 1)
@@ -233,10 +226,7 @@ impl<'a> Cursor<'a> {
     /// Moves to the first byte that `is_end`, or to the end. Returns what it has passed.
     fn skip_until(&mut self, is_end: impl Fn(u8) -> bool) -> Range<usize> {
         let (start, rest) = (self.at, &self.html[self.at..]);
-        self.at += rest
-            .iter()
-            .position(|byte| is_end(*byte))
-            .unwrap_or(rest.len());
+        self.at += rest.iter().position(|byte| is_end(*byte)).unwrap_or(rest.len());
         start..self.at
     }
 }

@@ -58,8 +58,7 @@ pub fn run(args: &ClassifyArgs) -> anyhow::Result<ExitCode> {
             let lines = std::io::stdin().lock().lines();
             let numbered = lines.enumerate().map(|(at, line)| {
                 let read = line.map_err(anyhow::Error::new);
-                read.and_then(|line| judge.reply(&line))
-                    .with_context(|| format!("line {}", at + 1))
+                read.and_then(|line| judge.reply(&line)).with_context(|| format!("line {}", at + 1))
             });
             show(numbered)
         }
@@ -121,10 +120,7 @@ impl Judge {
         let line: Line = serde_json::from_str(line)
             .context("write a JSON object with \"id\" and \"text\" on each line")?;
         let provider = line.provider.as_deref().map(Provider::new);
-        let refusal = Refusal {
-            provider: provider.as_ref(),
-            ..Refusal::read(&line.text)
-        };
+        let refusal = Refusal { provider: provider.as_ref(), ..Refusal::read(&line.text) };
         let found = self.classifier.diagnose(&refusal);
         let mut shown = shown(found);
         shown["class"] = shown["group"].take();
@@ -171,14 +167,10 @@ impl Judge {
         let host = recipient.remote_host.as_deref();
         let provider = host.and_then(|host| self.providers.of_each(&[host]).pop());
         let found =
-            self.classifier
-                .diagnose_report(&recipient.said, recipient.status, provider.as_ref());
+            self.classifier.diagnose_report(&recipient.said, recipient.status, provider.as_ref());
         let mut shown = match recipient.action {
             Action::Failed => shown(found),
-            Action::Delayed => shown(Diagnosis {
-                suppresses: false,
-                ..found
-            }),
+            Action::Delayed => shown(Diagnosis { suppresses: false, ..found }),
             Action::Delivered | Action::Relayed | Action::Expanded => {
                 json!({ "reason": "delivered", "hard": false })
             }

@@ -98,21 +98,11 @@ pub async fn run(args: &VerifyArgs) -> anyhow::Result<ExitCode> {
         Output::Text => to_text(&reconciliation),
         Output::Json => serde_json::to_string(&reconciliation)?,
     })?;
-    Ok(if reconciliation.faults.count == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(if reconciliation.faults.count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn to_text(reconciliation: &Reconciliation) -> String {
-    let Reconciliation {
-        accepted,
-        ended,
-        waiting,
-        duplicates,
-        faults,
-    } = reconciliation;
+    let Reconciliation { accepted, ended, waiting, duplicates, faults } = reconciliation;
     let mut lines = vec![
         format!("accepted  {accepted}"),
         format!("ended     {ended}"),

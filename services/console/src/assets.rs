@@ -7,31 +7,11 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 
 const FILES: [(&str, &str, &[u8]); 5] = [
-    (
-        "console.css",
-        "text/css",
-        include_bytes!("../assets/console.css"),
-    ),
-    (
-        "console.js",
-        "text/javascript",
-        include_bytes!("../assets/console.js"),
-    ),
-    (
-        "icon.svg",
-        "image/svg+xml",
-        include_bytes!("../assets/icon.svg"),
-    ),
-    (
-        "inter.woff2",
-        "font/woff2",
-        include_bytes!("../assets/inter.woff2"),
-    ),
-    (
-        "inter.LICENSE",
-        "text/plain",
-        include_bytes!("../assets/inter.LICENSE"),
-    ),
+    ("console.css", "text/css", include_bytes!("../assets/console.css")),
+    ("console.js", "text/javascript", include_bytes!("../assets/console.js")),
+    ("icon.svg", "image/svg+xml", include_bytes!("../assets/icon.svg")),
+    ("inter.woff2", "font/woff2", include_bytes!("../assets/inter.woff2")),
+    ("inter.LICENSE", "text/plain", include_bytes!("../assets/inter.LICENSE")),
 ];
 
 /// The path of their folder. It changes with their content, so browsers can keep them for ever.
@@ -47,9 +27,7 @@ pub(crate) async fn serve(Path((_version, name)): Path<(String, String)>) -> Res
     let Some(&(_, kind, content)) = FILES.iter().find(|(known, ..)| *known == name) else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    let fields = [
-        (header::CONTENT_TYPE, kind),
-        (header::CACHE_CONTROL, "max-age=31536000, immutable"),
-    ];
+    let fields =
+        [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "max-age=31536000, immutable")];
     (fields, content).into_response()
 }

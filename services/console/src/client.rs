@@ -50,10 +50,7 @@ impl Client {
 
     /// The same caller on another connection.
     pub(crate) fn on(&self, channel: Channel) -> Self {
-        Self {
-            channel,
-            credentials: self.credentials.clone(),
-        }
+        Self { channel, credentials: self.credentials.clone() }
     }
 }
 

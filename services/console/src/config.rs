@@ -70,10 +70,7 @@ impl TryFrom<RawConfig> for Config {
         };
         let api_url = Some(raw.api_url).filter(|url| !url.is_empty());
         let is_http = |url: url::Url| matches!(url.scheme(), "http" | "https");
-        if api_url
-            .as_ref()
-            .is_some_and(|url| !url.parse().is_ok_and(is_http))
-        {
+        if api_url.as_ref().is_some_and(|url| !url.parse().is_ok_and(is_http)) {
             let remedy =
                 "must be a URL such as \"http://127.0.0.1:50051\" or \"https://mail.example.com\"";
             faults.add("api_url", remedy);

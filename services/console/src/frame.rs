@@ -67,23 +67,14 @@ pub(crate) fn around(page: Page, visit: &Visit, route: &str, notice: Option<Stri
         "recipient" => "/messages".into(),
         segment => format!("/{segment}"),
     };
-    let shown_once = notice
-        .is_some()
-        .then(|| [(header::SET_COOKIE, Cookie::Notice.removal())]);
-    let frame = Frame {
-        page,
-        menu: menu(visit, &section),
-        notice: notice.unwrap_or_default(),
-    };
+    let shown_once = notice.is_some().then(|| [(header::SET_COOKIE, Cookie::Notice.removal())]);
+    let frame = Frame { page, menu: menu(visit, &section), notice: notice.unwrap_or_default() };
     (shown_once, respond(&frame)).into_response()
 }
 
 /// `page` without a menu, when the API could not say who is visiting.
 pub(crate) fn bare(page: Page) -> Response {
-    let menu = Menu {
-        home: "/".into(),
-        ..Menu::default()
-    };
+    let menu = Menu { home: "/".into(), ..Menu::default() };
     let notice = String::new();
     respond(&Frame { page, menu, notice })
 }
@@ -96,12 +87,9 @@ fn menu(visit: &Visit, section: &str) -> Menu {
     let entry = |&(name, path, icon, scope): &Entry| {
         let is_allowed = scope.map_or(visit.caller.is_admin, |scope| visit.may(scope));
         is_allowed.then(|| match path == section {
-            true => html!(
-                r#"<a href="{}" aria-current="page">{}{}</a>"#,
-                visit.url(path),
-                icon,
-                name
-            ),
+            true => {
+                html!(r#"<a href="{}" aria-current="page">{}{}</a>"#, visit.url(path), icon, name)
+            }
             false => link(visit.url(path), html!("{}{}", icon, name)),
         })
     };

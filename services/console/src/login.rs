@@ -132,9 +132,7 @@ async fn end_session(app: &App, peer: SocketAddr, headers: &HeaderMap) -> Result
     let browser = browser(peer, headers, &app.trusted_proxies);
     let mut identity = Client::new(&app.channel, &key, browser)?.identity();
     // Otherwise a copy of an ended session could use up the tenant's budget of audited calls.
-    let asked = WhoAmIRequest {
-        session: session.clone(),
-    };
+    let asked = WhoAmIRequest { session: session.clone() };
     identity.who_am_i(asked).await?;
     identity.log_out(LogOutRequest { session }).await.map(drop)
 }

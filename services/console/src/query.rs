@@ -8,10 +8,7 @@ pub(crate) const FILTERS: [(&str, &str); 12] = [
     ("to", "ann@example.com, or @example.com for a whole domain"),
     ("from", "orders@shop.example"),
     ("subject", "\"your receipt\""),
-    (
-        "status",
-        "waiting, delivered, bounced, complained, opened, …",
-    ),
+    ("status", "waiting, delivered, bounced, complained, opened, …"),
     ("reason", "invalid_recipient, mailbox_full, reputation, …"),
     ("campaign", "spring-sale"),
     ("tag", "plan=pro"),
@@ -25,10 +22,7 @@ pub(crate) const FILTERS: [(&str, &str); 12] = [
 /// One filter as it is typed.
 pub(crate) fn term(name: &str, value: &str) -> String {
     match value.is_empty() || value.contains(|c: char| c.is_whitespace() || c == '"') {
-        true => format!(
-            "{name}:\"{}\"",
-            value.replace('\\', "\\\\").replace('"', "\\\"")
-        ),
+        true => format!("{name}:\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"")),
         false => format!("{name}:{value}"),
     }
 }
@@ -81,10 +75,7 @@ pub(crate) fn parse(text: &str) -> Result<SearchRequest, Status> {
 
 /// The values of `SearchRequest.statuses` for a status by its name.
 pub(crate) fn statuses(name: &str) -> Result<Vec<i32>, Status> {
-    match (
-        name,
-        LogStatus::from_str_name(&constant("LOG_STATUS", name)),
-    ) {
+    match (name, LogStatus::from_str_name(&constant("LOG_STATUS", name))) {
         ("", _) => Ok(Vec::new()),
         ("waiting", _) => Ok(vec![LogStatus::Queued.into(), LogStatus::Deferred.into()]),
         (_, Some(status)) => Ok(vec![status.into()]),
@@ -147,14 +138,8 @@ mod tests {
     #[test]
     fn pasted_text_finds_what_it_names() {
         for (pasted, meant) in [
-            (
-                "from: a@b.example status: bounced",
-                "from:a@b.example status:bounced",
-            ),
-            (
-                "subject:sale Ann Lee <a@b.example>",
-                "subject:sale to:a@b.example",
-            ),
+            ("from: a@b.example status: bounced", "from:a@b.example status:bounced"),
+            ("subject:sale Ann Lee <a@b.example>", "subject:sale to:a@b.example"),
             ("mailto:a@b.example", "to:a@b.example"),
             ("Message-ID: <1@b.example>", "<1@b.example>"),
             ("campaign:\"\" sale", "sale campaign:"),
@@ -168,10 +153,8 @@ mod tests {
     #[test]
     fn a_link_finds_a_campaign_whatever_its_name() {
         for name in ["", "sale", "a b", "a\\b", "\"a\\\" to:x@y", "a:b"] {
-            let expected = SearchRequest {
-                campaign: Some(name.into()),
-                ..SearchRequest::default()
-            };
+            let expected =
+                SearchRequest { campaign: Some(name.into()), ..SearchRequest::default() };
             assert_eq!(parse(&term("campaign", name)).unwrap(), expected);
         }
     }

@@ -51,11 +51,7 @@ impl<'a> Report<'a> {
     pub(crate) fn new(visit: &'a Visit, default: &str, campaign: Option<String>) -> Self {
         let named = |name: &str| RANGES.into_iter().find(|range| range.0 == name);
         let range = named(&visit.text("range")).or_else(|| named(default));
-        Self {
-            visit,
-            range: range.unwrap_or(RANGES[0]),
-            campaign,
-        }
+        Self { visit, range: range.unwrap_or(RANGES[0]), campaign }
     }
 
     pub(crate) fn range_name(&self) -> &'static str {
@@ -64,11 +60,7 @@ impl<'a> Report<'a> {
 
     pub(crate) fn range_tabs(&self) -> Html {
         let tab = |(name, label, ..): Range| {
-            (
-                label,
-                self.visit.here_with("range", name),
-                name == self.range.0,
-            )
+            (label, self.visit.here_with("range", name), name == self.range.0)
         };
         tabs("Time range", RANGES.map(tab))
     }
@@ -79,20 +71,12 @@ impl<'a> Report<'a> {
             HOUR => Interval::Hour,
             _ => Interval::Day,
         };
-        self.ask(StatisticsRequest {
-            interval: interval.into(),
-            ..Default::default()
-        })
-        .await
+        self.ask(StatisticsRequest { interval: interval.into(), ..Default::default() }).await
     }
 
     /// Counts of the whole range, by `dimension`.
     pub(crate) async fn by(&self, dimension: Dimension) -> Result<StatisticsResponse, Status> {
-        self.ask(StatisticsRequest {
-            group_by: vec![dimension.into()],
-            ..Default::default()
-        })
-        .await
+        self.ask(StatisticsRequest { group_by: vec![dimension.into()], ..Default::default() }).await
     }
 
     pub(crate) async fn ask(
@@ -130,20 +114,10 @@ impl<'a> Report<'a> {
             waiting => format!("{} waiting", number(waiting)),
         };
         let mut shown = vec![
-            tile(
-                self.messages("accepted", ""),
-                "Accepted",
-                &number(total.accepted),
-                waiting,
-            ),
+            tile(self.messages("accepted", ""), "Accepted", &number(total.accepted), waiting),
             rate("Delivered", "delivered", total.delivered, ended(total)),
             rate("Bounced", "bounced", total.bounced, ended(total)),
-            rate(
-                "Complaints",
-                "complained",
-                total.complained,
-                total.delivered,
-            ),
+            rate("Complaints", "complained", total.complained, total.delivered),
         ];
         if total.opened + total.clicked > 0 {
             shown.push(rate("Opened", "opened", total.opened, total.delivered));
@@ -180,9 +154,7 @@ impl<'a> Report<'a> {
         status: &str,
         values: impl Fn(&Counts) -> Vec<f64>,
     ) -> Vec<Bar> {
-        let known = rows
-            .iter()
-            .filter_map(|row| Some((row.period?.seconds, row.counts.as_ref()?)));
+        let known = rows.iter().filter_map(|row| Some((row.period?.seconds, row.counts.as_ref()?)));
         let known: HashMap<i64, &Counts> = known.collect();
         let (_, _, length, periods) = self.range;
         let first = start(self.range, self.visit.now);
@@ -191,31 +163,20 @@ impl<'a> Report<'a> {
                 .map(|end| Timestamp::from_second(end).unwrap_or_default());
             let url = self.search(status, "").with("since", &since.to_string());
             Bar {
-                label: since
-                    .strftime(if length == HOUR { "%H:00" } else { "%b %-d" })
-                    .to_string(),
+                label: since.strftime(if length == HOUR { "%H:00" } else { "%b %-d" }).to_string(),
                 url: url.with("until", &until.to_string()),
                 values: values(known.get(&seconds).copied().unwrap_or(&Counts::default())),
             }
         };
-        (0..periods)
-            .map(|index| bar(first + index * length))
-            .collect()
+        (0..periods).map(|index| bar(first + index * length)).collect()
     }
 
     /// A row of rates for each group. A group has its name, the filter that finds its mail, and its counts.
     pub(crate) fn table(&self, name: &'static str, groups: Vec<(Html, String, Counts)>) -> Html {
-        let is_tracked = groups
-            .iter()
-            .any(|(_, _, counts)| counts.opened + counts.clicked > 0);
+        let is_tracked = groups.iter().any(|(_, _, counts)| counts.opened + counts.clicked > 0);
         let mut columns = vec![Main(name)];
         columns.extend(["Accepted", "Waiting", "Delivered", "Bounced", "Complaints"].map(Number));
-        columns.extend(
-            ["Opened", "Clicked"]
-                .map(Number)
-                .into_iter()
-                .filter(|_| is_tracked),
-        );
+        columns.extend(["Opened", "Clicked"].map(Number).into_iter().filter(|_| is_tracked));
         let rows = groups.into_iter().map(|(name, filter, counts)| {
             let cell = |status: &str, part: u64, text: String| match part {
                 0 => muted(text),
@@ -249,11 +210,7 @@ impl<'a> Report<'a> {
         });
         let group = |row: StatisticsRow| {
             let value = value(&row);
-            let name = if value.is_empty() {
-                muted("None")
-            } else {
-                (&value).into()
-            };
+            let name = if value.is_empty() { muted("None") } else { (&value).into() };
             (name, term(filter, &value), row.counts.unwrap_or_default())
         };
         self.table(name, rows.into_iter().map(group).collect())
@@ -262,10 +219,7 @@ impl<'a> Report<'a> {
     pub(crate) fn bounce_reasons(&self, total: &Counts) -> Card {
         let rows = total.bounce_reasons.iter().map(|reason| {
             let constant = reason.bounce_class().as_str_name();
-            let url = self.messages(
-                "bounced",
-                &term("reason", &short(constant, "BOUNCE_CLASS_")),
-            );
+            let url = self.messages("bounced", &term("reason", &short(constant, "BOUNCE_CLASS_")));
             parts![
                 words(constant, "BOUNCE_CLASS_"),
                 meter(Tone::Bad, reason.recipients, total.bounced),
@@ -273,21 +227,13 @@ impl<'a> Report<'a> {
             ]
         });
         let table = Table::new(&[Main("Reason"), Prose("Share"), Number("Bounces")], rows);
-        let none = empty(
-            Icon::CHECK,
-            "No bounces",
-            "No mail of this time range has bounced.",
-        );
+        let none = empty(Icon::CHECK, "No bounces", "No mail of this time range has bounced.");
         Card::new("Why mail bounced").with(table.or(none))
     }
 }
 
 pub(crate) fn no_mail() -> Html {
-    empty(
-        Icon::CHART,
-        "No mail in this time range",
-        "Choose a longer one, or send a message.",
-    )
+    empty(Icon::CHART, "No mail in this time range", "Choose a longer one, or send a message.")
 }
 
 /// The recipients that delivery has finished with. Delivery and bounce rates are shares of these.
@@ -303,11 +249,8 @@ fn waiting(counts: &Counts) -> u64 {
 pub(crate) fn gaps(coverage: Option<&LogCoverage>) -> Vec<Html> {
     let gaps = coverage.into_iter().flat_map(|coverage| &coverage.gaps);
     let warnings = gaps.map(|gap| {
-        let text = html!(
-            "The log lacks the events from {} to {}.",
-            time(gap.since),
-            time(gap.until)
-        );
+        let text =
+            html!("The log lacks the events from {} to {}.", time(gap.since), time(gap.until));
         notice(Tone::Warning, "Some mail may be missing", text)
     });
     warnings.chain(coverage.and_then(removed)).collect()
@@ -320,14 +263,6 @@ fn removed(coverage: &LogCoverage) -> Option<Html> {
         ("kept content", coverage.content_removed_until),
     ];
     let (lost, until) = all.into_iter().find(|(_, until)| until.is_some())?;
-    let text = html!(
-        "It has removed the {} of mail before {}.",
-        lost,
-        time(until)
-    );
-    Some(notice(
-        Tone::Warning,
-        "The log has reached its size limit",
-        text,
-    ))
+    let text = html!("It has removed the {} of mail before {}.", lost, time(until));
+    Some(notice(Tone::Warning, "The log has reached its size limit", text))
 }

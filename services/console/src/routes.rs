@@ -101,19 +101,14 @@ fn form(handler: impl Handler) -> Route {
 }
 
 fn route(method: MethodFilter, handler: impl Handler) -> Route {
-    on(method, move |State(app), request| {
-        serve(app, request, handler)
-    })
+    on(method, move |State(app), request| serve(app, request, handler))
 }
 
 async fn serve(app: Arc<App>, request: Request, handler: impl Handler) -> Response {
     let headers = request.headers().clone();
     let route = request.extensions().get::<MatchedPath>().cloned();
     let route = route.as_ref().map_or("", MatchedPath::as_str);
-    let back = request
-        .method()
-        .is_safe()
-        .then(|| request.uri().to_string());
+    let back = request.method().is_safe().then(|| request.uri().to_string());
     let visit = match Visit::begin(app, request).await {
         Ok(visit) => visit,
         Err(status) if status.code() == Code::Unauthenticated => {

@@ -35,10 +35,7 @@ pub(crate) fn meaning(event: &Event, classifier: &Classifier) -> String {
         EventKind::Deferred | EventKind::Bounced if event.reply.is_some() => {
             let provider = event.hop.as_ref().map(|hop| Provider::new(&hop.provider));
             let reply = reply(event);
-            let refusal = Refusal {
-                provider: provider.as_ref(),
-                ..Refusal::read(&reply)
-            };
+            let refusal = Refusal { provider: provider.as_ref(), ..Refusal::read(&reply) };
             classifier.diagnose(&refusal).explanation()
         }
         EventKind::Accepted => "Postrider stored the message.",

@@ -97,15 +97,10 @@ mod tests {
             Form::new(url.clone(), hostile).field(Field::text("name", "Name").value(hostile));
         let rows = [parts![link(url, hostile), copyable(hostile)]];
         let table = Table::new(&[Column::Text("A"), Column::Text("B")], rows);
-        let card = Card::new(hostile)
-            .with(table)
-            .with(form.dialog(hostile, Look::Plain));
+        let card = Card::new(hostile).with(table).with(form.dialog(hostile, Look::Plain));
         let markup = Html::from(card).to_string();
         assert!(!markup.contains("<script"), "{markup}");
-        assert!(
-            markup.contains("&#34;&#62;&#60;script&#62;&#38;<"),
-            "{markup}"
-        );
+        assert!(markup.contains("&#34;&#62;&#60;script&#62;&#38;<"), "{markup}");
         assert!(!markup.contains("&#38;#"), "{markup}");
     }
 }

@@ -91,11 +91,7 @@ impl Visit {
         let Query(query) = Query::<Pairs>::try_from_uri(request.uri()).map_err(unreadable)?;
         let mut fields = Pairs::new();
         if let Ok(parameters) = request.extract_parts::<RawPathParams>().await {
-            fields.extend(
-                parameters
-                    .iter()
-                    .map(|(name, value)| (name.into(), value.into())),
-            );
+            fields.extend(parameters.iter().map(|(name, value)| (name.into(), value.into())));
         }
         if request.method() == Method::POST {
             let Form(form): Form<Pairs> = request.extract().await.map_err(unreadable)?;
@@ -171,25 +167,15 @@ impl Visit {
     pub(crate) fn here_with(&self, name: &str, value: &str) -> Url {
         let is_kept = |known: &str| ![name, "page", "skip"].contains(&known);
         let kept = self.query.iter().filter(|(known, _)| is_kept(known));
-        let url = kept.fold(Url::new(&self.path), |url, (name, value)| {
-            url.with(name, value)
-        });
+        let url = kept.fold(Url::new(&self.path), |url, (name, value)| url.with(name, value));
         url.with_some(name, value)
     }
 }
 
 /// The names of the first tenants, with "default" in front.
 async fn first_tenants(api: &Client) -> Result<Vec<String>, Status> {
-    let request = ListTenantsRequest {
-        page_size: MENU_TENANTS,
-        ..Default::default()
-    };
-    let tenants = api
-        .admin()
-        .list_tenants(request)
-        .await?
-        .into_inner()
-        .tenants;
+    let request = ListTenantsRequest { page_size: MENU_TENANTS, ..Default::default() };
+    let tenants = api.admin().list_tenants(request).await?.into_inner().tenants;
     let mut names: Vec<String> = tenants.into_iter().map(|tenant| tenant.name).collect();
     names.sort_by_key(|name| name != "default");
     Ok(names)

@@ -36,20 +36,12 @@ impl Admin for AdminService {
         request: Request<AddDomainRequest>,
     ) -> Result<Response<SendingDomain>, Status> {
         let caller = Caller::of(&request);
-        let AddDomainRequest {
-            tenant,
-            name,
-            dkim,
-            return_path_label,
-        } = request.into_inner();
+        let AddDomainRequest { tenant, name, dkim, return_path_label } = request.into_inner();
         let (tenant, name) = (caller.one_tenant(&tenant)?, domain_name(&name)?);
         self.tenants.check_exists(&tenant)?;
         let label = (!return_path_label.is_empty())
             .then(|| label("return_path_label", &return_path_label, &name));
-        let added = self
-            .domains
-            .add(&caller, &tenant, &name, dkim, label.transpose()?)
-            .await?;
+        let added = self.domains.add(&caller, &tenant, &name, dkim, label.transpose()?).await?;
         Ok(Response::new(added))
     }
 
@@ -69,18 +61,11 @@ impl Admin for AdminService {
         request: Request<ListDomainsRequest>,
     ) -> Result<Response<ListDomainsResponse>, Status> {
         let caller = Caller::of(&request);
-        let ListDomainsRequest {
-            tenant,
-            page_token,
-            page_size,
-        } = request.into_inner();
+        let ListDomainsRequest { tenant, page_token, page_size } = request.into_inner();
         let tenant = caller.tenant(&tenant)?;
         let page = self.domains.page(tenant.as_ref(), page_size, &page_token);
         let (domains, next_page_token) = page?;
-        Ok(Response::new(ListDomainsResponse {
-            domains,
-            next_page_token,
-        }))
+        Ok(Response::new(ListDomainsResponse { domains, next_page_token }))
     }
 
     async fn verify_domain(
@@ -100,12 +85,7 @@ impl Admin for AdminService {
         request: Request<RotateDkimRequest>,
     ) -> Result<Response<SendingDomain>, Status> {
         let caller = Caller::of(&request);
-        let RotateDkimRequest {
-            dkim,
-            tenant,
-            name,
-            revision,
-        } = request.into_inner();
+        let RotateDkimRequest { dkim, tenant, name, revision } = request.into_inner();
         let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
         let found = self.domains.find(tenant.as_ref(), &name)?.at(revision)?;
         let rotated = self.domains.rotate(&found, dkim).await?;
@@ -120,10 +100,7 @@ impl Admin for AdminService {
         let request = request.into_inner();
         let (tenant, name) = (caller.tenant(&request.tenant)?, domain_name(&request.name)?);
         let label = label("label", &request.label, &name)?;
-        let found = self
-            .domains
-            .find(tenant.as_ref(), &name)?
-            .at(request.revision)?;
+        let found = self.domains.find(tenant.as_ref(), &name)?.at(request.revision)?;
         let changed = self.domains.set_return_path(&found, label).await?;
         Ok(Response::new(changed))
     }
@@ -133,11 +110,7 @@ impl Admin for AdminService {
         request: Request<RemoveDomainRequest>,
     ) -> Result<Response<RemoveDomainResponse>, Status> {
         let caller = Caller::of(&request);
-        let RemoveDomainRequest {
-            tenant,
-            name,
-            revision,
-        } = request.into_inner();
+        let RemoveDomainRequest { tenant, name, revision } = request.into_inner();
         let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
         let found = self.domains.find(tenant.as_ref(), &name)?.at(revision)?;
         self.domains.remove(&found, revision).await?;
@@ -149,11 +122,7 @@ impl Admin for AdminService {
         request: Request<AddTenantRequest>,
     ) -> Result<Response<v1::Tenant>, Status> {
         Caller::of(&request).check_admin()?;
-        let AddTenantRequest {
-            name,
-            quotas,
-            without_bounce_mail,
-        } = request.into_inner();
+        let AddTenantRequest { name, quotas, without_bounce_mail } = request.into_inner();
         let quotas = api::quotas_from_wire(quotas.unwrap_or_default());
         let name = tenant_name("name", &name)?;
         let set = |record: &mut TenantRecord| {
@@ -168,16 +137,10 @@ impl Admin for AdminService {
         request: Request<ListTenantsRequest>,
     ) -> Result<Response<ListTenantsResponse>, Status> {
         let only = Caller::of(&request).tenant("")?;
-        let ListTenantsRequest {
-            page_token,
-            page_size,
-        } = request.into_inner();
+        let ListTenantsRequest { page_token, page_size } = request.into_inner();
         let page = self.tenants.page(only.as_ref(), page_size, &page_token);
         let (tenants, next_page_token) = page?;
-        Ok(Response::new(ListTenantsResponse {
-            tenants,
-            next_page_token,
-        }))
+        Ok(Response::new(ListTenantsResponse { tenants, next_page_token }))
     }
 
     async fn set_quotas(
@@ -185,11 +148,7 @@ impl Admin for AdminService {
         request: Request<SetQuotasRequest>,
     ) -> Result<Response<v1::Tenant>, Status> {
         Caller::of(&request).check_admin()?;
-        let SetQuotasRequest {
-            tenant,
-            quotas,
-            revision,
-        } = request.into_inner();
+        let SetQuotasRequest { tenant, quotas, revision } = request.into_inner();
         let (tenant, quotas) = (tenant_name("tenant", &tenant)?, quotas.unwrap_or_default());
         let quotas = api::quotas_from_wire(quotas);
         let set = |record: &mut TenantRecord| record.quotas = quotas;
@@ -202,11 +161,7 @@ impl Admin for AdminService {
         request: Request<SetBounceMailRequest>,
     ) -> Result<Response<v1::Tenant>, Status> {
         Caller::of(&request).check_admin()?;
-        let SetBounceMailRequest {
-            tenant,
-            without_bounce_mail,
-            revision,
-        } = request.into_inner();
+        let SetBounceMailRequest { tenant, without_bounce_mail, revision } = request.into_inner();
         let tenant = tenant_name("tenant", &tenant)?;
         let set = |record: &mut TenantRecord| record.without_bounce_mail = without_bounce_mail;
         let changed = self.tenants.change(&tenant, set, revision);
@@ -220,10 +175,7 @@ impl Admin for AdminService {
         let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
         let without_subjects = request.get_ref().without_subjects;
         let set = |record: &mut TenantRecord| record.without_subjects = without_subjects;
-        self.tenants
-            .change(&tenant, set, 0)
-            .await
-            .map(Response::new)
+        self.tenants.change(&tenant, set, 0).await.map(Response::new)
     }
 
     async fn set_counted_tags(
@@ -242,11 +194,7 @@ impl Admin for AdminService {
         request: Request<RemoveTenantRequest>,
     ) -> Result<Response<RemoveTenantResponse>, Status> {
         Caller::of(&request).check_admin()?;
-        let RemoveTenantRequest {
-            name,
-            with_everything,
-            revision,
-        } = request.into_inner();
+        let RemoveTenantRequest { name, with_everything, revision } = request.into_inner();
         let name = tenant_name("name", &name)?;
         let removed = self.remover.remove(&name, with_everything, revision);
         removed.await?;
@@ -260,9 +208,7 @@ impl Admin for AdminService {
         let (caller, creator) = (Caller::of(&request), self.calling_key(&request)?);
         let request = request.into_inner();
         let tenant = caller.one_tenant(&request.tenant)?;
-        let created = self
-            .tenants
-            .create_key(&tenant, creator.as_deref(), request);
+        let created = self.tenants.create_key(&tenant, creator.as_deref(), request);
         created.await.map(Response::new)
     }
 
@@ -271,23 +217,9 @@ impl Admin for AdminService {
         request: Request<ChangeKeyRequest>,
     ) -> Result<Response<v1::ApiKey>, Status> {
         let (caller, creator) = (Caller::of(&request), self.calling_key(&request)?);
-        let ChangeKeyRequest {
-            tenant,
-            name,
-            scopes,
-            networks,
-            expires_at,
-            sha256,
-            revision,
-        } = request.into_inner();
-        let wanted = CreateKeyRequest {
-            tenant,
-            name,
-            scopes,
-            networks,
-            expires_at,
-            sha256,
-        };
+        let ChangeKeyRequest { tenant, name, scopes, networks, expires_at, sha256, revision } =
+            request.into_inner();
+        let wanted = CreateKeyRequest { tenant, name, scopes, networks, expires_at, sha256 };
         let tenant = caller.one_tenant(&wanted.tenant)?;
         let creator = creator.as_deref();
         let changed = self.tenants.change_key(&tenant, creator, wanted, revision);
@@ -299,20 +231,11 @@ impl Admin for AdminService {
         request: Request<ListKeysRequest>,
     ) -> Result<Response<ListKeysResponse>, Status> {
         let caller = Caller::of(&request);
-        let ListKeysRequest {
-            tenant,
-            page_token,
-            page_size,
-        } = request.into_inner();
+        let ListKeysRequest { tenant, page_token, page_size } = request.into_inner();
         let tenant = caller.tenant(&tenant)?;
-        let page = self
-            .tenants
-            .page_of_keys(tenant.as_ref(), page_size, &page_token);
+        let page = self.tenants.page_of_keys(tenant.as_ref(), page_size, &page_token);
         let (keys, next_page_token) = page.await?;
-        Ok(Response::new(ListKeysResponse {
-            keys,
-            next_page_token,
-        }))
+        Ok(Response::new(ListKeysResponse { keys, next_page_token }))
     }
 
     async fn revoke_key(
@@ -320,15 +243,9 @@ impl Admin for AdminService {
         request: Request<RevokeKeyRequest>,
     ) -> Result<Response<RevokeKeyResponse>, Status> {
         let (caller, revoker) = (Caller::of(&request), self.calling_key(&request)?);
-        let RevokeKeyRequest {
-            tenant,
-            name,
-            revision,
-        } = request.into_inner();
+        let RevokeKeyRequest { tenant, name, revision } = request.into_inner();
         let tenant = caller.one_tenant(&tenant)?;
-        let revoked = self
-            .tenants
-            .revoke_key(&tenant, revoker.as_deref(), &name, revision);
+        let revoked = self.tenants.revoke_key(&tenant, revoker.as_deref(), &name, revision);
         revoked.await?;
         Ok(Response::new(RevokeKeyResponse {}))
     }
@@ -355,10 +272,8 @@ fn label(field: &str, text: &str, domain: &Domain) -> Result<ReturnPathLabel, St
     let mut violations = Violations::default();
     let label = violations.check(field, text.parse());
     if label.is_some() && format!("{text}.{domain}").parse::<Domain>().is_err() {
-        violations.add(
-            field,
-            "makes the return path longer than 253 characters; choose a shorter one",
-        );
+        violations
+            .add(field, "makes the return path longer than 253 characters; choose a shorter one");
     }
     Ok(violations.finish(label)?)
 }

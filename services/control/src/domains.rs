@@ -132,9 +132,7 @@ impl Domains {
     /// The domains of one tenant, or of all. Skips unreadable records.
     pub(crate) fn list(&self, tenant: Option<&Tenant>) -> Vec<Found> {
         let records = self.directory.list(&domain_prefix(tenant)).into_iter();
-        records
-            .filter_map(|(key, record)| found(&key, record).ok())
-            .collect()
+        records.filter_map(|(key, record)| found(&key, record).ok()).collect()
     }
 
     /// A page of the domains of one tenant, or of all, as clients see them, and the token of the next page.
@@ -225,9 +223,7 @@ impl Domains {
         work: impl FnOnce() -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         let done = self.tasks.compute("make DKIM keys", work).await;
-        done.ok()
-            .flatten()
-            .unwrap_or_else(|| Err(dkim_keys::not_made()))
+        done.ok().flatten().unwrap_or_else(|| Err(dkim_keys::not_made()))
     }
 
     /// Returns the sealer for new keys. Fails if the configuration lacks something that domains need.
@@ -299,11 +295,7 @@ fn check_limit(caller: &Caller, known: usize) -> Result<(), Status> {
     let problem = format!(
         "the tenant has {known} domains, and its own keys can add at most {MAX_DOMAINS}; remove some, or use the admin key"
     );
-    Err(status(
-        Code::FailedPrecondition,
-        "TOO_MANY_DOMAINS",
-        &problem,
-    ))
+    Err(status(Code::FailedPrecondition, "TOO_MANY_DOMAINS", &problem))
 }
 
 fn found(key: &str, record: Record<DirectoryRecord>) -> Result<Found, Status> {

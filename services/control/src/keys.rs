@@ -51,10 +51,7 @@ impl Tenants {
         }
         self.check_new(&key, creator)?;
         let path = api_key_key(tenant, &key.name);
-        let stored = self
-            .directory
-            .put(&path, api::encode_api_key(&key), None)
-            .await;
+        let stored = self.directory.put(&path, api::encode_api_key(&key), None).await;
         let revision = stored.map_err(|error| match error {
             ChangeError::Outdated => taken(&key.tenant, &key.name),
             ChangeError::Queue(_) => not_changed(&key.name, &error),
@@ -88,10 +85,7 @@ impl Tenants {
         }
         check_exceeds(&key, creator)?;
         let bytes = api::encode_api_key(&key);
-        let stored = self
-            .directory
-            .put(&found.path, bytes, Some(found.revision))
-            .await;
+        let stored = self.directory.put(&found.path, bytes, Some(found.revision)).await;
         let revision = stored.map_err(|error| not_changed(&name, &error))?;
         tracing::info!(%tenant, key = %name, by = by(creator), "API key changed");
         Ok(show(&key, revision))
@@ -188,19 +182,10 @@ impl Tenants {
     }
 
     fn check_new(&self, key: &ApiKey, creator: Option<&ApiKey>) -> Result<(), Status> {
-        if self
-            .directory
-            .list(&api_key_prefix(Some(&key.tenant)))
-            .len()
-            >= MAX_KEYS
-        {
+        if self.directory.list(&api_key_prefix(Some(&key.tenant))).len() >= MAX_KEYS {
             let problem =
                 format!("the tenant has {MAX_KEYS} API keys, the maximum; revoke some first");
-            return Err(status(
-                Code::FailedPrecondition,
-                "TOO_MANY_API_KEYS",
-                &problem,
-            ));
+            return Err(status(Code::FailedPrecondition, "TOO_MANY_API_KEYS", &problem));
         }
         self.check_free(key)?;
         self.check_not_removed(creator)?;
@@ -257,15 +242,10 @@ fn read(tenant: &Tenant, request: &CreateKeyRequest, now: Timestamp) -> Result<A
         violations.add("name", problem);
     }
     let digest = violations.check("sha256", parse_digest(&request.sha256));
-    let scopes = request
-        .scopes
-        .iter()
-        .enumerate()
-        .filter_map(|(index, scope)| {
-            let known =
-                api::key_scope_from_wire(*scope).ok_or("is not a scope that this server knows");
-            violations.check(format!("scopes[{index}]"), known)
-        });
+    let scopes = request.scopes.iter().enumerate().filter_map(|(index, scope)| {
+        let known = api::key_scope_from_wire(*scope).ok_or("is not a scope that this server knows");
+        violations.check(format!("scopes[{index}]"), known)
+    });
     let scopes = scopes.collect();
     if request.scopes.is_empty() {
         violations.add("scopes", "is empty; give at least one, such as send");
@@ -273,13 +253,9 @@ fn read(tenant: &Tenant, request: &CreateKeyRequest, now: Timestamp) -> Result<A
     if request.networks.len() > MAX_NETWORKS {
         violations.add("networks", format!("has more than {MAX_NETWORKS} entries"));
     }
-    let networks = request
-        .networks
-        .iter()
-        .enumerate()
-        .filter_map(|(index, network)| {
-            violations.check(format!("networks[{index}]"), parse_network(network))
-        });
+    let networks = request.networks.iter().enumerate().filter_map(|(index, network)| {
+        violations.check(format!("networks[{index}]"), parse_network(network))
+    });
     let networks = networks.collect();
     let expires_at = request.expires_at.as_ref();
     let expires_at =
@@ -316,10 +292,7 @@ fn key_name(text: &str) -> Result<KeyName, Status> {
 /// Handles a name that is already taken. Succeeds only for an exact repeat of a call that supplied
 /// its own secret.
 fn existing(found: &Found, wanted: &ApiKey) -> Result<CreateKeyResponse, Status> {
-    let same = ApiKey {
-        created_at: found.key.created_at,
-        ..wanted.clone()
-    };
+    let same = ApiKey { created_at: found.key.created_at, ..wanted.clone() };
     if same != *found.key {
         return Err(taken(&wanted.tenant, &wanted.name));
     }
@@ -339,11 +312,7 @@ fn taken(tenant: &Tenant, name: &KeyName) -> Status {
 fn found(path: String, record: Record<DirectoryRecord>) -> Result<Found, Status> {
     let revision = record.revision;
     match record.value.as_deref() {
-        Ok(DirectoryRecord::Key(key)) => Ok(Found {
-            path,
-            key: Arc::clone(key),
-            revision,
-        }),
+        Ok(DirectoryRecord::Key(key)) => Ok(Found { path, key: Arc::clone(key), revision }),
         Ok(_) => Err(unreadable(&path, "is not an API key record")),
         Err(problem) => Err(unreadable(&path, problem)),
     }
@@ -356,9 +325,7 @@ fn show(key: &ApiKey, revision: u64) -> v1::ApiKey {
         tenant: key.tenant.to_string(),
         name: key.name.to_string(),
         revision,
-        scopes: scopes
-            .map(|scope| api::key_scope_to_wire(*scope).into())
-            .collect(),
+        scopes: scopes.map(|scope| api::key_scope_to_wire(*scope).into()).collect(),
         networks: key.networks.iter().map(ToString::to_string).collect(),
         created_at: key.created_at.map(api::timestamp_to_wire),
         expires_at: key.expires_at.map(api::timestamp_to_wire),
@@ -415,20 +382,11 @@ mod tests {
             sha256: "0".into(),
         };
         let found = problem(wrong);
-        for named in [
-            "name: ",
-            "scopes[0]: ",
-            "networks[1]: ",
-            "expires_at: ",
-            "sha256: ",
-        ] {
+        for named in ["name: ", "scopes[0]: ", "networks[1]: ", "expires_at: ", "sha256: "] {
             assert!(found.contains(named), "{named} is missing in {found}");
         }
         let scopes = Vec::new();
-        let found = problem(CreateKeyRequest {
-            scopes,
-            ..request()
-        });
+        let found = problem(CreateKeyRequest { scopes, ..request() });
         assert!(found.contains("scopes: is empty"), "{found}");
     }
 

@@ -65,11 +65,7 @@ impl Limits for LimitsService {
         request: Request<SetLimitsRequest>,
     ) -> Result<Response<v1::LimitSettings>, Status> {
         Caller::of(&request).check_admin()?;
-        let SetLimitsRequest {
-            settings,
-            validate_only,
-            merge,
-        } = request.into_inner();
+        let SetLimitsRequest { settings, validate_only, merge } = request.into_inner();
         let wire = settings.unwrap_or_default();
         let provider = self.known_provider(&wire.provider).await?;
         let given =
@@ -107,10 +103,7 @@ impl Limits for LimitsService {
             );
             return Err(status(Code::NotFound, "LIMITS_NOT_SET", &problem));
         };
-        self.directory
-            .force_remove(&key, record.revision)
-            .await
-            .map_err(unavailable)?;
+        self.directory.force_remove(&key, record.revision).await.map_err(unavailable)?;
         tracing::info!(%provider, "limits removed");
         Ok(Response::new(RemoveLimitsResponse {}))
     }
@@ -186,14 +179,9 @@ impl LimitsService {
             limits: Some(ListLimitsRequest { provider }),
             ..WorkerQuestion::default()
         };
-        let answers = self
-            .queue
-            .ask_workers(question.encode_to_vec().into())
-            .await;
+        let answers = self.queue.ask_workers(question.encode_to_vec().into()).await;
         let parts = answers.map_err(unavailable)?.parts.into_iter();
-        Ok(parts
-            .filter_map(|part| WorkerAnswer::decode(part).ok())
-            .collect())
+        Ok(parts.filter_map(|part| WorkerAnswer::decode(part).ok()).collect())
     }
 }
 
@@ -229,9 +217,7 @@ fn merged(given: &LimitSettings, stored: &LimitSettings) -> LimitSettings {
         rates: given.rates.map(|rates| rates.or(windows)).or(stored.rates),
         start_rate: given.start_rate.or(stored.start_rate),
         connections: given.connections.or(stored.connections),
-        messages_per_connection: given
-            .messages_per_connection
-            .or(stored.messages_per_connection),
+        messages_per_connection: given.messages_per_connection.or(stored.messages_per_connection),
         learning: given.learning.or(stored.learning),
     }
 }
@@ -240,10 +226,7 @@ fn merged(given: &LimitSettings, stored: &LimitSettings) -> LimitSettings {
 fn check_keepable(settings: &LimitSettings, published: &LimitSettings) -> Result<(), Status> {
     let mut violations = Violations::default();
     if *settings == LimitSettings::default() {
-        violations.add(
-            "settings",
-            "has no value; set one, or use `postrider limit remove`",
-        );
+        violations.add("settings", "has no value; set one, or use `postrider limit remove`");
     }
     for (field, count, ceiling) in [
         ("connections", settings.connections, published.connections),
@@ -260,15 +243,11 @@ fn check_keepable(settings: &LimitSettings, published: &LimitSettings) -> Result
             );
         }
     }
-    if let Some((start, rate)) = settings
-        .start_rate
-        .zip(settings.rates.and_then(|rates| rates.pace))
+    if let Some((start, rate)) =
+        settings.start_rate.zip(settings.rates.and_then(|rates| rates.pace))
         && start.interval() < rate.interval()
     {
-        violations.add(
-            "start_rate",
-            format!("{start} is above the rate; set {rate} or less"),
-        );
+        violations.add("start_rate", format!("{start} is above the rate; set {rate} or less"));
     }
     Ok(violations.finish(Some(()))?)
 }
@@ -281,9 +260,5 @@ pub(super) fn invalid(field: &str, problem: &str) -> Status {
 
 fn unavailable(error: impl std::fmt::Display) -> Status {
     tracing::warn!(%error, "limits not read or changed");
-    status(
-        Code::Unavailable,
-        "QUEUE_UNAVAILABLE",
-        "the queue cannot be reached; try again",
-    )
+    status(Code::Unavailable, "QUEUE_UNAVAILABLE", "the queue cannot be reached; try again")
 }

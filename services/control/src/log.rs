@@ -50,10 +50,8 @@ impl Log for LogService {
         search.limit += 1;
         let found = log.search(&tenant, &search).await.map_err(status)?;
         // The database may have been away during an erasure.
-        let is_erased = |it: &JobDetails| {
-            self.erasures
-                .erased_since(&tenant, it.recipient_key, it.accepted_at)
-        };
+        let is_erased =
+            |it: &JobDetails| self.erasures.erased_since(&tenant, it.recipient_key, it.accepted_at);
         Ok(Response::new(answers::search(found, page_size, is_erased)))
     }
 
@@ -67,17 +65,11 @@ impl Log for LogService {
         };
         let log = self.log.as_ref().ok_or_else(no_database)?;
         // Until the counts of a removed tenant are deleted, they look like those of the next one with its name.
-        if let Some(removal) = tenant
-            .as_ref()
-            .and_then(|it| self.tenants.directory.removal(it))
+        if let Some(removal) = tenant.as_ref().and_then(|it| self.tenants.directory.removal(it))
             && !log.has_removed(&removal).await.map_err(status)?
         {
             let problem = "the message log has not caught up with this tenant yet; try again";
-            return Err(violations::status(
-                Code::Unavailable,
-                "LOG_UNAVAILABLE",
-                problem,
-            ));
+            return Err(violations::status(Code::Unavailable, "LOG_UNAVAILABLE", problem));
         }
         let record = tenant.as_ref().map(|tenant| self.record(tenant));
         let counted = record.map(|record| record.map(|it| it.counted_tags).unwrap_or_default());

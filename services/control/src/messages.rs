@@ -85,11 +85,7 @@ impl Messages for MessagesService {
             }
             other => other.map(|_| None),
         };
-        match (
-            self.logged(&tenant, id, log_token.unwrap_or_default())
-                .await,
-            recent,
-        ) {
+        match (self.logged(&tenant, id, log_token.unwrap_or_default()).await, recent) {
             (Ok(Some(page)), _) | (_, Ok(Some(page))) => Ok(Response::new(page)),
             (_, Err(status)) | (Err(status), _) => Err(status),
             (Ok(None), Ok(None)) => Err(unknown_id(&self.history, id).await),
@@ -115,18 +111,13 @@ impl Messages for MessagesService {
             cancelled.map_err(|error| not_cancelled(&error))?;
         }
         for jobs in found.jobs.chunks(READ_CONCURRENCY) {
-            let timelines = self
-                .history
-                .timelines(&tenant, jobs)
-                .await
-                .map_err(history_unavailable)?;
+            let timelines =
+                self.history.timelines(&tenant, jobs).await.map_err(history_unavailable)?;
             for (job, timeline) in timelines {
                 match cancellable(job, &timeline) {
                     Ok(Some((class, destination))) => {
-                        let cancelled = self
-                            .canceller
-                            .cancel_job(&tenant, class, &destination, job, now)
-                            .await;
+                        let cancelled =
+                            self.canceller.cancel_job(&tenant, class, &destination, job, now).await;
                         cancelled.map_err(|error| not_cancelled(&error))?;
                         response.cancelling_job_ids.push(job.to_string());
                     }
@@ -225,11 +216,7 @@ impl MessagesService {
     ) -> Result<GetResponse, Status> {
         let jobs = jobs_after(&found.jobs, token)?;
         let (jobs, next_page_token) = page(&self.history, tenant, jobs).await?;
-        Ok(GetResponse {
-            message_id: found.message.to_string(),
-            jobs,
-            next_page_token,
-        })
+        Ok(GetResponse { message_id: found.message.to_string(), jobs, next_page_token })
     }
 
     /// Waits for memory for a large answer. The call keeps it until the answer has been sent.
@@ -249,11 +236,7 @@ impl MessagesService {
     ///
     /// The number of such ids is limited: every worker keeps them for as long as mail may wait.
     async fn cancel_unknown(&self, tenant: &Tenant, id: MessageId) -> Status {
-        match self
-            .history
-            .count_unknown(&self.directory.alias(tenant))
-            .await
-        {
+        match self.history.count_unknown(&self.directory.alias(tenant)).await {
             Ok(..=MAX_UNKNOWN_IDS) => {}
             Ok(_) => {
                 let problem = "id: unknown, and 1000 unknown ids were already cancelled within 24 hours; if the message is yours and still queued, it will be sent";
@@ -282,10 +265,7 @@ pub(crate) async fn page(
 ) -> Result<(Vec<JobStatus>, String), Status> {
     let (mut page, mut bytes) = (Vec::<JobStatus>::new(), 0);
     for part in jobs.chunks(READ_CONCURRENCY) {
-        let timelines = history
-            .timelines(tenant, part)
-            .await
-            .map_err(history_unavailable)?;
+        let timelines = history.timelines(tenant, part).await.map_err(history_unavailable)?;
         for (job, timeline) in timelines {
             let status = job_status(job, timeline);
             bytes += status.encoded_len();
@@ -391,11 +371,7 @@ fn cancellable(job: JobId, timeline: &Timeline) -> Result<Option<(Class, Domain)
         let problem = format!(
             "id: the events of job {job} cannot be read; upgrade ingest. If the job still waits, it will not be sent"
         );
-        return Err(status(
-            Code::FailedPrecondition,
-            "RECORD_UNREADABLE",
-            &problem,
-        ));
+        return Err(status(Code::FailedPrecondition, "RECORD_UNREADABLE", &problem));
     };
     let has_ended = events.iter().any(model::Event::is_terminal);
     Ok((!has_ended).then(|| (first.class, first.recipient.domain().clone())))
@@ -431,10 +407,7 @@ mod tests {
         assert_eq!(remaining_lag(made(second), now), LAG);
         assert_eq!(remaining_lag(made(second - 60), now), Duration::ZERO);
         assert_eq!(remaining_lag(MessageId::derived(&[b"key"]), now), LAG);
-        assert_eq!(
-            remaining_lag(MessageId::from_bytes([0; 16]), now),
-            Duration::ZERO
-        );
+        assert_eq!(remaining_lag(MessageId::from_bytes([0; 16]), now), Duration::ZERO);
     }
 
     #[test]
@@ -452,13 +425,8 @@ mod tests {
         };
         let job = JobId::fresh();
         let cancellable = |kinds: &[i32]| {
-            let events = kinds
-                .iter()
-                .map(|kind| Bytes::from(event(*kind).encode_to_vec()));
-            let timeline = Timeline {
-                message: MessageId::fresh(),
-                events: events.collect(),
-            };
+            let events = kinds.iter().map(|kind| Bytes::from(event(*kind).encode_to_vec()));
+            let timeline = Timeline { message: MessageId::fresh(), events: events.collect() };
             cancellable(job, &timeline)
         };
         let (accepted, delivered) = (v1::EventKind::Accepted, v1::EventKind::Delivered);

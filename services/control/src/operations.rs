@@ -86,11 +86,7 @@ impl Operations for OperationsService {
             (answer.rows, answer.more_rows) = (Vec::new(), 0);
             answer.total = Some(TopRow::default());
         }
-        answer.suspensions = query
-            .suspensions
-            .iter()
-            .map(|order| suspension(order))
-            .collect();
+        answer.suspensions = query.suspensions.iter().map(|order| suspension(order)).collect();
         answer.problems = problems;
         Ok(Response::new(answer))
     }
@@ -103,9 +99,7 @@ impl Operations for OperationsService {
         let ExplainRequest { id, tenant } = request.into_inner();
         let tenant = caller.tenant(&tenant)?;
         let suspensions = self.suspensions(&caller);
-        let explained = self
-            .jobs
-            .explain(&id, tenant, &caller, &suspensions, &self.snapshots);
+        let explained = self.jobs.explain(&id, tenant, &caller, &suspensions, &self.snapshots);
         Ok(Response::new(explained.await?))
     }
 
@@ -123,9 +117,7 @@ impl Operations for OperationsService {
             action: Action::Suspend,
             selection: requested.selection,
             at: now,
-            until: now
-                .saturating_add(requested.duration)
-                .unwrap_or(Timestamp::MAX),
+            until: now.saturating_add(requested.duration).unwrap_or(Timestamp::MAX),
             issuer: caller.issuer(),
             by: requested.by,
             reason: requested.reason,
@@ -148,10 +140,7 @@ impl Operations for OperationsService {
                 false => String::new(),
             },
         };
-        Ok(Response::new(Suspension {
-            warning,
-            ..suspension(&order)
-        }))
+        Ok(Response::new(Suspension { warning, ..suspension(&order) }))
     }
 
     async fn resume(

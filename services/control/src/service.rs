@@ -79,45 +79,16 @@ pub struct Deps {
 pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Result<Routes> {
     let erasures;
     (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), tasks).await;
-    let Deps {
-        queue,
-        history,
-        clock,
-        metrics,
-        ..
-    } = &deps;
-    let Access {
-        directory,
-        keys,
-        memory,
-        health,
-    } = access;
-    let domains = domains::start(
-        deps.domains.clone(),
-        queue,
-        directory.clone(),
-        Arc::clone(clock),
-        tasks,
-    );
-    let tenants = Tenants {
-        directory: directory.clone(),
-        keys: Arc::clone(keys),
-        clock: Arc::clone(clock),
-    };
-    let (list, records) = (
-        deps.suppressions.clone(),
-        (directory.clone(), erasures.clone()),
-    );
-    let suppressions = suppressions::start(
-        list,
-        queue,
-        records,
-        history,
-        Arc::clone(clock),
-        memory,
-        tasks,
-    )
-    .await?;
+    let Deps { queue, history, clock, metrics, .. } = &deps;
+    let Access { directory, keys, memory, health } = access;
+    let domains =
+        domains::start(deps.domains.clone(), queue, directory.clone(), Arc::clone(clock), tasks);
+    let tenants =
+        Tenants { directory: directory.clone(), keys: Arc::clone(keys), clock: Arc::clone(clock) };
+    let (list, records) = (deps.suppressions.clone(), (directory.clone(), erasures.clone()));
+    let suppressions =
+        suppressions::start(list, queue, records, history, Arc::clone(clock), memory, tasks)
+            .await?;
     let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
     let webhooks = webhooks::start(queue, tenants.clone(), sealer, dialable, tasks).await;
@@ -132,30 +103,15 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     let until = tasks.shutdown().clone();
     tasks.spawn(
         "project timelines",
-        timelines::run(
-            queue.event_reader(),
-            history.clone(),
-            erasures.clone(),
-            until,
-        ),
+        timelines::run(queue.event_reader(), history.clone(), erasures.clone(), until),
     );
     guard::start(queue, directory, deps.log.clone(), clock, tasks);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
     let blocklists = BlocklistService::start(queue, clock, tasks).await;
-    let dmarc = DmarcService {
-        domains: Arc::clone(&domains),
-        store: queue.dmarc(),
-    };
+    let dmarc = DmarcService { domains: Arc::clone(&domains), store: queue.dmarc() };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
-    let services = kept::services(
-        &deps,
-        &tenants,
-        &erasures,
-        &suppressions.writer,
-        memory,
-        tasks,
-    )
-    .await;
+    let services =
+        kept::services(&deps, &tenants, &erasures, &suppressions.writer, memory, tasks).await;
     Ok(services
         .add_service(sources(&deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
@@ -170,11 +126,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
             domains: Arc::clone(&domains),
             opt_outs: queue.opt_outs(),
         }))
-        .add_service(AdminServer::new(AdminService {
-            domains,
-            tenants,
-            remover,
-        }))
+        .add_service(AdminServer::new(AdminService { domains, tenants, remover }))
         .add_service(OperationsServer::new(operations))
         .add_service(WebhooksServer::new(webhooks))
         .add_service(SuppressionsServer::new(suppressions)))
@@ -204,10 +156,7 @@ async fn operations(
     };
     let (snapshots, taking) = Snapshots::follow(&deps.queue, &orders, &deps.metrics);
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "count waiting mail",
-        until.run_until_cancelled_owned(taking),
-    );
+    tasks.spawn("count waiting mail", until.run_until_cancelled_owned(taking));
     Ok(OperationsService {
         snapshots,
         health,

@@ -252,10 +252,7 @@ fn check_password(source: &SourceRecord, password: &str) -> Result<(), Status> {
         Way::Local(_) | Way::Relay { .. } => MAX_RELAY_PASSWORD,
     };
     if source.login.is_none() && !password.is_empty() {
-        return Err(refuse(
-            "source.username",
-            "is missing; a password needs a user name",
-        ));
+        return Err(refuse("source.username", "is missing; a password needs a user name"));
     }
     if password.len() > max || password.contains(char::is_control) {
         let problem = format!("must be at most {max} bytes without control characters");

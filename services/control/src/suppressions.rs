@@ -79,10 +79,8 @@ impl Suppressions for SuppressionsService {
         let recipient = recipient(&request.recipient, &mut violations);
         let scope = optional_scope(request.scope, request.list, &mut violations);
         let recipient = key(&violations.finish(recipient)?);
-        let (now, number) = (
-            self.writer.now(),
-            self.writer.known.shard_of(tenant.as_ref(), recipient),
-        );
+        let (now, number) =
+            (self.writer.now(), self.writer.known.shard_of(tenant.as_ref(), recipient));
         let (tenant, scope) = (tenant.as_ref(), scope.as_ref());
         let remove = |shard: &mut _| shard::remove(shard, tenant, recipient, scope, origin, now);
         let removed = self.writer.change(number, remove).await?;

@@ -104,9 +104,7 @@ impl Tenants {
                 _ => {}
             }
         }
-        let named = tenants
-            .into_iter()
-            .map(|(name, tenant)| v1::Tenant { name, ..tenant });
+        let named = tenants.into_iter().map(|(name, tenant)| v1::Tenant { name, ..tenant });
         let is_asked = |tenant: &v1::Tenant| only.is_none_or(|only| only.as_str() == tenant.name);
         named.filter(is_asked).collect()
     }
@@ -153,10 +151,7 @@ impl Tenants {
         based_on: Option<u64>,
     ) -> Result<TenantRecord, Status> {
         let key = tenant_key(name);
-        let known = self
-            .directory
-            .get(&key)
-            .and_then(|record| record.value.ok());
+        let known = self.directory.get(&key).and_then(|record| record.value.ok());
         let mut record = match known.as_deref() {
             Some(DirectoryRecord::Tenant(known)) => known.clone(),
             _ => TenantRecord {
@@ -189,19 +184,11 @@ impl Tenants {
         if !has_key && !self.keys.has_network(name) {
             return Ok(());
         }
-        let keys = if has_key {
-            "ingest.api_keys"
-        } else {
-            "ingest.smtp.networks"
-        };
+        let keys = if has_key { "ingest.api_keys" } else { "ingest.smtp.networks" };
         let problem = format!(
             "the tenant {name} is in the configuration; remove it from {keys}, restart every ingest, and try again"
         );
-        Err(status(
-            Code::FailedPrecondition,
-            "TENANT_CONFIGURED",
-            &problem,
-        ))
+        Err(status(Code::FailedPrecondition, "TENANT_CONFIGURED", &problem))
     }
 
     fn has_more(&self, name: &Tenant) -> Status {
@@ -225,10 +212,7 @@ fn belongings(tenant: &v1::Tenant) -> String {
         let number = count.len();
         (number > 0).then(|| format!("{number} {thing}{plural} ({names}{more})"))
     };
-    let parts = [
-        some(&tenant.domains, "domain"),
-        some(&tenant.keys, "API key"),
-    ];
+    let parts = [some(&tenant.domains, "domain"), some(&tenant.keys, "API key")];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     parts.join(" and ")
 }

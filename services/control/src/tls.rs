@@ -30,10 +30,7 @@ pub(crate) struct TlsService {
 
 impl TlsService {
     pub(crate) fn new(directory: &Directory<DirectoryRecord>, clock: &Arc<dyn Clock>) -> Self {
-        Self {
-            directory: directory.clone(),
-            clock: Arc::clone(clock),
-        }
+        Self { directory: directory.clone(), clock: Arc::clone(clock) }
     }
 }
 
@@ -67,22 +64,11 @@ impl Tls for TlsService {
             let problem = format!(
                 "there are {MAX_EXEMPTIONS} exemptions; remove one with `postrider tls enforce`"
             );
-            return Err(status(
-                Code::ResourceExhausted,
-                "TOO_MANY_TLS_EXEMPTIONS",
-                &problem,
-            ));
+            return Err(status(Code::ResourceExhausted, "TOO_MANY_TLS_EXEMPTIONS", &problem));
         }
-        let exemption = TlsExemption {
-            domain,
-            reason: request.reason,
-            set_at: self.clock.now(),
-        };
+        let exemption = TlsExemption { domain, reason: request.reason, set_at: self.clock.now() };
         let record = api::encode_tls_exemption(&exemption);
-        self.directory
-            .force_put(&key, record)
-            .await
-            .map_err(unavailable)?;
+        self.directory.force_put(&key, record).await.map_err(unavailable)?;
         tracing::info!(domain = %exemption.domain, reason = exemption.reason, "domain exempted from its TLS policies");
         Ok(Response::new(api::tls_exemption_to_wire(&exemption)))
     }

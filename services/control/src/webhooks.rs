@@ -39,18 +39,9 @@ pub(crate) async fn start(
 ) -> Endpoints {
     let (directory, follow) = queue.webhooks(api::read_webhook);
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "follow webhooks",
-        until.clone().run_until_cancelled_owned(follow),
-    );
+    tasks.spawn("follow webhooks", until.clone().run_until_cancelled_owned(follow));
     until.run_until_cancelled(directory.loaded()).await;
-    Endpoints {
-        queue: queue.clone(),
-        directory,
-        tenants,
-        sealer,
-        dialable,
-    }
+    Endpoints { queue: queue.clone(), directory, tenants, sealer, dialable }
 }
 
 #[tonic::async_trait]
@@ -59,69 +50,38 @@ impl Webhooks for Endpoints {
         &self,
         request: Request<AddWebhookRequest>,
     ) -> Result<Response<AddWebhookResponse>, Status> {
-        let AddWebhookRequest {
-            tenant,
-            name,
-            settings,
-        } = request.get_ref();
+        let AddWebhookRequest { tenant, name, settings } = request.get_ref();
         let (tenant, name) = names(&request, tenant, name)?;
         let settings = settings.clone().unwrap_or_default();
-        self.create(tenant, name, &settings)
-            .await
-            .map(Response::new)
+        self.create(tenant, name, &settings).await.map(Response::new)
     }
 
     async fn change(
         &self,
         request: Request<ChangeWebhookRequest>,
     ) -> Result<Response<Webhook>, Status> {
-        let ChangeWebhookRequest {
-            tenant,
-            name,
-            settings,
-        } = request.get_ref();
+        let ChangeWebhookRequest { tenant, name, settings } = request.get_ref();
         let found = self.named(&request, tenant, name)?;
         let settings = settings.clone().unwrap_or_default();
-        self.replace_settings(found, &settings)
-            .await
-            .map(Response::new)
+        self.replace_settings(found, &settings).await.map(Response::new)
     }
 
     async fn list(
         &self,
         request: Request<ListWebhooksRequest>,
     ) -> Result<Response<ListWebhooksResponse>, Status> {
-        let ListWebhooksRequest {
-            tenant,
-            page_token,
-            page_size,
-        } = request.get_ref();
+        let ListWebhooksRequest { tenant, page_token, page_size } = request.get_ref();
         let tenant = Caller::of(&request).tenant(tenant)?;
-        let page = Page::check(
-            &api::webhook_prefix(tenant.as_ref()),
-            *page_size,
-            page_token,
-        )?;
-        let sizes = self
-            .queue
-            .outboxes()
-            .sizes(tenant.as_ref())
-            .await
-            .map_err(unavailable)?;
+        let page = Page::check(&api::webhook_prefix(tenant.as_ref()), *page_size, page_token)?;
+        let sizes = self.queue.outboxes().sizes(tenant.as_ref()).await.map_err(unavailable)?;
         let show = |webhook: Arc<StoredWebhook>| Webhook {
             waiting_requests: Some(
-                sizes
-                    .outboxes
-                    .get(&outbox(&webhook))
-                    .map_or(0, |size| size.requests),
+                sizes.outboxes.get(&outbox(&webhook)).map_or(0, |size| size.requests),
             ),
             ..webhook.shown.clone()
         };
         let (webhooks, next_page_token) = page.of(self.readable(tenant.as_ref()), show);
-        Ok(Response::new(ListWebhooksResponse {
-            webhooks,
-            next_page_token,
-        }))
+        Ok(Response::new(ListWebhooksResponse { webhooks, next_page_token }))
     }
 
     async fn remove(
@@ -130,8 +90,7 @@ impl Webhooks for Endpoints {
     ) -> Result<Response<RemoveWebhookResponse>, Status> {
         let RemoveWebhookRequest { tenant, name } = request.get_ref();
         let found = self.named(&request, tenant, name)?;
-        self.erase(&found.webhook.key(), found.revision, Some(&found.webhook))
-            .await?;
+        self.erase(&found.webhook.key(), found.revision, Some(&found.webhook)).await?;
         Ok(Response::new(RemoveWebhookResponse {}))
     }
 
@@ -148,11 +107,7 @@ impl Webhooks for Endpoints {
         &self,
         request: Request<SetWebhookEnabledRequest>,
     ) -> Result<Response<Webhook>, Status> {
-        let SetWebhookEnabledRequest {
-            tenant,
-            name,
-            enabled,
-        } = request.get_ref();
+        let SetWebhookEnabledRequest { tenant, name, enabled } = request.get_ref();
         let found = self.named(&request, tenant, name)?;
         match (found.webhook.is_enabled(), enabled) {
             (false, true) => self.enable(found).await,
@@ -168,44 +123,30 @@ impl Webhooks for Endpoints {
     ) -> Result<Response<WebhookAttempt>, Status> {
         let TestWebhookRequest { tenant, name } = request.get_ref();
         let record = self.named(&request, tenant, name)?.webhook.encode();
-        let Some(answer) = self
-            .queue
-            .test_webhook(record.into())
-            .await
-            .map_err(unavailable)?
+        let Some(answer) = self.queue.test_webhook(record.into()).await.map_err(unavailable)?
         else {
             let problem = "no events service is running, so no webhook is sent; start it with: postrider events-service";
             return Err(status(Code::Unavailable, "NO_EVENTS_SERVICE", problem));
         };
-        Ok(Response::new(
-            WebhookAttempt::decode(answer).unwrap_or_default(),
-        ))
+        Ok(Response::new(WebhookAttempt::decode(answer).unwrap_or_default()))
     }
 
     async fn replay(
         &self,
         request: Request<ReplayWebhookRequest>,
     ) -> Result<Response<ReplayWebhookResponse>, Status> {
-        let ReplayWebhookRequest {
-            tenant,
-            name,
-            since,
-        } = request.get_ref();
+        let ReplayWebhookRequest { tenant, name, since } = request.get_ref();
         let found = self.named(&request, tenant, name)?;
-        let since = since.as_ref().map_or(
-            Err("is missing; give the time of the first event".to_owned()),
-            read_time,
-        );
+        let since = since
+            .as_ref()
+            .map_or(Err("is missing; give the time of the first event".to_owned()), read_time);
         let since = since.and_then(|since| match since < self.tenants.clock.now() {
             true => Ok(since),
             false => Err("is in the future; give an earlier time".to_owned()),
         });
         let mut violations = Violations::default();
         let since = violations.check("since", since);
-        let replay = self
-            .start_replay(found, violations.finish(since)?)
-            .await?
-            .replay;
+        let replay = self.start_replay(found, violations.finish(since)?).await?.replay;
         Ok(Response::new(ReplayWebhookResponse { replay }))
     }
 
@@ -215,15 +156,8 @@ impl Webhooks for Endpoints {
     ) -> Result<Response<ListWebhookAttemptsResponse>, Status> {
         let ListWebhookAttemptsRequest { tenant, name } = request.get_ref();
         let outbox = outbox(&self.named(&request, tenant, name)?.webhook);
-        let stored = self
-            .queue
-            .outboxes()
-            .attempts(&outbox)
-            .await
-            .map_err(unavailable)?;
-        Ok(Response::new(
-            ListWebhookAttemptsResponse::decode(stored).unwrap_or_default(),
-        ))
+        let stored = self.queue.outboxes().attempts(&outbox).await.map_err(unavailable)?;
+        Ok(Response::new(ListWebhookAttemptsResponse::decode(stored).unwrap_or_default()))
     }
 }
 
@@ -249,9 +183,5 @@ fn names<T>(request: &Request<T>, tenant: &str, name: &str) -> Result<(Tenant, K
 
 fn unavailable(error: QueueError) -> Status {
     tracing::warn!(%error, "call about a webhook failed");
-    status(
-        Code::Unavailable,
-        "QUEUE_UNAVAILABLE",
-        "the queue did not answer; try again",
-    )
+    status(Code::Unavailable, "QUEUE_UNAVAILABLE", "the queue did not answer; try again")
 }

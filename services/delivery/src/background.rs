@@ -62,24 +62,16 @@ impl Background {
         tasks.spawn_vital("record events", until(Shutdown::default(), record_events));
         tasks.spawn_vital("keep time", until(end.clone(), queue.keep_time()));
         tasks.spawn_vital("keep job leases", until(end.clone(), keep_leases));
-        tasks.spawn_vital(
-            "follow cancellations",
-            until(end.clone(), follow_cancellations),
-        );
+        tasks.spawn_vital("follow cancellations", until(end.clone(), follow_cancellations));
         tasks.spawn_vital("follow erasures", until(end.clone(), follow_erasures));
         tasks.spawn_vital("follow directory", until(end.clone(), follow_directory));
         tasks.spawn_vital("follow orders", until(end.clone(), follow_orders));
         tasks.spawn_vital("follow the guard", until(end.clone(), follow_guard));
         tasks.spawn_vital("follow paths", until(end.clone(), follow_paths));
         tasks.spawn_vital("follow warm-ups", until(end.clone(), follow_warm_ups));
-        tasks.spawn_vital(
-            "follow TLS policies",
-            until(end.clone(), follow_tls_policies),
-        );
+        tasks.spawn_vital("follow TLS policies", until(end.clone(), follow_tls_policies));
         let (membership, leave) = (Arc::clone(&members), shutdown.clone());
-        tasks.spawn_vital("keep membership", async move {
-            until(leave, membership.keep()).await
-        });
+        tasks.spawn_vital("keep membership", async move { until(leave, membership.keep()).await });
         let queue_state = QueueState {
             cancellations,
             erasures,
@@ -92,12 +84,7 @@ impl Background {
             tls_policies,
             events,
         };
-        let this = Self {
-            leases,
-            members,
-            tasks,
-            end,
-        };
+        let this = Self { leases, members, tasks, end };
         (this, queue_state)
     }
 

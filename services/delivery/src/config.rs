@@ -226,10 +226,7 @@ impl TryFrom<RawConfig> for Config {
             faults.add("mx_port", "must not be 0; mail exchangers listen on 25");
         }
         if raw.tls.mta_sts_port == 0 {
-            faults.add(
-                "tls.mta_sts_port",
-                "must not be 0; policies are on port 443",
-            );
+            faults.add("tls.mta_sts_port", "must not be 0; policies are on port 443");
         }
         let config = || {
             Some(Self {
@@ -264,11 +261,7 @@ fn optional<T: std::str::FromStr<Err: std::fmt::Display>>(
     key: &str,
     text: &str,
 ) -> Option<T> {
-    if text.is_empty() {
-        None
-    } else {
-        faults.parse(key, text)
-    }
+    if text.is_empty() { None } else { faults.parse(key, text) }
 }
 
 fn dns_servers(faults: &mut Faults, texts: &[String]) -> Vec<SocketAddr> {
@@ -311,10 +304,7 @@ fn check_exchangers(faults: &mut Faults, providers: &[RawProvider]) {
     for (index, provider) in providers.iter().enumerate() {
         let key = |field| format!("providers[{index}].{field}");
         if !provider.mx.is_empty() {
-            let rule = ProviderRule {
-                name: provider.name.clone(),
-                hosts: provider.mx.clone(),
-            };
+            let rule = ProviderRule { name: provider.name.clone(), hosts: provider.mx.clone() };
             faults.check(&key("mx"), Providers::with(vec![rule]));
         } else if let Some(name) = provider_of_famous_domain(&provider.name) {
             let domain = &provider.name;
@@ -364,16 +354,9 @@ mod tests {
             source_address: "eth0".into(),
             connect_timeout: "0s".into(),
             dialable: vec!["everything".into()],
-            domains: vec![RawDomain {
-                name: "no domain".into(),
-                ..RawDomain::default()
-            }],
+            domains: vec![RawDomain { name: "no domain".into(), ..RawDomain::default() }],
             retry_delays: vec![],
-            limits: RawLimits {
-                rate: "fast".into(),
-                connections: 0,
-                ..RawLimits::default()
-            },
+            limits: RawLimits { rate: "fast".into(), connections: 0, ..RawLimits::default() },
             ..RawConfig::default()
         };
         let text = Config::try_from(raw).unwrap_err().to_string();
@@ -387,10 +370,7 @@ mod tests {
             "limits.connections",
         ];
         for key in keys {
-            assert!(
-                text.contains(&format!("delivery.{key}: ")),
-                "{key} is missing in: {text}"
-            );
+            assert!(text.contains(&format!("delivery.{key}: ")), "{key} is missing in: {text}");
         }
     }
 
@@ -432,10 +412,8 @@ mod tests {
     #[test]
     fn a_provider_is_listed_once_by_the_name_that_events_show() {
         let refusal = |names: &[&str]| {
-            let named = |name: &&str| RawProvider {
-                name: (*name).into(),
-                ..RawProvider::default()
-            };
+            let named =
+                |name: &&str| RawProvider { name: (*name).into(), ..RawProvider::default() };
             let config = Config::try_from(RawConfig {
                 providers: names.iter().map(named).collect(),
                 ..RawConfig::default()
@@ -449,10 +427,7 @@ mod tests {
         let expected = "delivery.providers[2].name: google is listed twice";
         assert!(twice.contains(expected), "{twice}");
         let shown = refusal(&["mx.Example.net"]).unwrap();
-        assert!(
-            shown.contains("delivery.providers[0].name: must be lower-case"),
-            "{shown}"
-        );
+        assert!(shown.contains("delivery.providers[0].name: must be lower-case"), "{shown}");
     }
 
     #[test]
@@ -463,10 +438,7 @@ mod tests {
                 mx: mx.iter().map(ToString::to_string).collect(),
                 ..RawProvider::default()
             };
-            Config::try_from(RawConfig {
-                providers: vec![provider],
-                ..RawConfig::default()
-            })
+            Config::try_from(RawConfig { providers: vec![provider], ..RawConfig::default() })
         };
         let unknown = named("gmail", &[]).unwrap_err().to_string();
         assert!(unknown.contains("providers[0].name") && unknown.contains("google"));

@@ -127,30 +127,17 @@ pub(crate) enum Blame {
 
 impl From<SourceFault> for NotConnected {
     fn from(SourceFault(problem): SourceFault) -> Self {
-        Self {
-            blame: Blame::Source,
-            ..Self::new(BounceClass::Connect, problem)
-        }
+        Self { blame: Blame::Source, ..Self::new(BounceClass::Connect, problem) }
     }
 }
 
 impl NotConnected {
     fn new(class: BounceClass, detail: String) -> Self {
-        Self {
-            class,
-            detail,
-            reply: None,
-            refused_at: None,
-            hop: None,
-            blame: Blame::Destination,
-        }
+        Self { class, detail, reply: None, refused_at: None, hop: None, blame: Blame::Destination }
     }
 
     fn at(hop: Hop, class: BounceClass, detail: String) -> Self {
-        Self {
-            hop: Some(hop),
-            ..Self::new(class, detail)
-        }
+        Self { hop: Some(hop), ..Self::new(class, detail) }
     }
 
     fn not_admitted(host: &str) -> Self {
@@ -182,19 +169,11 @@ impl NotConnected {
             (SessionError::Tls(_), Security::RequireTlsExtension) if policy.demands.is_none() => {
                 "the message requires TLS: "
             }
-            (
-                SessionError::Refused {
-                    verb: Verb::Auth, ..
-                },
-                _,
-            ) => "login refused: ",
+            (SessionError::Refused { verb: Verb::Auth, .. }, _) => "login refused: ",
             _ => demand.unwrap_or_default(),
         };
         let why = match error {
-            SessionError::Refused {
-                verb: Verb::Auth,
-                reply,
-            } => reply.to_string(),
+            SessionError::Refused { verb: Verb::Auth, reply } => reply.to_string(),
             _ => error_chain(error),
         };
         let detail = format!("{} [{}]: {required}{why}", hop.mx_host, hop.address);
@@ -276,10 +255,9 @@ impl Connector {
         }
         match (fallback, last) {
             (Some(connection), None) => match admission.admit(&connection.hop.mx_host).await {
-                Some(standing) => Ok(Connection {
-                    file: self.files.open(standing).await,
-                    ..connection
-                }),
+                Some(standing) => {
+                    Ok(Connection { file: self.files.open(standing).await, ..connection })
+                }
                 None => Err(NotConnected::not_admitted(&connection.hop.mx_host)),
             },
             (unused, last) => {
@@ -339,9 +317,7 @@ impl Connector {
                     let opened = self.open_session(stream, address, policy, hop).await;
                     // RFC 8461 section 5.1: every exchanger gets its chance to satisfy the policy.
                     let is_about_policy = policy.demands.is_some()
-                        && opened
-                            .as_ref()
-                            .is_err_and(|failure| failure.breaks(policy.name));
+                        && opened.as_ref().is_err_and(|failure| failure.breaks(policy.name));
                     budget.sessions -= usize::from(!is_about_policy);
                     match opened {
                         Ok(connection) => return Ok(connection),
@@ -375,10 +351,7 @@ impl Connector {
         };
         let hop = hop(address);
         let detail = format!("{} [{address}] {why}", hop.mx_host);
-        Some(NotConnected {
-            blame,
-            ..NotConnected::at(hop, BounceClass::Connect, detail)
-        })
+        Some(NotConnected { blame, ..NotConnected::at(hop, BounceClass::Connect, detail) })
     }
 
     /// Opens the session on a connection that was just made.
@@ -422,10 +395,7 @@ impl Connector {
             Err(error) => {
                 if let SessionError::Tls(TlsFailure::Unverified(VerificationFailure::NameMismatch)) =
                     error
-                    && policy
-                        .demands
-                        .as_ref()
-                        .is_some_and(|demands| demands.dane.is_some())
+                    && policy.demands.as_ref().is_some_and(|demands| demands.dane.is_some())
                 {
                     self.hosts.misnamed(&hop.mx_host);
                 }
@@ -437,10 +407,7 @@ impl Connector {
     /// Checks the actual peer address. It can differ from the dialled one: 0.0.0.0 leads to
     /// loopback. A proxy or relay may have any address.
     fn check_peer(&self, stream: &TcpStream) -> Result<(), NotDialable> {
-        let reached = stream
-            .peer_addr()
-            .ok()
-            .filter(|_| matches!(self.via, Via::Direct));
+        let reached = stream.peer_addr().ok().filter(|_| matches!(self.via, Via::Direct));
         reached.map_or(Ok(()), |peer| self.dialable.check(peer.ip()))
     }
 

@@ -84,12 +84,7 @@ impl Inspection {
     async fn answer_one(&self, question: Bytes) -> Vec<Bytes> {
         let question = WorkerQuestion::decode(question).unwrap_or_default();
         if let Some(request) = &question.limits {
-            return vec![
-                self.list_limits(&request.provider)
-                    .await
-                    .encode_to_vec()
-                    .into(),
-            ];
+            return vec![self.list_limits(&request.provider).await.encode_to_vec().into()];
         }
         if let Some(jobs) = question.runnable {
             self.runnable.set(jobs);
@@ -104,8 +99,7 @@ impl Inspection {
         for (scope, bottleneck) in self.sites.limiter().domains.bottlenecks() {
             survey.add_limited_domain(scope, limits::describe(bottleneck));
         }
-        self.duplicates
-            .inspect(|mail, wait| survey.add_job(mail, wait));
+        self.duplicates.inspect(|mail, wait| survey.add_job(mail, wait));
         for (key, counts) in self.traffic.last_minute() {
             survey.add_counts(key, counts);
         }
@@ -129,10 +123,7 @@ impl Inspection {
         };
         WorkerAnswer {
             limits: Some(limits),
-            provider: provider
-                .as_ref()
-                .map(Provider::to_string)
-                .unwrap_or_default(),
+            provider: provider.as_ref().map(Provider::to_string).unwrap_or_default(),
             ..WorkerAnswer::default()
         }
     }
@@ -207,9 +198,7 @@ impl Inspection {
                 }
             });
         }
-        let sending = ids
-            .iter()
-            .filter(|id| self.duplicates.is_sending(**id) == Some(true));
+        let sending = ids.iter().filter(|id| self.duplicates.is_sending(**id) == Some(true));
         jobs.extend(sending.map(|id| HeldJob {
             job_id: id.to_string(),
             is_sending: true,

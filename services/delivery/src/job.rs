@@ -86,12 +86,6 @@ pub(crate) struct Times {
 impl Times {
     /// The times of a job that was just pulled.
     pub(crate) fn new(stored: Timestamp, pulled: Timestamp) -> Self {
-        Self {
-            stored: stored.min(pulled),
-            pulled,
-            taken: None,
-            connecting: None,
-            sending: None,
-        }
+        Self { stored: stored.min(pulled), pulled, taken: None, connecting: None, sending: None }
     }
 }

@@ -84,14 +84,8 @@ pub(crate) enum AttemptResult {
 impl AttemptResult {
     /// A temporary failure.
     pub(crate) fn soft(class: BounceClass, detail: impl std::fmt::Display) -> Self {
-        let verdict = Verdict {
-            class,
-            permanence: Permanence::Soft,
-        };
-        Self::Failed {
-            verdict,
-            detail: detail.to_string(),
-        }
+        let verdict = Verdict { class, permanence: Permanence::Soft };
+        Self::Failed { verdict, detail: detail.to_string() }
     }
 
     fn into_reply_and_detail(self) -> (Option<Reply>, String) {
@@ -105,11 +99,7 @@ impl AttemptResult {
     /// The stage at which the server refused the message, if it did.
     fn refused_at(&self) -> Option<SmtpStage> {
         match self {
-            Self::Refused {
-                by: Party::Peer,
-                stage,
-                ..
-            } => Some(*stage),
+            Self::Refused { by: Party::Peer, stage, .. } => Some(*stage),
             Self::Refused { by: Party::Us, .. }
             | Self::Delivered { .. }
             | Self::NotConnected { .. }
@@ -131,11 +121,7 @@ pub(crate) struct Judgement {
 impl Judgement {
     /// A judgement without a refusal by a server.
     fn of(event: Event) -> Self {
-        Self {
-            event,
-            refused_at: None,
-            is_paced: false,
-        }
+        Self { event, refused_at: None, is_paced: false }
     }
 }
 
@@ -156,18 +142,12 @@ impl Judge {
         hop: Option<Hop>,
         now: Timestamp,
     ) -> Judgement {
-        let event = |kind| Event {
-            hop,
-            ..Event::of(job, kind, job.next_attempt(), now)
-        };
+        let event = |kind| Event { hop, ..Event::of(job, kind, job.next_attempt(), now) };
         let refused_at = result.refused_at();
         let verdict = self.verdict(job, provider, &result);
         let (reply, detail) = result.into_reply_and_detail();
         let Some(verdict) = verdict else {
-            return Judgement::of(Event {
-                reply,
-                ..event(EventKind::Delivered)
-            });
+            return Judgement::of(Event { reply, ..event(EventKind::Delivered) });
         };
         let next = self.next_attempt(job, reply.as_ref(), now);
         let (kind, next_attempt_at) = match (verdict.permanence, next) {
@@ -186,48 +166,30 @@ impl Judge {
             next_attempt_at,
             ..event(kind)
         };
-        Judgement {
-            event,
-            refused_at,
-            is_paced: false,
-        }
+        Judgement { event, refused_at, is_paced: false }
     }
 
     /// Changes the `judgement` of a refusal that the throttle reacts to. The job is due again in seconds, and then
     /// waits for the learned limit. After [`PACED_RETRIES`] attempts, the retry schedule begins.
     pub(crate) fn paced(&self, job: &Job, mut judgement: Judgement) -> Judgement {
         let event = &mut judgement.event;
-        let is_temporary = event
-            .reply
-            .as_ref()
-            .is_some_and(|reply| !reply.is_permanent());
+        let is_temporary = event.reply.as_ref().is_some_and(|reply| !reply.is_permanent());
         if let Some(next) = event.next_attempt_at.as_mut().filter(|_| is_temporary) {
-            let (now, step) = (
-                event.occurred_at,
-                event.attempt.saturating_sub(PACED_RETRIES),
-            );
+            let (now, step) = (event.occurred_at, event.attempt.saturating_sub(PACED_RETRIES));
             let sooner = match step {
                 0 => now.checked_add(PACED_DELAY).ok(),
                 step => self.backoff.next(step, now, job.expires_at),
             };
             *next = sooner.map_or(*next, |sooner| sooner.min(*next));
         }
-        Judgement {
-            is_paced: true,
-            ..judgement
-        }
+        Judgement { is_paced: true, ..judgement }
     }
 
     /// The class and permanence of a failure. `None` if the message was delivered.
     fn verdict(&self, job: &Job, provider: &Provider, result: &AttemptResult) -> Option<Verdict> {
         match result {
             AttemptResult::Delivered { .. } => None,
-            AttemptResult::Refused {
-                by,
-                is_second_choice,
-                stage,
-                reply,
-            } => {
+            AttemptResult::Refused { by, is_second_choice, stage, reply } => {
                 let Verdict { class, permanence } = self.classifier.judge(*stage, reply, provider);
                 let may_retry = *is_second_choice && job.next_attempt() <= SECOND_CHOICE_RETRIES;
                 let permanence = match by {
@@ -237,12 +199,7 @@ impl Judge {
                 };
                 Some(Verdict { class, permanence })
             }
-            AttemptResult::NotConnected {
-                class,
-                reply,
-                refused_at,
-                ..
-            } => {
+            AttemptResult::NotConnected { class, reply, refused_at, .. } => {
                 let class = match refused_at.zip(reply.as_ref()) {
                     Some((stage, reply)) => self.classifier.judge(stage, reply, provider).class,
                     None => *class,
@@ -307,10 +264,7 @@ impl Judge {
 
     /// Ends a job that is damaged or crashes workers.
     pub(crate) fn quarantined(job: &Job, detail: String, now: Timestamp) -> Judgement {
-        let event = Event {
-            detail,
-            ..Event::of(job, EventKind::Quarantined, job.attempt, now)
-        };
+        let event = Event { detail, ..Event::of(job, EventKind::Quarantined, job.attempt, now) };
         Judgement::of(event)
     }
 }
@@ -391,10 +345,7 @@ pub(crate) mod tests {
             };
             let provider = Provider::new("b.example");
             let judged = judge.judge(&job(), &provider, result, None, at(0));
-            judged
-                .event
-                .next_attempt_at
-                .map(|next| next.as_second() - NOW)
+            judged.event.next_attempt_at.map(|next| next.as_second() - NOW)
         };
         let later = pause(Party::Peer, 451, "try again later").unwrap();
         assert!((48..=72).contains(&later), "{later}");
@@ -420,18 +371,9 @@ pub(crate) mod tests {
             };
             let job = Job { attempt, ..job() };
             let judged = judge.judge(&job, &Provider::new("b.example"), result, None, at(0));
-            judge
-                .paced(&job, judged)
-                .event
-                .next_attempt_at
-                .unwrap()
-                .as_second()
-                - NOW
+            judge.paced(&job, judged).event.next_attempt_at.unwrap().as_second() - NOW
         });
-        assert!(
-            matches!(pauses, [5, 5, 5, 80..=120, 8000..=12_000]),
-            "{pauses:?}"
-        );
+        assert!(matches!(pauses, [5, 5, 5, 80..=120, 8000..=12_000]), "{pauses:?}");
     }
 
     #[test]
@@ -456,11 +398,6 @@ pub(crate) mod tests {
         assert!(!is_dead(Party::Peer, 450, "4.1.1", "no such user"));
         assert!(!is_dead(Party::Peer, 552, "5.2.2", "mailbox full"));
         assert!(!is_dead(Party::Peer, 550, "5.1.2", "domain not found"));
-        assert!(!is_dead(
-            Party::Peer,
-            550,
-            "5.7.1",
-            "message looks like spam"
-        ));
+        assert!(!is_dead(Party::Peer, 550, "5.7.1", "message looks like spam"));
     }
 }

@@ -82,17 +82,11 @@ impl Table {
         let named = defaults.providers().chain(configured.named());
         let named = named.chain(set.keys().filter(|name| **name != everybody).cloned());
         let own = named.map(|provider| {
-            let limits = defaults.resolve(
-                &provider,
-                &settings(&provider, configured.of(&provider)),
-                &all,
-            );
+            let limits =
+                defaults.resolve(&provider, &settings(&provider, configured.of(&provider)), &all);
             (provider, limits)
         });
-        Self {
-            own: own.collect(),
-            others: defaults.resolve(&everybody, &[], &all),
-        }
+        Self { own: own.collect(), others: defaults.resolve(&everybody, &[], &all) }
     }
 
     fn of(&self, provider: &Provider) -> ProviderLimits {
@@ -113,10 +107,7 @@ impl Limiter {
         let defaults = Defaults::builtin().context("read the built-in limits")?;
         let built_in =
             routing::Providers::with(Vec::new()).context("read the built-in providers")?;
-        let known = built_in
-            .names()
-            .map(Provider::new)
-            .chain(config.named_providers());
+        let known = built_in.names().map(Provider::new).chain(config.named_providers());
         let (configured, copies) = (config.limits.clone(), saved.clone());
         throttle.restore_from(move |scope| copies.get(&key(scope))?.value.ok());
         let limiter = Self {
@@ -124,10 +115,7 @@ impl Limiter {
                 Table::new(&defaults, &configured, directory)
             }),
             known: known.collect(),
-            warm_ups: WarmUps {
-                records: warm_ups,
-                configured: config.source.clone(),
-            },
+            warm_ups: WarmUps { records: warm_ups, configured: config.source.clone() },
             saved,
             unsaved: Mutex::default(),
             domains: LimitedDomains::new(throttle.clone()),
@@ -169,8 +157,7 @@ impl Limiter {
                 tokio::time::sleep(SAVE_INTERVAL).await;
                 self.follow_domains();
                 let knows = |provider: &Provider| self.knows(provider);
-                self.save(|state| has_room || is_named(state.scope(), knows))
-                    .await;
+                self.save(|state| has_room || is_named(state.scope(), knows)).await;
             }
         }
     }
@@ -195,9 +182,7 @@ impl Limiter {
                 self.unsaved.lock().insert(key, state);
             }
         };
-        stream::iter(unsaved)
-            .for_each_concurrent(CONCURRENCY, store)
-            .await;
+        stream::iter(unsaved).for_each_concurrent(CONCURRENCY, store).await;
     }
 
     /// Takes over the limits of sending domains that other workers have learned.
@@ -214,9 +199,7 @@ impl Limiter {
 
     fn copies(&self, prefix: &str) -> Vec<Arc<State>> {
         let records = self.saved.list(prefix).into_iter();
-        records
-            .filter_map(|(_, record)| record.value.ok())
-            .collect()
+        records.filter_map(|(_, record)| record.value.ok()).collect()
     }
 }
 

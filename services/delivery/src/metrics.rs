@@ -182,9 +182,7 @@ pub(crate) fn observe(metrics: &Metrics, throttle: &Throttle, duplicates: &Dupli
         local.set(f64::from(u8::from(is_local)), &[]);
     });
     let active = duplicates.clone();
-    metrics.observe(&ACTIVE_JOBS, move |jobs| {
-        jobs.set(active.count() as f64, &[])
-    });
+    metrics.observe(&ACTIVE_JOBS, move |jobs| jobs.set(active.count() as f64, &[]));
 }
 
 /// Registers the gauge of the sources' state.
@@ -193,10 +191,7 @@ pub(crate) fn observe_sources(metrics: &Metrics, sources: &Arc<Sources>) {
     metrics.observe(&SOURCE_UP, move |up| {
         let pools = sources.upgrade().map(|sources| sources.pools());
         for outlet in pools.iter().flat_map(|pools| pools.outlets()) {
-            up.set(
-                f64::from(u8::from(outlet.works())),
-                &[outlet.name().as_str()],
-            );
+            up.set(f64::from(u8::from(outlet.works())), &[outlet.name().as_str()]);
         }
     });
 }
@@ -220,11 +215,8 @@ impl Tally {
     /// named after hosts, so their number is unbounded.
     pub(crate) fn new(metrics: &Metrics, configured: impl IntoIterator<Item = Provider>) -> Self {
         let built_in = Providers::with(Vec::new());
-        let built_in: Vec<String> = built_in
-            .iter()
-            .flat_map(Providers::names)
-            .map(String::from)
-            .collect();
+        let built_in: Vec<String> =
+            built_in.iter().flat_map(Providers::names).map(String::from).collect();
         let configured = configured.into_iter().map(|provider| provider.to_string());
         let named: Vec<String> = built_in.into_iter().chain(configured).collect();
         let tally = Self {
@@ -242,9 +234,7 @@ impl Tally {
         tally.expect(UNKNOWN);
         // Prometheus ignores what a series counts before its first sample, and a campaign can end
         // within one export interval.
-        for (provider, class) in named
-            .iter()
-            .flat_map(|name| Class::ALL.map(|class| (name, class)))
+        for (provider, class) in named.iter().flat_map(|name| Class::ALL.map(|class| (name, class)))
         {
             for outcome in ["delivered", "deferred", "bounced"] {
                 tally.outcomes.add(0, &[provider, class.as_str(), outcome]);
@@ -311,8 +301,7 @@ impl Tally {
             self.source_outcomes.add(1, &labels);
             if let Some(begun) = active.times.sending {
                 let took = event.occurred_at.duration_since(begun);
-                self.attempt_duration
-                    .record(took.as_secs_f64(), &[provider]);
+                self.attempt_duration.record(took.as_secs_f64(), &[provider]);
             }
         }
         if event.kind == EventKind::Delivered {

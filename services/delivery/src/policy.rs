@@ -60,13 +60,7 @@ impl Policies {
         let dane = Dane::start(config.tls.dane, &connector.routing, known, metrics, tasks);
         let start = || {
             let fetcher = fetch::Fetcher::new(config, connector)?;
-            anyhow::Ok(MtaSts::start(
-                fetcher,
-                Store::new(stored),
-                metrics,
-                clock,
-                tasks,
-            ))
+            anyhow::Ok(MtaSts::start(fetcher, Store::new(stored), metrics, clock, tasks))
         };
         Ok(Self {
             mta_sts: config.tls.mta_sts.then(start).transpose()?,
@@ -110,9 +104,9 @@ impl Policies {
         match self.dane.route(job).await {
             Ok(Signed::Route(_)) => disputed(domain, format!("without signatures, {error}")),
             Err(doubt) if !is_final(&doubt) => doubt,
-            Ok(_) if self.mta_sts.as_ref().is_some_and(is_enforced) => RouteError::Doubted {
-                denial: error.to_string(),
-            },
+            Ok(_) if self.mta_sts.as_ref().is_some_and(is_enforced) => {
+                RouteError::Doubted { denial: error.to_string() }
+            }
             Ok(_) | Err(_) => error,
         }
     }
@@ -149,12 +143,7 @@ impl Policies {
                     true => disputed(domain, format!("by the signed records, {error}")),
                     false => error,
                 };
-                Err(forbidden(
-                    placement,
-                    PolicyName::Dane,
-                    BounceClass::Dns,
-                    error.to_string(),
-                ))
+                Err(forbidden(placement, PolicyName::Dane, BounceClass::Dns, error.to_string()))
             }
         }
     }
@@ -210,29 +199,18 @@ impl Policies {
             }
         }
         match named {
-            Some(route) if is_enforced => Ok(Placement {
-                route,
-                published: Published::StsEnforce,
-                ..placement
-            }),
+            Some(route) if is_enforced => {
+                Ok(Placement { route, published: Published::StsEnforce, ..placement })
+            }
             Some(route) => Ok(Placement { route, ..placement }),
             None if found.is_fetching => Err(Stop::Fetching),
             None => {
-                let first = placement
-                    .route
-                    .exchangers()
-                    .first()
-                    .map_or("", |first| &first.host);
+                let first = placement.route.exchangers().first().map_or("", |first| &first.host);
                 let failure = format!(
                     "the policy of {} names none of its mail exchangers, such as {first}",
                     job.destination()
                 );
-                Err(forbidden(
-                    &placement,
-                    PolicyName::MtaSts,
-                    BounceClass::Tls,
-                    failure,
-                ))
+                Err(forbidden(&placement, PolicyName::MtaSts, BounceClass::Tls, failure))
             }
         }
     }
@@ -262,11 +240,6 @@ fn forbidden(
     class: BounceClass,
     failure: String,
 ) -> Stop {
-    let hop = placement.pool.members[0]
-        .0
-        .connector
-        .hop_without_address(&placement.route, "");
-    Stop::Forbidden(Box::new(NotConnected::forbidden(
-        hop, policy, class, failure,
-    )))
+    let hop = placement.pool.members[0].0.connector.hop_without_address(&placement.route, "");
+    Stop::Forbidden(Box::new(NotConnected::forbidden(hop, policy, class, failure)))
 }

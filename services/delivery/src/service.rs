@@ -87,20 +87,12 @@ impl Delivery {
     /// for EHLO.
     pub fn prepare(config: Config, deps: Deps, host_name: &str) -> anyhow::Result<Self> {
         let connector = connector(&config, &deps.clock, host_name)?;
-        Ok(Self {
-            config,
-            deps,
-            connector,
-        })
+        Ok(Self { config, deps, connector })
     }
 
     /// Sends mail until `shutdown`. Then finishes the jobs in progress, or returns them.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
-        let Self {
-            config,
-            deps,
-            connector,
-        } = self;
+        let Self { config, deps, connector } = self;
         let (queue, history) = (deps.queue.clone(), deps.history.clone());
         let (health, measured) = (deps.health.clone(), deps.metrics.clone());
         let tasks = Tasks::new(shutdown.child());
@@ -111,19 +103,12 @@ impl Delivery {
 
         let intake = assemble(&config, deps, connector, queue_state, &tasks).await?;
         let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
-        tasks.spawn(
-            "postpone",
-            maintain_sites(Arc::clone(&intake), tasks.clone()),
-        );
+        tasks.spawn("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
         observe(&queue, sites.clone(), health, measured, &tasks);
-        tracing::info!(
-            worker = members.own_id(),
-            window = config.window,
-            "delivery working"
-        );
+        tracing::info!(worker = members.own_id(), window = config.window, "delivery working");
 
         // Resolves on `shutdown`, and also when a vital task fails.
         tasks.shutdown().requested().await;
@@ -272,19 +257,12 @@ fn sources(
     tasks: &Tasks,
 ) -> Arc<Sources> {
     let (directory, clock) = (queue_state.directory.clone(), Arc::clone(&deps.clock));
-    let sources = Arc::new(Sources::new(
-        directory,
-        configured,
-        deps.sealer.clone(),
-        clock,
-    ));
+    let sources = Arc::new(Sources::new(directory, configured, deps.sealer.clone(), clock));
     metrics::observe_sources(&deps.metrics, &sources);
     let (watching, until) = (Arc::clone(&sources).watch(), tasks.shutdown().token());
     tasks.spawn("watch sources", until.run_until_cancelled_owned(watching));
-    let (trials, until) = (
-        Arc::clone(&sources).answer_trials(deps.queue.clone()),
-        tasks.shutdown().token(),
-    );
+    let (trials, until) =
+        (Arc::clone(&sources).answer_trials(deps.queue.clone()), tasks.shutdown().token());
     tasks.spawn("try sources", until.run_until_cancelled_owned(trials));
     sources
 }
@@ -307,17 +285,8 @@ fn policies(
     connector: &Connector,
     tasks: &Tasks,
 ) -> anyhow::Result<Policies> {
-    let records = (
-        queue_state.directory.clone(),
-        queue_state.tls_policies.clone(),
-    );
-    Policies::start(
-        config,
-        connector,
-        records,
-        (&deps.metrics, &deps.clock),
-        tasks,
-    )
+    let records = (queue_state.directory.clone(), queue_state.tls_policies.clone());
+    Policies::start(config, connector, records, (&deps.metrics, &deps.clock), tasks)
 }
 
 /// Follows the limits, and stores copies of what is learned.
@@ -330,32 +299,21 @@ fn limiter(
     let (directory, saved) = (queue_state.directory.clone(), queue_state.paths.clone());
     let (throttle, clock) = (deps.throttle.clone(), Arc::clone(&deps.clock));
     let warm_ups = queue_state.warm_ups.clone();
-    let limiter = Arc::new(Limiter::new(
-        config, directory, saved, warm_ups, throttle, clock,
-    )?);
+    let limiter = Arc::new(Limiter::new(config, directory, saved, warm_ups, throttle, clock)?);
     limits::observe(&deps.metrics, &limiter);
     let (keeping, until) = (Arc::clone(&limiter).keep(), tasks.shutdown().token());
-    tasks.spawn(
-        "store learned limits",
-        until.run_until_cancelled_owned(keeping),
-    );
+    tasks.spawn("store learned limits", until.run_until_cancelled_owned(keeping));
     Ok(limiter)
 }
 
 fn judge(config: &Config) -> anyhow::Result<Judge> {
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
-    Ok(Judge {
-        classifier,
-        backoff: config.backoff.clone(),
-    })
+    Ok(Judge { classifier, backoff: config.backoff.clone() })
 }
 
 /// The minimum delays of jobs that were not attempted.
 fn min_delays(ack_wait: Duration) -> MinDelays {
-    MinDelays {
-        sending: ack_wait / 3,
-        silent: ack_wait * 2,
-    }
+    MinDelays { sending: ack_wait / 3, silent: ack_wait * 2 }
 }
 
 /// Runs the periodic work of the sites every second, until shutdown.

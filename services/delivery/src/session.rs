@@ -106,14 +106,8 @@ impl SessionLoop<'_> {
         let outgoing = match self.following.take() {
             Some(outgoing) => outgoing,
             None => {
-                wait_for_message(
-                    self.sender,
-                    self.site,
-                    self.encoding(),
-                    &self.claim,
-                    &self.permit,
-                )
-                .await?
+                wait_for_message(self.sender, self.site, self.encoding(), &self.claim, &self.permit)
+                    .await?
             }
         };
         self.sent += 1;
@@ -148,19 +142,9 @@ impl SessionLoop<'_> {
         let next = self.following.as_ref();
         let next = next.map(|outgoing| outgoing.envelope.clone());
         let connection = &mut self.connection;
-        let traced = sender
-            .settler
-            .traces
-            .carried(&outgoing.active.job.traceparent);
-        let sending = attempt(
-            sender,
-            site,
-            &self.permit,
-            connection,
-            outgoing,
-            next.as_ref(),
-            is_first,
-        );
+        let traced = sender.settler.traces.carried(&outgoing.active.job.traceparent);
+        let sending =
+            attempt(sender, site, &self.permit, connection, outgoing, next.as_ref(), is_first);
         let sending = telemetry::following(traced, sending);
         tokio::pin!(sending);
         tokio::select! {
@@ -368,9 +352,7 @@ async fn try_next_message(
         return None;
     }
     let turn = site.turn()?;
-    slot.take(&limits(sender, claim.source(), &target.path))
-        .await
-        .ok()?;
+    slot.take(&limits(sender, claim.source(), &target.path)).await.ok()?;
     let outgoing = match turn.take() {
         Some(active) => prepare_or_dispose(sender, site, encoding, active).await,
         None => None,
@@ -390,10 +372,7 @@ async fn prepare_or_dispose(
     active.times.taken = Some(sender.clock.now());
     match Outgoing::prepare(sender, site, encoding, active).await {
         Ok(outgoing) => Some(outgoing),
-        Err(Unsendable {
-            active,
-            disposition,
-        }) => {
+        Err(Unsendable { active, disposition }) => {
             dispose(sender, site, active, disposition).await;
             None
         }

@@ -56,9 +56,7 @@ pub(crate) struct CompletionSignal {
 impl CompletionSignal {
     /// Wraps the sending end of the signal.
     pub(crate) fn new(sender: oneshot::Sender<()>) -> Self {
-        Self {
-            _sender: Some(sender),
-        }
+        Self { _sender: Some(sender) }
     }
 }
 
@@ -93,8 +91,7 @@ pub(crate) struct Settler {
 impl Settler {
     /// Stores `judgement`, and then acknowledges the job.
     pub(crate) async fn settle(&self, active: ActiveJob, judgement: Box<Judgement>) {
-        self.settle_and_signal(active, judgement, CompletionSignal::default())
-            .await;
+        self.settle_and_signal(active, judgement, CompletionSignal::default()).await;
     }
 
     /// Like [`Self::settle`]. Drops `signal` when the completion record is written, or when none
@@ -172,13 +169,7 @@ impl Settler {
         if Blobs::is_large(&active.job.body) {
             Box::pin(self.release_large_body(&active.job, completion)).await;
         }
-        let ActiveJob {
-            job,
-            lease,
-            in_progress,
-            occupancy,
-            ..
-        } = active;
+        let ActiveJob { job, lease, in_progress, occupancy, .. } = active;
         // From here on, a duplicate finds the completion record.
         drop((occupancy, in_progress));
         let body = match &job.body {
@@ -321,10 +312,7 @@ impl Settler {
     }
 
     fn after(&self, delay: Duration) -> Timestamp {
-        self.clock
-            .now()
-            .checked_add(delay)
-            .unwrap_or(Timestamp::MAX)
+        self.clock.now().checked_add(delay).unwrap_or(Timestamp::MAX)
     }
 
     /// Records the failure for a bounce mail, if one is needed, and then the job's final event.

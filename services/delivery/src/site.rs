@@ -72,20 +72,14 @@ impl Site {
     ) -> Self {
         let Placement { route, pool, .. } = placement;
         let choice = SourceChoice::new(
-            sources
-                .iter()
-                .map(|one| (one.weight, one.limits().messages_per_connection())),
+            sources.iter().map(|one| (one.weight, one.limits().messages_per_connection())),
         );
         Self {
             route,
             pool,
             sources,
             transport,
-            state: Mutex::new(State {
-                share: usize::MAX,
-                choice,
-                ..State::default()
-            }),
+            state: Mutex::new(State { share: usize::MAX, choice, ..State::default() }),
             arrived: Notify::new(),
             admission: tokio::sync::Mutex::default(),
             transactional_arrived: Notify::new(),
@@ -207,13 +201,8 @@ impl Site {
     /// size that fit into `bytes`. One job always fits.
     pub(crate) fn set_share(&self, min: usize, max: usize, bytes: u64, within: Duration) {
         let mut state = self.lock();
-        let capacity = state
-            .postponing
-            .capacity_until_return(within, Instant::now());
-        let size = state
-            .waiting
-            .memory()
-            .checked_div(state.waiting.len() as u64);
+        let capacity = state.postponing.capacity_until_return(within, Instant::now());
+        let size = state.waiting.memory().checked_div(state.waiting.len() as u64);
         let fit = size.and_then(|size| bytes.checked_div(size));
         let fit = fit.map_or(usize::MAX, |fit| fit.max(1) as usize);
         state.share = capacity.max(min).min(max).min(fit);
@@ -234,9 +223,7 @@ impl Site {
         let shed = state.waiting.shed(share);
         // The oldest job returns first.
         let timed = shed.into_iter().map(|active| {
-            let time = state
-                .postponing
-                .next_delay(active.job.class, base, min_delay, now);
+            let time = state.postponing.next_delay(active.job.class, base, min_delay, now);
             (active, time)
         });
         timed.collect()

@@ -95,13 +95,8 @@ impl Sites {
     /// Queues a job for the site of `placement`, and opens one more connection if the site needs it. At shutdown the job goes
     /// back to the queue.
     pub(crate) fn push(&self, placement: Placement, active: ActiveJob) {
-        let Placement {
-            route,
-            pool,
-            published,
-        } = &placement;
-        self.misnamed
-            .check(active.job.destination(), route.provider());
+        let Placement { route, pool, published } = &placement;
+        self.misnamed.check(active.job.destination(), route.provider());
         if let Some(domain) = self.limited_domain(route.provider(), &active) {
             return self.hold(domain, placement, active);
         }
@@ -152,8 +147,7 @@ impl Sites {
 
     /// Whether one more job fits into the slow window beside all that slow sites may keep.
     fn has_room(&self) -> bool {
-        self.slow
-            .has_more_than(self.max_kept_jobs, self.max_kept_bytes)
+        self.slow.has_more_than(self.max_kept_jobs, self.max_kept_bytes)
     }
 
     /// How many jobs a slow site keeps at least, unless there are many slow sites or its jobs are large.
@@ -175,9 +169,7 @@ impl Sites {
             }
             for active in site.take(|active| orders.suspended_for(&active.job, provider).is_some())
             {
-                let time = orders
-                    .suspended_for(&active.job, provider)
-                    .unwrap_or_default();
+                let time = orders.suspended_for(&active.job, provider).unwrap_or_default();
                 self.postpone(active, time);
             }
         }
@@ -206,8 +198,7 @@ impl Sites {
     /// Removes the sites without work. No job returns to a site of earlier `pools`.
     pub(crate) fn remove_unused(&self, pools: &Pools) {
         let is_replaced = |site: &Site| site.pool.revision != pools.revision && site.is_idle();
-        self.lock()
-            .retain(|_, site| !site.is_unused() && !is_replaced(site));
+        self.lock().retain(|_, site| !site.is_unused() && !is_replaced(site));
     }
 
     /// Opens a session for each site that needs one more, for example because its pause after a failure is over.
@@ -226,18 +217,9 @@ impl Sites {
         let part = self.max_kept_jobs / slow.len().max(1);
         let bytes = self.max_kept_bytes / slow.len().max(1) as u64;
         for (number, (site, base)) in slow.into_iter().enumerate() {
-            let part = if number < self.max_kept_jobs {
-                part.max(1)
-            } else {
-                0
-            };
+            let part = if number < self.max_kept_jobs { part.max(1) } else { 0 };
             site.set_growing(self.is_growing(&site));
-            site.set_share(
-                self.min_share().min(part),
-                part,
-                bytes,
-                self.catch_up_time(),
-            );
+            site.set_share(self.min_share().min(part), part, bytes, self.catch_up_time());
             let postponed = self.postpone_above_share(&site, base);
             if postponed > 0 {
                 tracing::info!(provider = %site.provider(), jobs = postponed, ?base, "site is slow, jobs postponed");
@@ -248,19 +230,16 @@ impl Sites {
     /// The slow sites, each with the approximate time for which its jobs have to be postponed.
     fn measure_delays(&self) -> Vec<(Arc<Site>, Duration)> {
         let by_key = self.lock();
-        let slow = by_key
-            .values()
-            .filter_map(|site| Some((Arc::clone(site), site.measure_delay()?)));
+        let slow =
+            by_key.values().filter_map(|site| Some((Arc::clone(site), site.measure_delay()?)));
         slow.collect()
     }
 
     /// Postpones the jobs that a slow site does not keep, and returns how many these were. Postpones none if the site would
     /// send all of its jobs before the first one came back, and other sites have enough room (ADR 11).
     fn postpone_above_share(&self, site: &Site, base: Duration) -> usize {
-        let (jobs, bytes) = (
-            self.max_kept_jobs / SPARE_SHARE,
-            self.max_kept_bytes / SPARE_SHARE as u64,
-        );
+        let (jobs, bytes) =
+            (self.max_kept_jobs / SPARE_SHARE, self.max_kept_bytes / SPARE_SHARE as u64);
         if self.slow.has_more_than(jobs, bytes) && site.catches_up(self.catch_up_time()) {
             return 0;
         }
@@ -292,11 +271,7 @@ impl Sites {
     /// Returns the waiting jobs of slow sites that came from their providers' own lanes. Called when lanes move: the next
     /// owner of such a lane fills a new window with jobs for the same provider, and the old jobs would add to these.
     pub(crate) fn give_back_provider_lane_jobs(&self) {
-        for site in self
-            .lock()
-            .values()
-            .filter(|site| site.known_delay().is_some())
-        {
+        for site in self.lock().values().filter(|site| site.known_delay().is_some()) {
             for active in site.take_provider_lane_jobs() {
                 self.tasks.spawn("give back", active.give_back());
             }
@@ -364,11 +339,7 @@ impl Sites {
         } else if site.try_add_session() {
             self.open_session(Arc::clone(site));
         } else if site.is_unused() {
-            by_key.remove(&(
-                site.route.site().clone(),
-                site.transport,
-                Arc::clone(&site.pool),
-            ));
+            by_key.remove(&(site.route.site().clone(), site.transport, Arc::clone(&site.pool)));
         }
     }
 

@@ -37,13 +37,7 @@ impl Sources {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let pools = Pools::read(&directory, &configured, sealer.as_deref());
-        Self {
-            directory,
-            configured,
-            sealer,
-            clock,
-            current: Mutex::new(Arc::new(pools)),
-        }
+        Self { directory, configured, sealer, clock, current: Mutex::new(Arc::new(pools)) }
     }
 
     /// The pools as they are now. After a change, all are new, and every source counts as working.

@@ -102,10 +102,7 @@ mod tests {
         Access {
             clients: Vec::new(),
             passwords: vec![digest(&SHA256, b"right")],
-            source_addresses: source_addresses
-                .iter()
-                .map(|a| a.parse().unwrap())
-                .collect(),
+            source_addresses: source_addresses.iter().map(|a| a.parse().unwrap()).collect(),
             ports: vec![25],
             dialable: Dialable::default(),
         }

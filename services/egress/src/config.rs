@@ -137,10 +137,7 @@ mod tests {
     #[test]
     fn a_proxy_without_clients_or_password_is_refused() {
         assert!(RawConfig::default().validate().unwrap().is_none());
-        let open = RawConfig {
-            listen: "0.0.0.0:1080".into(),
-            ..RawConfig::default()
-        };
+        let open = RawConfig { listen: "0.0.0.0:1080".into(), ..RawConfig::default() };
         let refused = open.validate().unwrap_err().to_string();
         for key in ["egress.clients", "egress.password_file"] {
             assert!(refused.contains(key), "{refused}");

@@ -50,10 +50,7 @@ impl Tally {
         for refusal in Refusal::ALL {
             connections.add(0, &[refusal.as_str()]);
         }
-        Self {
-            connections,
-            warned_at: Mutex::default(),
-        }
+        Self { connections, warned_at: Mutex::default() }
     }
 
     pub(crate) fn connected(&self) {

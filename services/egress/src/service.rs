@@ -51,16 +51,8 @@ impl Egress {
         metrics.observe(&OPEN_CONNECTIONS, move |open| {
             open.set((max - free.available_permits()) as f64, &[]);
         });
-        let proxy = Proxy {
-            access,
-            free_connections,
-            tally: Tally::new(metrics),
-        };
-        Ok(Self {
-            listener,
-            proxy: Arc::new(proxy),
-            drain_deadline: config.drain_deadline,
-        })
+        let proxy = Proxy { access, free_connections, tally: Tally::new(metrics) };
+        Ok(Self { listener, proxy: Arc::new(proxy), drain_deadline: config.drain_deadline })
     }
 
     /// Serves until `shutdown`. Then it closes the port at once, so that workers turn to other sources, and waits for

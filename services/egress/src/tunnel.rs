@@ -79,19 +79,12 @@ async fn read_request(client: TcpStream, access: &Access) -> Result<Request, Ref
     });
     let (accepted, socket) = (accepted.await, login?);
     let (client, _) = accepted.map_err(|_| Refusal::Handshake)?;
-    let (client, command, target) = client
-        .read_command()
-        .await
-        .map_err(|_| Refusal::Handshake)?;
+    let (client, command, target) = client.read_command().await.map_err(|_| Refusal::Handshake)?;
     let target = match (command, target) {
         (Socks5Command::TCPConnect, TargetAddr::Ip(target)) => Some(target),
         _ => None,
     };
-    Ok(Request {
-        client,
-        socket,
-        target,
-    })
+    Ok(Request { client, socket, target })
 }
 
 /// Connects `socket` to `target`, if that is allowed. Also returns the local address.

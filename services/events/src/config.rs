@@ -79,25 +79,19 @@ impl TryFrom<RawConfig> for Config {
         let network = |(index, text): (usize, &String)| {
             faults.check(&format!("allowed_networks[{index}]"), parse_network(text))
         };
-        let allowed_networks = raw
-            .allowed_networks
-            .iter()
-            .enumerate()
-            .filter_map(network)
-            .collect();
+        let allowed_networks =
+            raw.allowed_networks.iter().enumerate().filter_map(network).collect();
         let timeout = faults.check("timeout", parse_duration(&raw.timeout));
         let range = Duration::from_secs(1)..=Duration::from_secs(30);
         let timeout = faults.within("timeout", timeout, range, "must be from 1s to 30s");
         let disable_after =
             faults.check("disable_after", parse_nonzero_duration(&raw.disable_after));
-        let webhooks = timeout
-            .zip(disable_after)
-            .map(|(timeout, disable_after)| WebhooksConfig {
-                allowed_networks,
-                ca_file: (!raw.ca_file.is_empty()).then(|| raw.ca_file.into()),
-                timeout,
-                disable_after,
-            });
+        let webhooks = timeout.zip(disable_after).map(|(timeout, disable_after)| WebhooksConfig {
+            allowed_networks,
+            ca_file: (!raw.ca_file.is_empty()).then(|| raw.ca_file.into()),
+            timeout,
+            disable_after,
+        });
         faults.finish(webhooks.map(|webhooks| Self { webhooks }))
     }
 }

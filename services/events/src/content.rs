@@ -31,18 +31,9 @@ pub(crate) async fn start(
 ) -> Result<(), QueueError> {
     let until = || tasks.shutdown().token();
     let expiring = expire(log.clone(), Arc::clone(&deps.clock));
-    tasks.spawn(
-        "expire content",
-        until().run_until_cancelled_owned(expiring),
-    );
+    tasks.spawn("expire content", until().run_until_cancelled_owned(expiring));
     let stream = deps.queue.open_contents().await?;
-    let writing = ContentWriter {
-        stream,
-        log,
-        forgotten,
-        tally,
-    }
-    .run();
+    let writing = ContentWriter { stream, log, forgotten, tally }.run();
     tasks.spawn("write content", until().run_until_cancelled_owned(writing));
     Ok(())
 }

@@ -33,15 +33,9 @@ impl Forgotten {
     pub(crate) async fn follow(queue: &Queue, erasures: Erasures, tasks: &Tasks) -> Self {
         let (directory, follow) = queue.directory(api::read_record);
         let until = tasks.shutdown().token();
-        tasks.spawn(
-            "follow directory",
-            until.clone().run_until_cancelled_owned(follow),
-        );
+        tasks.spawn("follow directory", until.clone().run_until_cancelled_owned(follow));
         until.run_until_cancelled(directory.loaded()).await;
-        Self {
-            erasures,
-            directory,
-        }
+        Self { erasures, directory }
     }
 
     /// Whether `content` of `tenant` must not be kept.
@@ -66,9 +60,7 @@ impl Forgotten {
         }
         if erasures != applied.changes.0 {
             let all = self.erasures.list(None);
-            let new = all
-                .iter()
-                .filter(|erasure| !applied.erasures.contains(erasure));
+            let new = all.iter().filter(|erasure| !applied.erasures.contains(erasure));
             let new: Vec<Erasure> = new.cloned().collect();
             for of_tenant in new.chunk_by(|a, b| a.tenant == b.tenant) {
                 for step in of_tenant.chunks(RECIPIENTS_PER_STEP) {

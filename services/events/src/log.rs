@@ -145,11 +145,8 @@ impl Log {
             };
             self.make_room(writer, &mut applied).await?;
             let erasures = &self.forgotten.erasures;
-            let events = gathered
-                .into_iter()
-                .flat_map(|it| decode(it.payload, erasures));
-            self.store(writer, events.collect(), &position(cursor, time))
-                .await?;
+            let events = gathered.into_iter().flat_map(|it| decode(it.payload, erasures));
+            self.store(writer, events.collect(), &position(cursor, time)).await?;
             if Instant::now() >= next_expiry {
                 next_expiry = Instant::now() + EXPIRY_INTERVAL;
                 if let Err(error) = writer.expire(time.min(self.clock.now())).await {
@@ -168,12 +165,7 @@ impl Log {
                 return Ok(());
             };
             self.tally.checked(&size);
-            for Removed {
-                tenant,
-                store,
-                bytes,
-            } in &size.removed
-            {
+            for Removed { tenant, store, bytes } in &size.removed {
                 tracing::info!(
                     tenant,
                     store,
@@ -207,9 +199,8 @@ impl Log {
         let mut refusals = writer.write_audit(&audited).await?;
         let was_removed =
             |tenant: &Tenant, at| self.forgotten.directory.was_removed_since(tenant, at);
-        let kept = events
-            .into_iter()
-            .filter(|event| !api::is_of_removed_tenant(event, was_removed));
+        let kept =
+            events.into_iter().filter(|event| !api::is_of_removed_tenant(event, was_removed));
         let entries: Vec<_> = kept.filter_map(entry::entry).collect();
         let count = entries.len();
         let counted_tags = |tenant: &Tenant| self.counted_tags(tenant);

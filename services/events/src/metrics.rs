@@ -39,9 +39,7 @@ pub const REQUESTS: Metric = Metric {
 /// The time from an event to its webhook.
 pub const DELAY: Metric = Metric {
     name: "postrider.webhooks.delay",
-    kind: Kind::Histogram(&[
-        0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0, 3600.0, 86_400.0,
-    ]),
+    kind: Kind::Histogram(&[0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0, 600.0, 3600.0, 86_400.0]),
     unit: Unit::Seconds,
     labels: &[],
     about: "The time from the first event of a request until its endpoint has accepted it. Includes retries and replays.",

@@ -43,32 +43,17 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
     if let Some(message_log) = deps.log.clone() {
         let forgotten = Forgotten::follow(&deps.queue, erasures, &tasks).await;
         let tally = Arc::new(LogTally::new(&deps.metrics, Arc::clone(&deps.clock)));
-        content::start(
-            message_log.clone(),
-            forgotten.clone(),
-            Arc::clone(&tally),
-            &deps,
-            &tasks,
-        )
-        .await?;
+        content::start(message_log.clone(), forgotten.clone(), Arc::clone(&tally), &deps, &tasks)
+            .await?;
         log::start(message_log, forgotten, tally, &deps, &tasks);
     }
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "keep time",
-        until.run_until_cancelled_owned(deps.queue.keep_time()),
-    );
+    tasks.spawn("keep time", until.run_until_cancelled_owned(deps.queue.keep_time()));
     let queue = deps.queue;
     let readiness = move || {
-        Readiness::ready_if(
-            queue.is_connected(),
-            "no nats-server is connected, so webhooks wait",
-        )
+        Readiness::ready_if(queue.is_connected(), "no nats-server is connected, so webhooks wait")
     };
-    tasks.spawn(
-        "report readiness",
-        deps.health.follow(readiness, tasks.shutdown().clone()),
-    );
+    tasks.spawn("report readiness", deps.health.follow(readiness, tasks.shutdown().clone()));
     tracing::info!("events service running");
     tasks.shutdown().requested().await;
     if let Err(busy) = tasks.finish(drain_deadline).await {
@@ -81,10 +66,7 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
 async fn follow_erasures(queue: &Queue, tasks: &Tasks) -> Erasures {
     let (erasures, follow) = queue.erasures();
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "follow erasures",
-        until.clone().run_until_cancelled_owned(follow),
-    );
+    tasks.spawn("follow erasures", until.clone().run_until_cancelled_owned(follow));
     until.run_until_cancelled(erasures.loaded()).await;
     erasures
 }

@@ -86,15 +86,9 @@ pub(crate) async fn start(
     let (directory, follow) = queue.webhooks(api::read_webhook);
     tasks.spawn("follow webhooks", until().run_until_cancelled_owned(follow));
     let (running, heartbeats) = queue.webhook_senders();
-    tasks.spawn(
-        "find other senders",
-        until().run_until_cancelled_owned(heartbeats),
-    );
+    tasks.spawn("find other senders", until().run_until_cancelled_owned(heartbeats));
     let (recorder, record) = queue.event_recorder(api::encode_batch);
-    tasks.spawn(
-        "record events of webhooks",
-        until().run_until_cancelled_owned(record),
-    );
+    tasks.spawn("record events of webhooks", until().run_until_cancelled_owned(record));
     let testing = test_requests::answer(tests, Arc::clone(&client), tasks.clone());
     tasks.spawn("answer tests", until().run_until_cancelled_owned(testing));
     let shared = Arc::new(Shared {
@@ -122,16 +116,11 @@ fn readable(
     directory: &Directory<StoredWebhook>,
 ) -> impl Iterator<Item = Arc<StoredWebhook>> + use<> {
     let records = directory.list(&api::webhook_prefix(None));
-    records
-        .into_iter()
-        .filter_map(|(_, record)| record.value.ok())
+    records.into_iter().filter_map(|(_, record)| record.value.ok())
 }
 
 fn outbox(webhook: &StoredWebhook) -> Outbox {
-    Outbox {
-        tenant: webhook.tenant.clone(),
-        webhook: webhook.id,
-    }
+    Outbox { tenant: webhook.tenant.clone(), webhook: webhook.id }
 }
 
 fn time(wire: Option<prost_types::Timestamp>) -> Option<model::Timestamp> {

@@ -136,15 +136,9 @@ mod tests {
         let with_list = (token, Some("news".to_owned()));
         assert_eq!(addressees.check_link(&link, now), Ok(with_list));
         let other_list = format!("{text}-{text}");
-        assert_eq!(
-            addressees.check_link(&other_list, now),
-            Err(Invalid::Forged)
-        );
+        assert_eq!(addressees.check_link(&other_list, now), Err(Invalid::Forged));
         let forged = Keys::new(&[2; 32], &[]);
-        let forged = format!(
-            "{}@bounces.shop.example",
-            token.mint(Purpose::ReturnPath, &forged)
-        );
+        let forged = format!("{}@bounces.shop.example", token.mint(Purpose::ReturnPath, &forged));
         assert_eq!(find(&forged), Err(Invalid::Forged));
     }
 }

@@ -85,36 +85,18 @@ impl Checker {
     fn due(&self) -> Option<Round> {
         let stored = self.records.get(BLOCKLIST_RESULTS);
         let based_on = stored.as_ref().map(|record| record.revision);
-        let last = stored
-            .and_then(|record| record.value.ok())
-            .unwrap_or_default();
+        let last = stored.and_then(|record| record.value.ok()).unwrap_or_default();
         let none = BlocklistStatus::default();
         let earlier = last.status.as_ref().unwrap_or(&none);
         if self.lists.is_empty() && earlier.lists.is_empty() {
             return None;
         }
         let (began, inputs) = (self.clock.now(), self.inputs());
-        let request = self
-            .records
-            .get(BLOCKLIST_REQUEST)
-            .map_or(0, |record| record.revision);
-        let checked_at = earlier
-            .checked_at
-            .as_ref()
-            .and_then(api::timestamp_from_wire);
-        let pause = if inputs == last.inputs {
-            self.interval
-        } else {
-            MIN_INTERVAL
-        };
+        let request = self.records.get(BLOCKLIST_REQUEST).map_or(0, |record| record.revision);
+        let checked_at = earlier.checked_at.as_ref().and_then(api::timestamp_from_wire);
+        let pause = if inputs == last.inputs { self.interval } else { MIN_INTERVAL };
         let is_due = request > last.request || checked_at.is_none_or(|at| began >= at + pause);
-        is_due.then(|| Round {
-            began,
-            earlier: earlier.clone(),
-            based_on,
-            inputs,
-            request,
-        })
+        is_due.then(|| Round { began, earlier: earlier.clone(), based_on, inputs, request })
     }
 
     fn inputs(&self) -> u64 {
@@ -146,9 +128,7 @@ impl Checker {
             request: round.request,
             claimed_until: None,
         };
-        let stored = self
-            .records
-            .put(BLOCKLIST_RESULTS, record.encode_to_vec(), round.based_on);
+        let stored = self.records.put(BLOCKLIST_RESULTS, record.encode_to_vec(), round.based_on);
         stored.await.map(drop).context("store the results")
     }
 }

@@ -86,11 +86,7 @@ impl Collector {
             directory,
             sources,
             addresses: Mutex::default(),
-            reporters: config
-                .dmarc_reporters
-                .iter()
-                .map(RecipientKey::of)
-                .collect(),
+            reporters: config.dmarc_reporters.iter().map(RecipientKey::of).collect(),
             store: deps.queue.dmarc(),
             limits: Limits::new(),
             turn: Arc::new(Semaphore::new(1)),
@@ -103,9 +99,7 @@ impl Collector {
     /// The domain whose report address is `address`. Only the local part matters, so a former return path still works.
     fn domain_of(&self, address: &Address) -> Option<SendingDomain> {
         let mailbox = address.local().to_ascii_lowercase();
-        let mailboxes = mailbox
-            .starts_with(MAILBOX_PREFIX)
-            .then(|| self.mailboxes.get())?;
+        let mailboxes = mailbox.starts_with(MAILBOX_PREFIX).then(|| self.mailboxes.get())?;
         mailboxes.get(&mailbox)?.domain().cloned()
     }
 
@@ -149,9 +143,7 @@ impl Collector {
     /// the reporter tries again.
     async fn authenticate(&self, mail: &Bytes) -> anyhow::Result<Option<usize>> {
         let (mail, turn) = (mail.clone(), self.turn.acquire().await?);
-        let hashing = self
-            .tasks
-            .compute("hash a DMARC report", move || Claim::of(&mail));
+        let hashing = self.tasks.compute("hash a DMARC report", move || Claim::of(&mail));
         let claim = hashing.await?.context("hash the report")?;
         drop(turn);
         let is_trusted = |claim: &Claim| self.reporters.contains(&RecipientKey::of(&claim.author));
@@ -185,44 +177,28 @@ impl Collector {
         let domains = self.directory.list(&domain_prefix(Some(tenant))).len();
         let room = DOMAIN_ROOM.min(TENANT_ROOM / domains.max(1));
         for _ in 0..RETRIES {
-            let (stored, revision) = self
-                .store
-                .read(tenant, name)
-                .await
-                .context("read the history")?;
+            let (stored, revision) =
+                self.store.read(tenant, name).await.context("read the history")?;
             if revision == 0 {
                 // So a tenant that adds and removes domains never has more records than domains.
                 let has = |name: &_| self.directory.get(&domain_key(tenant, name)).is_some();
-                self.store
-                    .retain(tenant, has)
-                    .await
-                    .context("remove old histories")?;
+                self.store.retain(tenant, has).await.context("remove old histories")?;
             }
-            let (domain, parsed, sources, now) = (
-                domain.clone(),
-                Arc::clone(parsed),
-                Arc::clone(addresses),
-                self.clock.now(),
-            );
+            let (domain, parsed, sources, now) =
+                (domain.clone(), Arc::clone(parsed), Arc::clone(addresses), self.clock.now());
             let adding = self.tasks.compute("add a DMARC report", move || {
                 let mut history = History::decode(&stored, &domain);
-                let own = Own {
-                    domain: &domain,
-                    sources: &sources,
-                };
+                let own = Own { domain: &domain, sources: &sources };
                 let outcomes: Outcomes = match &parsed.reports {
-                    Ok(reports) => reports
-                        .iter()
-                        .map(|report| history.add(report, own, now))
-                        .collect(),
+                    Ok(reports) => {
+                        reports.iter().map(|report| history.add(report, own, now)).collect()
+                    }
                     Err(error) => vec![Err(error.clone())],
                 };
                 if let Some(error) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
                     history.note_unread(error, parsed.client, now);
                 }
-                let is_changed = outcomes
-                    .iter()
-                    .any(|outcome| *outcome != Ok(Added::Repeated));
+                let is_changed = outcomes.iter().any(|outcome| *outcome != Ok(Added::Repeated));
                 (outcomes, is_changed.then(|| history.encode(room)))
             });
             let (outcomes, changed) = adding.await?.context("add the report")?;
@@ -238,10 +214,7 @@ impl Collector {
     }
 
     async fn addresses(&self) -> Addresses {
-        let (mut known, revision) = (
-            self.addresses.lock().await,
-            self.directory.source_revision(),
-        );
+        let (mut known, revision) = (self.addresses.lock().await, self.directory.source_revision());
         if let Some((at, of, addresses)) = &*known
             && at.elapsed() < ADDRESS_AGE
             && *of == revision
@@ -250,11 +223,7 @@ impl Collector {
         }
         let mut addresses = HashMap::new();
         for (source, found) in self.sources.resolve().await {
-            addresses.extend(
-                found
-                    .into_iter()
-                    .map(|address| (address, source.name.to_string())),
-            );
+            addresses.extend(found.into_iter().map(|address| (address, source.name.to_string())));
         }
         let addresses = Arc::new(addresses);
         *known = Some((Instant::now(), revision, Arc::clone(&addresses)));
@@ -265,9 +234,7 @@ impl Collector {
 fn mailboxes(directory: &Directory<DirectoryRecord>) -> HashMap<String, Arc<DirectoryRecord>> {
     let records = directory.list(&domain_prefix(None)).into_iter();
     let records = records.filter_map(|(_, record)| record.value.ok());
-    records
-        .filter_map(|record| Some((dmarc::mailbox(record.domain()?), record)))
-        .collect()
+    records.filter_map(|record| Some((dmarc::mailbox(record.domain()?), record))).collect()
 }
 
 /// The counter of [`DMARC_REPORTS`], with every outcome at zero.

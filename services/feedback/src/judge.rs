@@ -114,16 +114,10 @@ impl Judge {
     fn bounce(&self, token: Token, recipients: &[Recipient]) -> Conclusion {
         let address = |reported: &Recipient| reported.address.parse::<Address>().ok();
         let is_own = |address: &Address| RecipientKey::of(address) == token.recipient();
-        let own = recipients
-            .iter()
-            .find(|reported| address(reported).as_ref().is_some_and(is_own));
+        let own = recipients.iter().find(|reported| address(reported).as_ref().is_some_and(is_own));
         // Forwarded mail bounces from another address. That address may be dead while the
         // recipient's own is not.
-        let elsewhere = || {
-            recipients
-                .iter()
-                .find(|reported| reported.action == Action::Failed)
-        };
+        let elsewhere = || recipients.iter().find(|reported| reported.action == Action::Failed);
         let Some(reported) = own.or_else(elsewhere) else {
             return Conclusion::Nothing("reports no failure");
         };
@@ -137,8 +131,7 @@ impl Judge {
         let host = reported.remote_host.as_deref();
         let provider = host.and_then(|host| self.providers.of_each(&[host]).pop());
         let diagnosis =
-            self.classifier
-                .diagnose_report(&reported.said, reported.status, provider.as_ref());
+            self.classifier.diagnose_report(&reported.said, reported.status, provider.as_ref());
         let mut reply = reported.reply();
         if reply.text().is_empty() {
             reply = Reply::new(reply.code(), reply.enhanced(), diagnosis.explanation());

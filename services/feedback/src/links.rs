@@ -74,11 +74,7 @@ pub(crate) fn router(keys: LinkKeys, metrics: &Metrics, connected: Option<Connec
     Router::new()
         .route(LINK_ROUTE, get(answer))
         .route(CHECK_PATH, get(async || (HEADERS, CHECK_ANSWER)))
-        .with_state(Arc::new(Site {
-            keys,
-            requests,
-            connected,
-        }))
+        .with_state(Arc::new(Site { keys, requests, connected }))
 }
 
 /// Answers links while the process waits for the queue at its start, until this future is dropped or `tasks` shut down.
@@ -94,12 +90,7 @@ pub async fn redirect_without_queue(
     tracing::warn!(
         "tracked links redirect without the queue: nothing is recorded, and no tenant is blocked"
     );
-    let later = async || {
-        (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Please try again in a minute.\n",
-        )
-    };
+    let later = async || (StatusCode::SERVICE_UNAVAILABLE, "Please try again in a minute.\n");
     let router = router(keys, metrics, None).fallback(later);
     serve_http(listener, MAX_WEB_CONNECTIONS, tasks, router).await;
     Ok(())
@@ -128,18 +119,12 @@ async fn answer(
             "redirected",
             (StatusCode::FOUND, HEADERS, [(LOCATION, target.as_str())]).into_response(),
         ),
-        None => (
-            "pixel",
-            (HEADERS, [(CONTENT_TYPE, "image/gif")], PIXEL).into_response(),
-        ),
+        None => ("pixel", (HEADERS, [(CONTENT_TYPE, "image/gif")], PIXEL).into_response()),
     };
     site.requests.add(1, &[outcome]);
     if let Some(Connected { recorder, .. }) = connected {
-        let request = Request {
-            link,
-            is_head: method == Method::HEAD,
-            user_agent: user_agent(&headers),
-        };
+        let request =
+            Request { link, is_head: method == Method::HEAD, user_agent: user_agent(&headers) };
         recorder.start(&token, request);
     }
     response

@@ -127,14 +127,7 @@ impl Tally {
     /// Creates the counters, with every outcome at zero.
     pub(crate) fn new(metrics: &Metrics) -> Self {
         let reports = metrics.counter(&REPORTS);
-        for outcome in [
-            "bounced",
-            "complained",
-            "unsubscribed",
-            "repeated",
-            "nothing",
-            "unread",
-        ] {
+        for outcome in ["bounced", "complained", "unsubscribed", "repeated", "nothing", "unread"] {
             reports.add(0, &[outcome]);
         }
         Self {

@@ -194,17 +194,10 @@ impl Reader {
         let (id, client) = (report.id.clone(), report.client.parse().ok());
         // A message to several addressees makes several reports, but is kept once.
         let mail = MessageId::derived(&[&report.content]).to_string();
-        let kept = internal::Report {
-            unread_reason: why.to_owned(),
-            ..report
-        };
+        let kept = internal::Report { unread_reason: why.to_owned(), ..report };
         let kept = kept.encode_to_vec().into();
         self.reports.keep_unread(&mail, client, kept).await?;
-        tracing::info!(
-            report = id,
-            why,
-            "report kept unread, for an operator to review"
-        );
+        tracing::info!(report = id, why, "report kept unread, for an operator to review");
         self.tally.unread();
         Ok(())
     }

@@ -93,30 +93,18 @@ impl Feedback {
             true => Some(bind_web(config.unsubscribe_listen).await?),
             false => None,
         };
-        Ok(Self {
-            config,
-            deps,
-            listener,
-            web,
-        })
+        Ok(Self { config, deps, listener, web })
     }
 
     /// The address of the SMTP port.
     pub fn local_addr(&self) -> anyhow::Result<SocketAddr> {
-        self.listener
-            .local_addr()
-            .context("read the listener's address")
+        self.listener.local_addr().context("read the listener's address")
     }
 
     /// Accepts reports until `shutdown`. Then finishes those in progress.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let address = self.local_addr()?;
-        let Self {
-            config,
-            deps,
-            listener,
-            web,
-        } = self;
+        let Self { config, deps, listener, web } = self;
         let tasks = Tasks::new(shutdown.child());
         let background = Tasks::new(tasks.shutdown().clone());
         let until = tasks.shutdown().token();
@@ -156,10 +144,7 @@ impl Feedback {
             let serving = serve_http(listener, MAX_WEB_CONNECTIONS, tasks.clone(), router);
             tasks.spawn("serve the unsubscribe page and links", serving);
         }
-        tasks.spawn(
-            "report readiness",
-            deps.health.follow(readiness, tasks.shutdown().clone()),
-        );
+        tasks.spawn("report readiness", deps.health.follow(readiness, tasks.shutdown().clone()));
         tracing::info!(%address, "feedback listening");
         tasks.spawn_vital("read reports", Arc::new(reader).run(tasks.clone()));
         tasks.shutdown().requested().await;
@@ -201,10 +186,7 @@ pub(crate) async fn bind_web(address: SocketAddr) -> anyhow::Result<TcpListener>
 async fn load_tenants(queue: &Queue, background: &Tasks) -> Option<Arc<Tenants>> {
     let (directory, follow) = queue.directory(api::read_record);
     let end = background.shutdown().token();
-    background.spawn(
-        "follow directory",
-        end.clone().run_until_cancelled_owned(follow),
-    );
+    background.spawn("follow directory", end.clone().run_until_cancelled_owned(follow));
     end.run_until_cancelled(directory.loaded()).await?;
     Some(Arc::new(Tenants::new(directory)))
 }
@@ -221,12 +203,7 @@ fn addressees(config: &Config, deps: &Deps, tenants: Arc<Tenants>) -> Addressees
 
 fn sources(config: &Config, deps: &Deps, tenants: &Tenants) -> anyhow::Result<Sources> {
     let mut workers = config.worker_sources.clone();
-    workers.extend(
-        config
-            .worker_sources
-            .is_empty()
-            .then(|| deps.own_source.clone()),
-    );
+    workers.extend(config.worker_sources.is_empty().then(|| deps.own_source.clone()));
     Ok(Sources {
         workers,
         directory: tenants.directory.clone(),
@@ -241,12 +218,7 @@ fn check_blocklists(
     sources: Arc<Sources>,
     background: &Tasks,
 ) -> anyhow::Result<()> {
-    let lists = config
-        .blocklists
-        .lists
-        .iter()
-        .map(List::open)
-        .collect::<anyhow::Result<_>>()?;
+    let lists = config.blocklists.lists.iter().map(List::open).collect::<anyhow::Result<_>>()?;
     let dns_servers = match &config.blocklists.dns_servers[..] {
         [] => deps.dns_servers.clone(),
         servers => servers.to_vec(),
@@ -266,14 +238,8 @@ fn check_blocklists(
         clock: Arc::clone(&deps.clock),
     };
     let until = || background.shutdown().token();
-    background.spawn(
-        "follow blocklists",
-        until().run_until_cancelled_owned(follow),
-    );
-    background.spawn(
-        "check blocklists",
-        until().run_until_cancelled_owned(checker.run()),
-    );
+    background.spawn("follow blocklists", until().run_until_cancelled_owned(follow));
+    background.spawn("check blocklists", until().run_until_cancelled_owned(checker.run()));
     // Ends by itself, once the checker has.
     background.spawn("record events of blocklists", record_events);
     Ok(())
@@ -291,10 +257,7 @@ fn reader(
     background.spawn("record events", record_events);
     Ok(Reader {
         reports: deps.queue.reports(),
-        failures: FailureNotes {
-            failures: deps.queue.failures(),
-            host: deps.host.to_string(),
-        },
+        failures: FailureNotes { failures: deps.queue.failures(), host: deps.host.to_string() },
         repeats: Repeats::new(deps.history.clone(), addressees.max_age),
         judge: Judge {
             addressees,
@@ -327,10 +290,6 @@ fn settings(host: &Domain) -> anyhow::Result<Settings> {
         ehlo_lines: Vec::new(),
         max_message: MAX_MESSAGE,
         tls: Some(tls::self_signed(host)?),
-        limits: Limits {
-            recipients: MAX_RECIPIENTS,
-            pace: MIN_DATA_RATE,
-            ..Limits::default()
-        },
+        limits: Limits { recipients: MAX_RECIPIENTS, pace: MIN_DATA_RATE, ..Limits::default() },
     })
 }

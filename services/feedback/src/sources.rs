@@ -28,10 +28,8 @@ impl Sources {
         let mut members = plan.pools.values().flat_map(Pool::sources);
         let uses_own = !plan.pools.contains_key(&PoolName::default())
             || members.any(|source| source.as_str() == DEFAULT_NAME);
-        let direct = plan
-            .sources
-            .values()
-            .filter(|source| !matches!(source.way, Way::Relay { .. }));
+        let direct =
+            plan.sources.values().filter(|source| !matches!(source.way, Way::Relay { .. }));
         let added = direct.map(|source| SourceAddress {
             name: source.name.clone(),
             address: source.address(),

@@ -30,11 +30,7 @@ struct Index {
 
 impl Tenants {
     pub(crate) fn new(directory: Directory<DirectoryRecord>) -> Self {
-        Self {
-            changes: directory.changes(),
-            directory,
-            index: RwLock::default(),
-        }
+        Self { changes: directory.changes(), directory, index: RwLock::default() }
     }
 
     pub(crate) fn directory(&self) -> &Directory<DirectoryRecord> {

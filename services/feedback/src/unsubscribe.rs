@@ -65,16 +65,10 @@ impl FromRequestParts<Site> for Link {
 
     async fn from_request_parts(request: &mut Parts, site: &Site) -> Result<Self, Page> {
         let text = request.uri.path().rsplit('/').next().unwrap_or_default();
-        let checked = site
-            .inbox
-            .addressees
-            .check_link(text, site.inbox.clock.now());
+        let checked = site.inbox.addressees.check_link(text, site.inbox.clock.now());
         let (token, list) = checked.map_err(|_| Page::InvalidLink)?;
         let sender = site.tenants.sender_name(&token);
-        Ok(Self {
-            text: text.to_owned(),
-            subscription: Subscription { sender, list },
-        })
+        Ok(Self { text: text.to_owned(), subscription: Subscription { sender, list } })
     }
 }
 

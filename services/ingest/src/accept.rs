@@ -113,14 +113,10 @@ impl Acceptor {
         }
         pool::check(&self.directory, &draft)?;
         let (warning, charge) = match &origin {
-            Origin::Api => (
-                self.check_domains(&draft)?,
-                self.quotas.charge(&draft).await?,
-            ),
-            Origin::Smtp(_) => (
-                self.check_domains(&draft)?,
-                self.quotas.charge_or_wait(&draft).await?,
-            ),
+            Origin::Api => (self.check_domains(&draft)?, self.quotas.charge(&draft).await?),
+            Origin::Smtp(_) => {
+                (self.check_domains(&draft)?, self.quotas.charge_or_wait(&draft).await?)
+            }
             Origin::BounceMail => (None, self.charge_bounce_mail(&draft).await?),
         };
         let submitted = draft.content.clone();
@@ -141,8 +137,7 @@ impl Acceptor {
         for event in screened.missing_events(&draft) {
             self.record(&event).await;
         }
-        self.store_suppressed_failures(&draft, &origin, &screened)
-            .await;
+        self.store_suppressed_failures(&draft, &origin, &screened).await;
         self.complete_key(&draft, &recipients).await;
         let message_id = draft.id.to_string();
         let warnings = warning.into_iter().chain(untracked);
@@ -287,25 +282,17 @@ impl Acceptor {
     ) -> Result<Vec<SubmittedRecipient>, Refusal> {
         let copies = self.copy_memory.for_message();
         let storing = self.traces.part("store", SpanKind::Producer);
-        storing
-            .iter()
-            .for_each(|span| span.set("messaging.system", "nats"));
+        storing.iter().for_each(|span| span.set("messaging.system", "nats"));
         let jobs = self.jobs(draft, screened.to_queue(), content).await?;
         let published: Vec<Published> = stream::iter(traced(jobs, storing.as_ref()))
             .map(|job| async {
                 let stored = self.publish_job(draft, &job, earlier, &copies).await;
-                Published {
-                    recipient: job.recipient,
-                    job: job.id,
-                    suppressed: None,
-                    stored,
-                }
+                Published { recipient: job.recipient, job: job.id, suppressed: None, stored }
             })
             .buffered(MAX_IN_FLIGHT)
             .collect()
             .await;
-        self.record_jobs_of_body(draft, &content.body, &published)
-            .await;
+        self.record_jobs_of_body(draft, &content.body, &published).await;
         answers(screened.with_jobs(published), &draft.tenant)
     }
 
@@ -406,9 +393,7 @@ impl Acceptor {
             EarlierCall::Unknown => self.lanes.regular_lane(job),
             EarlierCall::None | EarlierCall::Accepted => self.lanes.choose(job),
         };
-        let _permit = copies
-            .acquire(size(job), lane.stream(job.class, Stage::Ready))
-            .await;
+        let _permit = copies.acquire(size(job), lane.stream(job.class, Stage::Ready)).await;
         if Sabotage::AnswerBeforeStored.is_on() {
             self.make_ready_detached(job);
             return Ok(());
@@ -452,10 +437,7 @@ impl Acceptor {
         if recipients.iter().any(|recipient| recipient.error.is_some()) {
             return;
         }
-        let completed = self
-            .history
-            .complete(&draft.tenant, &key.text, &key.used)
-            .await;
+        let completed = self.history.complete(&draft.tenant, &key.text, &key.used).await;
         if let Err(error) = completed {
             tracing::debug!(%error, "idempotency key not completed");
         }
@@ -485,10 +467,9 @@ fn traced(
 ) -> impl Iterator<Item = Job> {
     let traceparent = storing.map(OpenSpan::traceparent).unwrap_or_default();
     jobs.enumerate().map(move |(index, job)| match index {
-        0..TRACED_RECIPIENTS if !traceparent.is_empty() => Job {
-            traceparent: traceparent.clone(),
-            ..job
-        },
+        0..TRACED_RECIPIENTS if !traceparent.is_empty() => {
+            Job { traceparent: traceparent.clone(), ..job }
+        }
         _ => job,
     })
 }

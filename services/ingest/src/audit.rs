@@ -140,11 +140,7 @@ impl OpenCall {
         let seen = self.request.0.lock();
         let request = first_message(&seen).map(|message| fields::of(&self.method.input(), message));
         let request = request.unwrap_or_default();
-        let method = format!(
-            "{}.{}",
-            self.method.parent_service().name(),
-            self.method.name()
-        );
+        let method = format!("{}.{}", self.method.parent_service().name(), self.method.name());
         let (key_name, tenant) = match &self.key {
             KnownKey::Admin(name) => (name, fields::named_tenant(&method, &request)),
             KnownKey::Tenant(key) => (&key.name, Some(key.tenant.clone())),
@@ -190,9 +186,7 @@ fn method(path: &str) -> Option<MethodDescriptor> {
 }
 
 fn status_in(headers: &HeaderMap) -> Option<Code> {
-    Some(Code::from_bytes(
-        headers.get(Status::GRPC_STATUS)?.as_bytes(),
-    ))
+    Some(Code::from_bytes(headers.get(Status::GRPC_STATUS)?.as_bytes()))
 }
 
 /// The message in the first gRPC frame, if it is complete.

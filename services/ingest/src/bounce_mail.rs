@@ -113,10 +113,7 @@ impl Bouncer {
         let claim = self.history.claim_bounce_mail(message, last.number).await;
         let claim = claim.unwrap_or_else(|error| {
             tracing::debug!(%error, "hourly limit of bounce mail not checked, sending anyway");
-            BounceMailClaim {
-                until: last.number,
-                next_in: Duration::ZERO,
-            }
+            BounceMailClaim { until: last.number, next_in: Duration::ZERO }
         });
         if failure.number > claim.until {
             return Ok(Some(claim.next_in.max(PAUSE)));
@@ -131,9 +128,7 @@ impl Bouncer {
         if let Some(last) = failures.last()
             && let Some(sender) = &last.event.sender
             && !self.is_unwanted(&last.event)
-            && !self
-                .directory
-                .was_removed_since(&last.event.tenant, last.event.accepted_at)
+            && !self.directory.was_removed_since(&last.event.tenant, last.event.accepted_at)
             && !self.are_all_suppressed(&failures).await
         {
             self.submit(&failures, last, sender).await?;
@@ -163,9 +158,7 @@ impl Bouncer {
             )),
             ..SubmitRequest::default()
         };
-        let submitted = self
-            .agent
-            .accept(&event.tenant, request, Origin::BounceMail, None);
+        let submitted = self.agent.accept(&event.tenant, request, Origin::BounceMail, None);
         match submitted.await {
             Ok(_) => Ok(()),
             Err(refusal) if Reply::from(refusal.clone()).is_permanent() => {
@@ -198,18 +191,14 @@ impl Bouncer {
     /// Newsletter programs send a message for each reader, so their From address would get a mail for each bounce. A
     /// webhook replaces these.
     fn is_unwanted(&self, Event { tenant, class, .. }: &Event) -> bool {
-        let is_turned_off = self
-            .directory
-            .tenant(tenant, |tenant| tenant.without_bounce_mail);
+        let is_turned_off = self.directory.tenant(tenant, |tenant| tenant.without_bounce_mail);
         is_turned_off == Some(true) || *class == Class::Bulk && self.has_bounce_webhook(tenant)
     }
 
     /// Whether `tenant` has a webhook that is switched on, and gets its bounces.
     fn has_bounce_webhook(&self, tenant: &model::Tenant) -> bool {
         let records = self.webhooks.list(&api::webhook_prefix(Some(tenant)));
-        let mut webhooks = records
-            .into_iter()
-            .filter_map(|(_, record)| record.value.ok());
+        let mut webhooks = records.into_iter().filter_map(|(_, record)| record.value.ok());
         webhooks.any(|webhook| webhook.is_enabled() && webhook.takes(api::v1::EventKind::Bounced))
     }
 }

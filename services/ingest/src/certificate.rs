@@ -39,10 +39,7 @@ impl Certificate {
     /// Reads `files`. The error names the faulty file and the problem.
     pub(crate) fn read(files: Tls) -> anyhow::Result<Arc<Self>> {
         let current = load(&files, &contents(&files)?)?;
-        Ok(Arc::new(Self {
-            files,
-            current: RwLock::new(Arc::new(current)),
-        }))
+        Ok(Arc::new(Self { files, current: RwLock::new(Arc::new(current)) }))
     }
 
     /// A server configuration for TLS 1.2 and 1.3 with this certificate. `protocols` lists the ALPN
@@ -57,10 +54,7 @@ impl Certificate {
             .context("choose TLS versions")?
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>);
-        config.alpn_protocols = protocols
-            .iter()
-            .map(|name| name.as_bytes().to_vec())
-            .collect();
+        config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(Arc::new(config))
     }
 
@@ -69,14 +63,9 @@ impl Certificate {
         let this = Arc::clone(self);
         metrics.observe(&CERTIFICATE_VALIDITY, move |validity| {
             let current = this.current.read();
-            let chain = current
-                .cert
-                .iter()
-                .filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
-            if let Some(end) = chain
-                .map(|(_, one)| one.validity().not_after.timestamp())
-                .min()
-            {
+            let chain =
+                current.cert.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+            if let Some(end) = chain.map(|(_, one)| one.validity().not_after.timestamp()).min() {
                 validity.set((end - SystemClock.now().as_second()) as f64, &[]);
             }
         });
@@ -158,10 +147,7 @@ mod tests {
     /// Writes a new pair into `dir` under these names.
     fn make(dir: &Path, certificate: &str, key: &str) -> Tls {
         let made = rcgen::generate_simple_self_signed(vec!["smtp.example.com".into()]).unwrap();
-        let files = Tls {
-            certificate: dir.join(certificate),
-            key: dir.join(key),
-        };
+        let files = Tls { certificate: dir.join(certificate), key: dir.join(key) };
         std::fs::write(&files.certificate, made.cert.pem()).unwrap();
         std::fs::write(&files.key, made.signing_key.serialize_pem()).unwrap();
         files
@@ -178,17 +164,11 @@ mod tests {
         let other = make(dir.path(), "other.pem", "other.key");
         Certificate::read(one.clone()).unwrap();
         let refused = |certificate: &Path, key: &Path| {
-            let files = Tls {
-                certificate: certificate.into(),
-                key: key.into(),
-            };
+            let files = Tls { certificate: certificate.into(), key: key.into() };
             format!("{:#}", Certificate::read(files).unwrap_err())
         };
         let mixed = refused(&one.certificate, &other.key);
-        assert!(
-            mixed.contains("does not belong to the certificate"),
-            "{mixed}"
-        );
+        assert!(mixed.contains("does not belong to the certificate"), "{mixed}");
         assert!(refused(&one.key, &one.key).contains("has no certificate"));
         assert!(refused(&one.certificate, &one.certificate).contains("has no private key"));
         assert!(refused(Path::new("/nowhere"), &one.key).contains("/nowhere"));

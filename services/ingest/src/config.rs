@@ -155,12 +155,7 @@ impl Config {
         ConfiguredKeys {
             api_keys: self.api_keys.clone(),
             admin_keys: self.admin_keys.clone(),
-            network_tenants: self
-                .smtp
-                .networks
-                .iter()
-                .map(|(_, tenant)| tenant.clone())
-                .collect(),
+            network_tenants: self.smtp.networks.iter().map(|(_, tenant)| tenant.clone()).collect(),
             is_trial: self.sample_domain.is_some(),
         }
     }
@@ -180,10 +175,8 @@ impl TryFrom<RawConfig> for Config {
         let mut faults = Faults::new("ingest");
         let listen = faults.parse_socket("listen", &raw.listen, 50051);
         let max_message_size = faults.parse("max_message_size", &raw.max_message_size);
-        let default_lifetime = faults.check(
-            "default_lifetime",
-            parse_nonzero_duration(&raw.default_lifetime),
-        );
+        let default_lifetime =
+            faults.check("default_lifetime", parse_nonzero_duration(&raw.default_lifetime));
         let max_lifetime = faults.check("max_lifetime", parse_nonzero_duration(&raw.max_lifetime));
         let max_send_ahead = faults.check("max_send_ahead", parse_duration(&raw.max_send_ahead));
         let drain_deadline = faults.check("drain_deadline", parse_duration(&raw.drain_deadline));
@@ -199,12 +192,8 @@ impl TryFrom<RawConfig> for Config {
         }
         let (minute, day) = (Duration::from_secs(60), Duration::from_secs(86_400));
         let lifetime = "must be from 1min to 30d";
-        let default_lifetime = faults.within(
-            "default_lifetime",
-            default_lifetime,
-            minute..=day * 30,
-            lifetime,
-        );
+        let default_lifetime =
+            faults.within("default_lifetime", default_lifetime, minute..=day * 30, lifetime);
         let max_lifetime = faults.within("max_lifetime", max_lifetime, minute..=day * 30, lifetime);
         let max_send_ahead = faults.within(
             "max_send_ahead",
@@ -224,10 +213,7 @@ impl TryFrom<RawConfig> for Config {
             faults.add("max_recipients", "must be from 1 to 10000");
         }
         if default_lifetime > max_lifetime && max_lifetime.is_some() {
-            faults.add(
-                "default_lifetime",
-                "must not be longer than ingest.max_lifetime",
-            );
+            faults.add("default_lifetime", "must not be longer than ingest.max_lifetime");
         }
         let (tls, smtp) = (raw.tls.check(&mut faults), raw.smtp.check(&mut faults));
         let config = || {
@@ -354,11 +340,7 @@ mod tests {
     fn a_key_may_be_given_by_its_digest() {
         let hex = key_sha256("a key long enough");
         let raw = RawConfig {
-            api_keys: vec![RawApiKey {
-                tenant: "acme".into(),
-                key: None,
-                key_sha256: Some(hex),
-            }],
+            api_keys: vec![RawApiKey { tenant: "acme".into(), key: None, key_sha256: Some(hex) }],
             ..RawConfig::default()
         };
         let keys = Config::try_from(raw).unwrap().api_keys;
@@ -366,10 +348,7 @@ mod tests {
     }
 
     fn fault(entry: RawApiKey) -> String {
-        let raw = RawConfig {
-            api_keys: vec![entry],
-            ..RawConfig::default()
-        };
+        let raw = RawConfig { api_keys: vec![entry], ..RawConfig::default() };
         Config::try_from(raw).map_or_else(|error| error.to_string(), |_| String::new())
     }
 
@@ -384,22 +363,14 @@ mod tests {
             });
             assert!(found.contains("openssl rand -hex 32"), "{text:?}: {found}");
         }
-        for text in [
-            "",
-            "short",
-            "0000000000000000",
-            "a key with a space",
-            "schlüssel-schlüssel",
-        ] {
+        for text in ["", "short", "0000000000000000", "a key with a space", "schlüssel-schlüssel"]
+        {
             let found = fault(RawApiKey {
                 tenant: tenant.clone(),
                 key: Some(text.to_owned().into()),
                 key_sha256: None,
             });
-            assert!(
-                found.contains("ingest.api_keys[0]: key "),
-                "{text:?}: {found}"
-            );
+            assert!(found.contains("ingest.api_keys[0]: key "), "{text:?}: {found}");
         }
     }
 
@@ -414,10 +385,7 @@ mod tests {
         };
         assert!(config("512MiB", "25MiB").is_ok());
         let refused = config("512MiB", "50MiB").unwrap_err().to_string();
-        assert!(
-            refused.contains("ingest.memory: must be at least 1000MiB"),
-            "{refused}"
-        );
+        assert!(refused.contains("ingest.memory: must be at least 1000MiB"), "{refused}");
         assert!(config("10MiB", "1KiB").is_err());
     }
 }

@@ -180,11 +180,7 @@ impl Tally {
         tenant: &Tenant,
         answer: &Result<SubmitResponse, Refusal>,
     ) {
-        let Submission {
-            class,
-            recipients,
-            begun,
-        } = submission;
+        let Submission { class, recipients, begun } = submission;
         telemetry::note("postrider.class", *class);
         let tenant = self.tenants.label(tenant.as_str());
         let count = |outcome, recipients: usize| {
@@ -200,11 +196,7 @@ impl Tally {
                 let errors: Vec<_> = errors.filter_map(|one| one.error.as_ref()).collect();
                 let of_list = |error: &&&SubmitError| error.reason == Reason::Suppressed.name();
                 let suppressed = errors.iter().filter(of_list).count();
-                let taken = if accepted.replayed {
-                    "repeated"
-                } else {
-                    "accepted"
-                };
+                let taken = if accepted.replayed { "repeated" } else { "accepted" };
                 count(taken, accepted.recipients.len() - errors.len());
                 count("suppressed", suppressed);
                 count("refused", errors.len() - suppressed);

@@ -71,20 +71,12 @@ impl Ingest {
         let listener = TcpListener::bind(config.listen).await;
         let listener =
             listener.with_context(|| format!("listen on ingest.listen {}", config.listen))?;
-        Ok(Self {
-            config,
-            deps,
-            listener,
-            certificate,
-            smtp,
-        })
+        Ok(Self { config, deps, listener, certificate, smtp })
     }
 
     /// The address of the API.
     pub fn local_addr(&self) -> anyhow::Result<SocketAddr> {
-        self.listener
-            .local_addr()
-            .context("read the listener's address")
+        self.listener.local_addr().context("read the listener's address")
     }
 
     /// The addresses of the SMTP listeners, in the order of `ingest.smtp.listeners`.
@@ -97,11 +89,7 @@ impl Ingest {
         let Self { config, deps, .. } = self;
         let (directory, follow) = deps.queue.directory(api::read_record);
         tasks.keep("follow directory", follow);
-        tasks
-            .shutdown()
-            .token()
-            .run_until_cancelled(directory.loaded())
-            .await;
+        tasks.shutdown().token().run_until_cancelled(directory.loaded()).await;
         let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
         let keys = Arc::new(Keys::new(config.keys(), directory.clone(), history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
@@ -117,13 +105,7 @@ impl Ingest {
     /// Serves mail, and the other calls of the API in `routes`, until the shutdown of `tasks`. Then finishes the open
     /// calls, and waits for `tasks`.
     pub async fn run(self, access: Access, routes: Routes, tasks: Tasks) -> anyhow::Result<()> {
-        let Self {
-            config,
-            deps,
-            listener,
-            certificate,
-            smtp,
-        } = self;
+        let Self { config, deps, listener, certificate, smtp } = self;
         let drain_deadline = config.drain_deadline;
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
@@ -135,9 +117,7 @@ impl Ingest {
                 () = end.requested() => {}
             }
         });
-        let tls = certificate
-            .as_ref()
-            .map(|one| one.server(&["h2", "http/1.1"]));
+        let tls = certificate.as_ref().map(|one| one.server(&["h2", "http/1.1"]));
         if let Some(certificate) = certificate {
             certificate.observe(&deps.metrics);
             let following = tasks.shutdown().token();
@@ -175,17 +155,8 @@ async fn start_services(
     deps: &Deps,
     tasks: &Tasks,
 ) -> anyhow::Result<Services> {
-    let Access {
-        directory,
-        keys,
-        memory,
-        ..
-    } = access;
-    let admission = Arc::new(Admission::new(
-        &config,
-        Arc::clone(keys),
-        Arc::clone(memory),
-    ));
+    let Access { directory, keys, memory, .. } = access;
+    let admission = Arc::new(Admission::new(&config, Arc::clone(keys), Arc::clone(memory)));
     let (reporter, health) = tonic_health::server::health_reporter();
     let readiness = readiness(deps, reporter, directory.clone(), tasks);
     let largest_call = Memory::largest_call(config.memory);
@@ -197,17 +168,9 @@ async fn start_services(
         .add_service(reflection().build_v1().context("describe the API")?)
         .add_service(reflection().build_v1alpha().context("describe the API")?)
         .add_service(submission(agent.clone(), largest_call, tasks));
-    let trail = Trail::start(
-        &deps.queue,
-        Arc::clone(keys),
-        Arc::clone(&deps.clock),
-        tasks,
-    );
+    let trail = Trail::start(&deps.queue, Arc::clone(keys), Arc::clone(&deps.clock), tasks);
     let routes = audit::admit_and_record(routes.prepare().into_axum_router(), admission, &trail);
-    Ok(Services {
-        routes: crate::http::beside(routes),
-        agent,
-    })
+    Ok(Services { routes: crate::http::beside(routes), agent })
 }
 
 /// gRPC reflection, for clients that have no `.proto` files.

@@ -71,9 +71,7 @@ impl SmtpListeners {
     /// The bound addresses, in the order of the configuration.
     pub(crate) fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
         let listeners = self.bound.iter();
-        listeners
-            .map(|(listener, _)| listener.local_addr())
-            .collect()
+        listeners.map(|(listener, _)| listener.local_addr()).collect()
     }
 
     /// Serves all listeners until shutdown. Each session is a task in `clients`.
@@ -129,9 +127,7 @@ fn settings(
     Settings {
         hostname: hostname.clone(),
         // Advertising DSN would promise success notifications. Its parameters are still accepted.
-        extensions: Extensions::all()
-            .without(Extension::Dsn)
-            .with(Extension::Auth),
+        extensions: Extensions::all().without(Extension::Dsn).with(Extension::Auth),
         ehlo_lines: Vec::new(),
         max_message: config.max_message_size,
         tls: tls.filter(|_| mode != ListenerTls::None),

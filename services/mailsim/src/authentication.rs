@@ -76,9 +76,7 @@ impl Authenticator {
         options.negative_max_ttl = Some(DNS_CACHE_TTL);
         let config = ResolverConfig::from_parts(None, vec![], vec![server]);
         let authenticator = MessageAuthenticator::new(config, options);
-        Ok(Self(
-            authenticator.context("prepare to ask for senders' records")?,
-        ))
+        Ok(Self(authenticator.context("prepare to ask for senders' records")?))
     }
 
     /// The results for `message` from `client`, which called itself `hello`.
@@ -108,12 +106,7 @@ impl Authenticator {
         Authentication {
             dkim: best(&dkim).into(),
             spf: spf_word(spf.result()).into(),
-            dmarc: if passes {
-                "pass"
-            } else {
-                dmarc_word(&dmarc.result())
-            }
-            .into(),
+            dmarc: if passes { "pass" } else { dmarc_word(&dmarc.result()) }.into(),
             signatures: dkim.iter().filter_map(signature).collect(),
         }
     }

@@ -63,10 +63,7 @@ struct Host {
 
 impl Host {
     fn new(answers: &[HostAnswer]) -> Self {
-        Self {
-            answers: answers.to_vec(),
-            asked: Default::default(),
-        }
+        Self { answers: answers.to_vec(), asked: Default::default() }
     }
 
     fn look_up(&self, kind: RecordType) -> Vec<RData> {
@@ -147,10 +144,7 @@ impl Zone {
         if is_at_or_below(name, TIMEOUT) {
             return Known::Silence;
         }
-        let published = self
-            .senders
-            .as_ref()
-            .and_then(|file| file.look_up(name, kind));
+        let published = self.senders.as_ref().and_then(|file| file.look_up(name, kind));
         match self.look_up_own(name, kind) {
             Known::NoSuchName => {
                 published.map_or_else(|| self.look_up_other(name, kind), Known::Records)
@@ -201,8 +195,7 @@ impl Zone {
 }
 
 fn is_at_or_below(name: &str, top: &str) -> bool {
-    name.strip_suffix(top)
-        .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    name.strip_suffix(top).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// The SOA of all names, so that resolvers also cache negative answers for `ttl` (RFC 2308).
@@ -266,11 +259,9 @@ mod tests {
         let config = Config::try_from(RawConfig::default()).unwrap();
         let zone = Zone::of(&config.providers, config.dns_ttl, None).unwrap();
         match zone.look_up(name, kind) {
-            Known::Records(records) => records
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(", "),
+            Known::Records(records) => {
+                records.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+            }
             other => format!("{other:?}"),
         }
     }

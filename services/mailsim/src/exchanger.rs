@@ -75,11 +75,7 @@ impl Exchanger {
         if let Some(max) = conduct.limits.rcpt {
             limits.recipients = max.get() as usize;
         }
-        let ehlo_lines = conduct
-            .limits
-            .line()
-            .into_iter()
-            .chain(conduct.ehlo_lines.clone());
+        let ehlo_lines = conduct.limits.line().into_iter().chain(conduct.ehlo_lines.clone());
         Ok(Some(Self {
             settings: Settings {
                 hostname: hostname.clone(),
@@ -103,17 +99,14 @@ impl Exchanger {
             hidden: HiddenCounts::default(),
             greylisted: Memory::default(),
             dropped: Memory::default(),
-            parser: MessageParser::new()
-                .header_id(HeaderName::MessageId)
-                .default_header_ignore(),
+            parser: MessageParser::new().header_id(HeaderName::MessageId).default_header_ignore(),
             provider: provider.clone(),
         }))
     }
 
     /// Admits a connection, unless its client has too many.
     pub(crate) fn enter(&self, client: IpAddr) -> Option<ConnectionGuard> {
-        self.clients
-            .enter(client, self.provider.conduct.max_connections)
+        self.clients.enter(client, self.provider.conduct.max_connections)
     }
 
     /// Whether `client` may begin one more message now.
@@ -127,8 +120,7 @@ impl Exchanger {
     /// Counts a recipient of `sender` against the hidden limits. Returns the refusal if it is above one.
     pub(crate) fn hidden_refusal(&self, client: IpAddr, sender: &Sender) -> Option<Reply> {
         let limits = &self.provider.conduct.hidden_limits;
-        self.hidden
-            .refusal(limits, client, sender.address.as_ref(), Instant::now())
+        self.hidden.refusal(limits, client, sender.address.as_ref(), Instant::now())
     }
 
     /// Whether bulk mail that fails DMARC is refused.
@@ -186,9 +178,7 @@ impl Exchanger {
         delay: Duration,
         now: Instant,
     ) -> bool {
-        let first = self
-            .greylisted
-            .first_attempt((&sender.address, recipient), now);
+        let first = self.greylisted.first_attempt((&sender.address, recipient), now);
         first.is_none_or(|first| now < first + delay)
     }
 
@@ -222,14 +212,9 @@ impl Exchanger {
         message_id: Option<&str>,
         now: Instant,
     ) -> bool {
-        let recipients: Vec<&Address> = envelope
-            .recipients
-            .iter()
-            .map(|recipient| &recipient.address)
-            .collect();
-        self.dropped
-            .first_attempt((message_id, recipients), now)
-            .is_none()
+        let recipients: Vec<&Address> =
+            envelope.recipients.iter().map(|recipient| &recipient.address).collect();
+        self.dropped.first_attempt((message_id, recipients), now).is_none()
     }
 
     /// Queues the late bounces, complaints and automatic replies that an accepted message causes.

@@ -103,10 +103,7 @@ pub fn read(path: &Path) -> Result<Vec<Entry>, LedgerError> {
 pub fn entries(
     path: &Path,
 ) -> Result<impl Iterator<Item = Result<Entry, LedgerError>> + use<>, LedgerError> {
-    let io = |path: &Path, source| LedgerError::Io {
-        path: path.to_owned(),
-        source,
-    };
+    let io = |path: &Path, source| LedgerError::Io { path: path.to_owned(), source };
     let file = File::open(path).map_err(|source| io(path, source))?;
     let (mut reader, path) = (BufReader::new(file), path.to_owned());
     let mut number = 0;
@@ -183,13 +180,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger");
         let ledger = Ledger::open(Some(&path)).unwrap();
-        ledger
-            .write(&[entry("a@b.example"), entry("c@d.example")])
-            .unwrap();
-        assert_eq!(
-            read(&path).unwrap(),
-            [entry("a@b.example"), entry("c@d.example")]
-        );
+        ledger.write(&[entry("a@b.example"), entry("c@d.example")]).unwrap();
+        assert_eq!(read(&path).unwrap(), [entry("a@b.example"), entry("c@d.example")]);
         std::fs::OpenOptions::new()
             .append(true)
             .open(&path)

@@ -87,16 +87,9 @@ impl Listener {
         let held = hold(address)?;
         let address = held.local_addr()?;
         let begins_down = down.first().is_some_and(|first| first.from.is_zero());
-        let socket = if begins_down {
-            Socket::Shut(held)
-        } else {
-            Socket::Open(held.listen(BACKLOG)?)
-        };
-        Ok(Self {
-            address,
-            socket,
-            down: down.to_vec(),
-        })
+        let socket =
+            if begins_down { Socket::Shut(held) } else { Socket::Open(held.listen(BACKLOG)?) };
+        Ok(Self { address, socket, down: down.to_vec() })
     }
 
     /// Accepts connections for `exchanger` until shutdown, except in its down windows.

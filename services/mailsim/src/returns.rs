@@ -65,12 +65,7 @@ impl ReportSender {
 
     /// Works until shutdown.
     pub(crate) async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
-        let Self {
-            dns,
-            port,
-            tls,
-            mut incoming,
-        } = self;
+        let Self { dns, port, tls, mut incoming } = self;
         let returned = futures_util::stream::poll_fn(|context| incoming.poll_recv(context));
         let sending = returned.for_each_concurrent(CONCURRENCY, |returned| {
             let (dns, tls) = (&dns, &tls);
@@ -110,19 +105,14 @@ async fn send(
         bail!("{exchanger} has no address");
     };
     let address = *addresses.first().context("no address")?;
-    let stream = TcpStream::connect((address, port))
-        .await
-        .context("connect")?;
+    let stream = TcpStream::connect((address, port)).await.context("connect")?;
     let options = Options::new(returned.host.parse()?, tls.clone());
     let mut session = Session::open(stream, &exchanger.parse()?, &options).await?;
     let report = returned.report().replace('\n', "\r\n");
     let chunks = [report.as_bytes()];
     let content = Content::new(&chunks).context("write the report")?;
     let envelope = Envelope::new(None, returned.to.clone(), content.facts());
-    let transaction = Transaction {
-        envelope: &envelope,
-        content: &content,
-    };
+    let transaction = Transaction { envelope: &envelope, content: &content };
     let outcome = session.send(&transaction, None, &|| true).await?;
     session.quit().await;
     match outcome {
@@ -134,13 +124,7 @@ async fn send(
 impl Returned {
     /// The mail, with bare line feeds.
     fn report(&self) -> String {
-        let Self {
-            host,
-            to,
-            recipient,
-            header,
-            ..
-        } = self;
+        let Self { host, to, recipient, header, .. } = self;
         let header = header.replace('\r', "");
         let (code, status, why) = match self.behaviour {
             Behaviour::LateFull => (552, "5.2.2", "Mailbox full"),

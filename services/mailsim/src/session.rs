@@ -212,9 +212,7 @@ fn parse_reply(octets: &[u8]) -> Option<Reply> {
     let text = std::str::from_utf8(octets).ok()?;
     let code = text.get(..3)?.parse().ok()?;
     let said = text.get(4..)?.lines().next()?;
-    (200..600)
-        .contains(&code)
-        .then(|| Reply::new(code, None, said))
+    (200..600).contains(&code).then(|| Reply::new(code, None, said))
 }
 
 /// In Google's words.
@@ -229,9 +227,7 @@ fn unauthenticated(digested: &Digested) -> Reply {
 
 fn hexadecimal(octets: &[u8]) -> String {
     let digit = |value| char::from_digit(u32::from(value), 16);
-    let digits = octets
-        .iter()
-        .flat_map(|octet| [digit(octet >> 4), digit(octet & 15)]);
+    let digits = octets.iter().flat_map(|octet| [digit(octet >> 4), digit(octet & 15)]);
     digits.flatten().collect()
 }
 
@@ -240,10 +236,7 @@ fn text(address: Option<&Address>) -> String {
 }
 
 fn addresses(envelope: &Envelope) -> impl Iterator<Item = &Address> {
-    envelope
-        .recipients
-        .iter()
-        .map(|recipient| &recipient.address)
+    envelope.recipients.iter().map(|recipient| &recipient.address)
 }
 
 impl Handler for Session {
@@ -252,10 +245,7 @@ impl Handler for Session {
         self.guard = self.exchanger.enter(self.client);
         if self.guard.is_none() {
             self.exchanger.counters.count_turned_away();
-            tracing::info!(
-                provider = self.exchanger.provider.name,
-                "connection turned away"
-            );
+            tracing::info!(provider = self.exchanger.provider.name, "connection turned away");
             let refusal = reply(421, (4, 7, 0), "too many connections from your address");
             return self.answer(Act::SayAndClose(refusal));
         }
@@ -306,8 +296,7 @@ impl Handler for Session {
                 _ => Act::Say(refusal),
             }
         } else {
-            self.exchanger
-                .judge_recipient(sender, address, Instant::now())
+            self.exchanger.judge_recipient(sender, address, Instant::now())
         };
         let name = address.local().split('+').next().unwrap_or_default();
         self.asked.extend(asked_by(&name.to_ascii_lowercase()));
@@ -319,12 +308,8 @@ impl Handler for Session {
             return self.answer(act);
         }
         let nothing = Digested::default();
-        let written = self.record(
-            sender,
-            std::iter::once(address),
-            &nothing,
-            actual_reply.as_ref(),
-        );
+        let written =
+            self.record(sender, std::iter::once(address), &nothing, actual_reply.as_ref());
         self.answer_if(written, act)
     }
 
@@ -355,17 +340,11 @@ impl Handler for Session {
         let message_id = digested.message_id.as_deref();
         let act = match is_refused {
             true => Act::Say(unauthenticated(&digested)),
-            false => self
-                .exchanger
-                .judge_message(envelope, message_id, Instant::now()),
+            false => self.exchanger.judge_message(envelope, message_id, Instant::now()),
         };
         let actual_reply = self.actual_reply(Stage::EndOfData, &act);
-        let written = self.record(
-            &envelope.sender,
-            addresses(envelope),
-            &digested,
-            actual_reply.as_ref(),
-        );
+        let written =
+            self.record(&envelope.sender, addresses(envelope), &digested, actual_reply.as_ref());
         if actual_reply.as_ref().is_some_and(Reply::is_positive) {
             self.exchanger.queue_reports(&message);
         }

@@ -127,10 +127,7 @@ impl Mailsim {
         let tasks = Tasks::new(shutdown.child());
         tracing::info!(dns = %self.dns_addr, mx_port = self.mx_port, "mailsim is up");
         tasks.spawn_vital("dns", serve_dns(self.dns, tasks.shutdown().clone()));
-        tasks.spawn_vital(
-            "send reports",
-            self.report_sender.run(tasks.shutdown().clone()),
-        );
+        tasks.spawn_vital("send reports", self.report_sender.run(tasks.shutdown().clone()));
         for (listener, exchanger) in self.exchangers {
             tasks.spawn_vital("listener", listener.serve(exchanger, tasks.clone()));
         }
@@ -151,16 +148,11 @@ async fn serve_dns(mut server: Server<Zone>, shutdown: Shutdown) -> anyhow::Resu
 
 /// Binds a DNS server on `wanted`, for UDP and TCP. Port 0 selects one port for both.
 async fn bind_dns(zone: Zone, wanted: SocketAddr) -> anyhow::Result<(Server<Zone>, SocketAddr)> {
-    let mut tries = if wanted.port() == 0 {
-        MAX_BIND_ATTEMPTS
-    } else {
-        1
-    };
+    let mut tries = if wanted.port() == 0 { MAX_BIND_ATTEMPTS } else { 1 };
     let (udp, tcp) = loop {
         tries -= 1;
-        let udp = UdpSocket::bind(wanted)
-            .await
-            .with_context(|| format!("listen on {wanted}/udp"))?;
+        let udp =
+            UdpSocket::bind(wanted).await.with_context(|| format!("listen on {wanted}/udp"))?;
         let address = udp.local_addr().context("read the DNS port")?;
         match TcpListener::bind(address).await {
             Ok(tcp) => break (udp, tcp),

@@ -21,38 +21,19 @@ pub(crate) fn built_in() -> Vec<RawProvider> {
             greylist: Some("3s".into()),
             ..provider("outlook", ["outlook.example", "hotmail.example"])
         },
+        RawProvider { policy: Policy::Reject, ..provider("rejects", ["rejects.example"]) },
+        RawProvider { policy: Policy::Defer, ..provider("defers", ["defers.example"]) },
         RawProvider {
-            policy: Policy::Reject,
-            ..provider("rejects", ["rejects.example"])
-        },
-        RawProvider {
-            policy: Policy::Defer,
-            ..provider("defers", ["defers.example"])
-        },
-        RawProvider {
-            down: vec![RawDownWindow {
-                from: "0s".into(),
-                until: "20s".into(),
-            }],
+            down: vec![RawDownWindow { from: "0s".into(), until: "20s".into() }],
             ..provider("down", ["down.example"])
         },
-        RawProvider {
-            latency: "300ms".into(),
-            ..provider("slow", ["slow.example"])
-        },
-        RawProvider {
-            mx: RawMx::Null,
-            ..provider("nullmx", ["nullmx.example"])
-        },
+        RawProvider { latency: "300ms".into(), ..provider("slow", ["slow.example"]) },
+        RawProvider { mx: RawMx::Null, ..provider("nullmx", ["nullmx.example"]) },
     ]
 }
 
 fn provider<const N: usize>(name: &str, domains: [&str; N]) -> RawProvider {
-    RawProvider {
-        name: name.into(),
-        domains: hosts(domains),
-        ..RawProvider::default()
-    }
+    RawProvider { name: name.into(), domains: hosts(domains), ..RawProvider::default() }
 }
 
 fn hosts<const N: usize>(names: [&str; N]) -> Vec<String> {
@@ -102,13 +83,9 @@ mod tests {
         assert_eq!(domains.find("gmail.example"), Some(0));
         assert_eq!(domains.find("d17.gmail.example"), Some(0));
         assert_eq!(domains.find("ymail.example"), Some(1));
-        for nobodys in [
-            "example",
-            "notgmail.example",
-            "_mta-sts.gmail.example",
-            ".gmail.example",
-            "",
-        ] {
+        for nobodys in
+            ["example", "notgmail.example", "_mta-sts.gmail.example", ".gmail.example", ""]
+        {
             assert_eq!(domains.find(nobodys), None, "{nobodys}");
         }
     }

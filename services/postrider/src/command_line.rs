@@ -42,13 +42,7 @@ use crate::{demo, doctor, init, serve, unread};
 )]
 struct Cli {
     /// Configuration file (TOML, or JSON). Variables such as POSTRIDER__INGEST__LISTEN override it.
-    #[arg(
-        long,
-        short,
-        global = true,
-        env = "POSTRIDER_CONFIG",
-        value_name = "FILE"
-    )]
+    #[arg(long, short, global = true, env = "POSTRIDER_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 
     /// Check the configuration, report its errors, and exit.
@@ -233,15 +227,10 @@ pub fn main_with(additions: Additions) -> ExitCode {
         Ok(cli) => cli,
         Err(exit_code) => return exit_code,
     };
-    if rustls::crypto::aws_lc_rs::default_provider()
-        .install_default()
-        .is_err()
-    {
+    if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
         return Failure::new(1, "another TLS provider is installed already").print();
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let ended = match runtime {
         Ok(runtime) => runtime.block_on(run(cli, additions)),
         Err(error) => Err(anyhow::Error::new(error).context("start the runtime")),

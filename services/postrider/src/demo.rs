@@ -99,13 +99,11 @@ async fn run_cluster(args: &DemoArgs, shutdown: &Shutdown) -> anyhow::Result<Exi
     let balance = balance::balance(records, args.messages, &ledger)?;
     print(balance.to_string().trim_end())?;
     statistics.iter().try_for_each(Statistics::print)?;
-    Ok(
-        if balance.is_balanced() && statistics.iter().all(Statistics::is_exact) {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        },
-    )
+    Ok(if balance.is_balanced() && statistics.iter().all(Statistics::is_exact) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// The working directory, and a guard that deletes it unless `--keep` was given.
@@ -121,10 +119,8 @@ fn directory(args: &DemoArgs) -> anyhow::Result<(std::path::PathBuf, Option<temp
         }
         return Ok((dir.canonicalize().context("find --keep")?, None));
     }
-    let temporary = tempfile::Builder::new()
-        .prefix("postrider-demo-")
-        .tempdir()
-        .context("make a directory")?;
+    let temporary =
+        tempfile::Builder::new().prefix("postrider-demo-").tempdir().context("make a directory")?;
     Ok((temporary.path().to_owned(), Some(temporary)))
 }
 
@@ -137,13 +133,7 @@ async fn start(args: &DemoArgs, dir: std::path::PathBuf, admin_key: &str) -> any
     let tenants = TENANTS.map(str::to_owned).into();
     let mut config = world();
     config.ingest.admin_key_sha256 = Some(access::secret::key_sha256(admin_key));
-    let mut stack = Stack::start(StackOptions {
-        program,
-        dir,
-        tenants,
-        config,
-    })
-    .await?;
+    let mut stack = Stack::start(StackOptions { program, dir, tenants, config }).await?;
     match stack.start_postgres().await {
         Ok(()) => stack.start_service(&Service::new("events", "events-service"))?,
         Err(error) => print_stderr(format!("going on without statistics: {error:#}")),
@@ -231,11 +221,7 @@ async fn watch(
     events: tokio::sync::mpsc::Sender<anyhow::Result<WatchResponse>>,
     tasks: &Tasks,
 ) -> anyhow::Result<()> {
-    let watched = client
-        .messages()
-        .watch(WatchRequest::default())
-        .await
-        .context("watch events")?;
+    let watched = client.messages().watch(WatchRequest::default()).await.context("watch events")?;
     let mut watched = watched.into_inner();
     tasks.spawn("watch", async move {
         while let Some(event) = watched.message().await.transpose() {

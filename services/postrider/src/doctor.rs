@@ -61,12 +61,7 @@ impl Finding {
     }
 
     fn new(about: &'static str, grade: Grade, found: impl ToString, remedy: &'static str) -> Self {
-        Self {
-            about,
-            grade,
-            found: found.to_string(),
-            remedy,
-        }
+        Self { about, grade, found: found.to_string(), remedy }
     }
 }
 

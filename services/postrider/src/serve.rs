@@ -111,9 +111,7 @@ pub(crate) async fn delivery(
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let hook = additions.hook;
     let deps = deps::delivery(&config, &queue, suppressions, &observed, &background, hook).await?;
-    let ended = Delivery::prepare(config.delivery, deps, &deps::host_name())?
-        .run(shutdown)
-        .await;
+    let ended = Delivery::prepare(config.delivery, deps, &deps::host_name())?.run(shutdown).await;
     close(&queue, &background).await;
     ended
 }
@@ -129,10 +127,7 @@ pub(crate) async fn feedback(
     let queue = deps::queue_of_feedback(&config, &observed, &background, &shutdown).await?;
     let deps = deps::feedback(&config, &queue, &observed).await?;
     let deps = deps.context("use domains.return_path_host")?;
-    let ended = Feedback::bind(config.feedback, deps)
-        .await?
-        .run(shutdown)
-        .await;
+    let ended = Feedback::bind(config.feedback, deps).await?.run(shutdown).await;
     close(&queue, &background).await;
     ended
 }
@@ -297,16 +292,10 @@ async fn services(
         services.spawn_vital("feedback", feedback.run(shutdown.clone()));
     }
     if let Some(playground) = playground {
-        services.spawn(
-            "add the first domain",
-            playground.open(address, observed.health_address),
-        );
+        services.spawn("add the first domain", playground.open(address, observed.health_address));
     }
     shutdown.requested().await;
-    if let Err(busy) = services
-        .finish(config.delivery.drain_deadline + SHUTDOWN_GRACE)
-        .await
-    {
+    if let Err(busy) = services.finish(config.delivery.drain_deadline + SHUTDOWN_GRACE).await {
         tracing::warn!(%busy, "services stopped at their deadline");
     }
     close(&queue, &background).await;

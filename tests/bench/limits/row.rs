@@ -35,14 +35,10 @@ impl Row {
     /// The hidden limit and the target, in words.
     pub(super) fn describe(self) -> (&'static str, &'static str) {
         match self {
-            Self::Changing => (
-                "200/s, halved and restored (worst second half of a phase)",
-                "85 %, 2 %",
-            ),
-            Self::Noisy => (
-                "the same, with 1 % of attempts refused at random",
-                "80 %, 3 %",
-            ),
+            Self::Changing => {
+                ("200/s, halved and restored (worst second half of a phase)", "85 %, 2 %")
+            }
+            Self::Noisy => ("the same, with 1 % of attempts refused at random", "80 %, 3 %"),
             Self::Closing => ("100/s, closed for 5 s after an excess", "55 %, 2 %"),
             Self::Window => ("1,000 in each 10 s", "75 %, 3 %"),
             Self::Connections => ("5 connections", "4, 1"),
@@ -70,10 +66,7 @@ impl Row {
         };
         let limit = match self {
             Self::Changing => changing,
-            Self::Noisy => RawHiddenLimit {
-                refused_at_random: 0.01,
-                ..changing
-            },
+            Self::Noisy => RawHiddenLimit { refused_at_random: 0.01, ..changing },
             Self::Closing => RawHiddenLimit {
                 window: HiddenWindow::Sliding,
                 closed_for: Some("5s".into()),
@@ -85,11 +78,9 @@ impl Row {
                 window: HiddenWindow::Fixed,
                 ..limit
             },
-            Self::Domain => RawHiddenLimit {
-                messages: 20,
-                sender_domain: Some(SENDERS[0].into()),
-                ..limit
-            },
+            Self::Domain => {
+                RawHiddenLimit { messages: 20, sender_domain: Some(SENDERS[0].into()), ..limit }
+            }
             Self::Connections => {
                 return RawProvider {
                     max_connections: Some(5),
@@ -98,10 +89,7 @@ impl Row {
                 };
             }
         };
-        RawProvider {
-            hidden_limits: vec![limit],
-            ..provider
-        }
+        RawProvider { hidden_limits: vec![limit], ..provider }
     }
 
     /// The figures of a run of this `time`.
@@ -113,9 +101,9 @@ impl Row {
                 let halves = phases.map(|(sixth, limit)| {
                     observed.shares("", sixth * time / 6.0..(sixth + 1.0) * time / 6.0, limit)
                 });
-                halves.into_iter().fold((f64::MAX, 0.0), |worst, half| {
-                    (half.0.min(worst.0), half.1.max(worst.1))
-                })
+                halves
+                    .into_iter()
+                    .fold((f64::MAX, 0.0), |worst, half| (half.0.min(worst.0), half.1.max(worst.1)))
             }
             Self::Closing | Self::Window => observed.shares("", 0.0..time, 100.0),
             Self::Connections => return observed.connections(LEARNING..time),
@@ -157,9 +145,8 @@ impl<'a> Observed<'a> {
         let attempts =
             attempts.filter(|(at, entry)| time.contains(at) && entry.recipient.starts_with(prefix));
         let all = attempts.clone().count() as f64;
-        let accepted = attempts
-            .filter(|(_, entry)| entry.outcome == Outcome::Accepted)
-            .count() as f64;
+        let accepted =
+            attempts.filter(|(_, entry)| entry.outcome == Outcome::Accepted).count() as f64;
         (
             100.0 * accepted / (limit * (time.end - time.start)),
             100.0 * (all - accepted) / all.max(1.0),
@@ -172,26 +159,13 @@ impl<'a> Observed<'a> {
         for (at, entry) in self.attempts.iter().filter(|(at, _)| time.contains(at)) {
             sessions.entry(&entry.session).or_insert(*at..*at).end = *at;
         }
-        let in_use = sessions
-            .values()
-            .map(|span| span.end - span.start)
-            .sum::<f64>()
+        let in_use = sessions.values().map(|span| span.end - span.start).sum::<f64>()
             / (time.end - time.start);
-        let late: Vec<f64> = self
-            .turned_away
-            .iter()
-            .copied()
-            .filter(|at| time.contains(at))
-            .collect();
-        let within = |from: &f64| {
-            late.iter()
-                .filter(|at| (*from..from + 10.0).contains(at))
-                .count()
-        };
+        let late: Vec<f64> =
+            self.turned_away.iter().copied().filter(|at| time.contains(at)).collect();
+        let within =
+            |from: &f64| late.iter().filter(|at| (*from..from + 10.0).contains(at)).count();
         let most = late.iter().map(within).max().unwrap_or(0);
-        format!(
-            "{in_use:.1} in use, at most {most} refused in 10 s ({} in all)",
-            late.len()
-        )
+        format!("{in_use:.1} in use, at most {most} refused in 10 s ({} in all)", late.len())
     }
 }

@@ -78,11 +78,7 @@ impl Mail {
                 kind: kind.into(),
                 occurred_at: Some(api::timestamp_to_wire(at)),
                 attempt,
-                reply: Some(Reply {
-                    code,
-                    text,
-                    ..Reply::default()
-                }),
+                reply: Some(Reply { code, text, ..Reply::default() }),
                 bounce_class: bounce_class.into(),
                 hop: Some(Hop {
                     provider: provider.into(),

@@ -29,34 +29,19 @@ const FRESH: &str = "20/s";
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
-    let layout = Layout {
-        nodes: 1,
-        providers: providers(1),
-        sink: Some(sink.port),
-        configure: |_| {},
-    };
+    let layout =
+        Layout { nodes: 1, providers: providers(1), sink: Some(sink.port), configure: |_| {} };
     let mut cell = Cell::start(&dir, layout).await?;
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;
     let jobs = JOBS / bench.part;
-    let at_once = Load {
-        messages: jobs,
-        size: 10 << 10,
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let at_once = Load { messages: jobs, size: 10 << 10, to: ONE_PROVIDER, flags: &[] };
     let loader = run::postrider_load(&cell, &at_once)?;
     let normal = run::through(&at_once, loader, &cell.pids(), &sink, &dir).await?;
     // They lie so far ahead that all are stored before the first is due.
     let lead = Duration::from_secs(5 + jobs as u64 / 1500);
-    let (ahead, spread) = (
-        format!("{}s", lead.as_secs()),
-        format!("{}s", SPREAD.as_secs()),
-    );
-    let stored = Load {
-        flags: &["--send-in", &ahead, "--send-over", &spread],
-        ..at_once
-    };
+    let (ahead, spread) = (format!("{}s", lead.as_secs()), format!("{}s", SPREAD.as_secs()));
+    let stored = Load { flags: &["--send-in", &ahead, "--send-over", &spread], ..at_once };
     let before = meter::cpu(&cell.pids())?;
     let began = Instant::now();
     let report = run::load_only(run::postrider_load(&cell, &stored)?, &dir).await?;
@@ -78,26 +63,12 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     row.rss_mb = Some(fired.rss_mb);
     row.p99_ms = fired.fresh["latency_ms"]["p99"].as_f64();
     row.more = vec![
-        (
-            "part_of_what_goes_at_once",
-            fired.msgs_per_s / normal.msgs_per_s,
-        ),
+        ("part_of_what_goes_at_once", fired.msgs_per_s / normal.msgs_per_s),
         ("all_sent_after_s", fired.took.as_secs_f64()),
-        (
-            "stored_per_s",
-            report["msgs_per_s"].as_f64().unwrap_or_default(),
-        ),
+        ("stored_per_s", report["msgs_per_s"].as_f64().unwrap_or_default()),
         ("store_cpu_s_per_1000", storing.as_secs_f64() / thousands),
-        (
-            "fire_and_send_cpu_s_per_1000",
-            (all - storing).as_secs_f64() / thousands,
-        ),
-        (
-            "slowest_publish_ms",
-            fired.fresh["latency_ms"]["max"]
-                .as_f64()
-                .unwrap_or_default(),
-        ),
+        ("fire_and_send_cpu_s_per_1000", (all - storing).as_secs_f64() / thousands),
+        ("slowest_publish_ms", fired.fresh["latency_ms"]["max"].as_f64().unwrap_or_default()),
     ];
     table.add(row);
     cell.print_cpu()?;
@@ -122,12 +93,7 @@ async fn fire(
     dir: &std::path::Path,
 ) -> anyhow::Result<Fired> {
     let messages = usize::try_from(SPREAD.as_secs()).context("count the seconds")? * 20;
-    let fresh = Load {
-        messages,
-        size: 10 << 10,
-        to: ONE_PROVIDER,
-        flags: &["--rate", FRESH],
-    };
+    let fresh = Load { messages, size: 10 << 10, to: ONE_PROVIDER, flags: &["--rate", FRESH] };
     let before = sink.count()?;
     let began = Instant::now();
     let loading = run::load_only(run::postrider_load(cell, &fresh)?, dir);
@@ -149,10 +115,5 @@ async fn fire(
         Ok((began.elapsed(), memory))
     };
     let (fresh, (took, rss_mb)) = tokio::try_join!(loading, arriving)?;
-    Ok(Fired {
-        took,
-        msgs_per_s: (jobs + messages) as f64 / took.as_secs_f64(),
-        rss_mb,
-        fresh,
-    })
+    Ok(Fired { took, msgs_per_s: (jobs + messages) as f64 / took.as_secs_f64(), rss_mb, fresh })
 }

@@ -29,9 +29,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     let mut runs = BTreeMap::<_, Vec<Figures>>::new();
     for _ in 0..bench.runs {
         for (system, program) in bench.builds()? {
-            runs.entry(system)
-                .or_default()
-                .push(through(bench, &program).await?);
+            runs.entry(system).or_default().push(through(bench, &program).await?);
         }
     }
     for (system, runs) in runs {
@@ -43,21 +41,12 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
 async fn through(bench: &Bench, program: &Path) -> anyhow::Result<Figures> {
     let receivers = Receivers::start(bench).await?;
     let mut cell = receivers.start_cell(program, Processes::Separate).await?;
-    tokio::join!(
-        receivers.by_grpc(WARM_UP / bench.part, &cell),
-        sleep(START_UP)
-    )
-    .0?;
+    tokio::join!(receivers.by_grpc(WARM_UP / bench.part, &cell), sleep(START_UP)).0?;
     let (redis, events) = (cell.redis_bytes().await?, cell.event_bytes().await?);
-    let (messages, api) = (
-        MESSAGES / bench.part,
-        Api::anonymous(&cell.url())?.with_key(KEY)?,
-    );
+    let (messages, api) = (MESSAGES / bench.part, Api::anonymous(&cell.url())?.with_key(KEY)?);
     let until = receivers.sink.count()? + (messages as f64 * PROBED_PART) as usize;
-    let (mut figures, mut waits) = tokio::try_join!(
-        receivers.by_grpc(messages, &cell),
-        probe(&api, &receivers, until)
-    )?;
+    let (mut figures, mut waits) =
+        tokio::try_join!(receivers.by_grpc(messages, &cell), probe(&api, &receivers, until))?;
     let cpu = figures.cpu_s_per_1000 + figures.loader_cpu_s_per_1000 + figures.sink_cpu_s_per_1000;
     let all = (messages + waits.len()) as f64;
     figures.more = vec![
@@ -80,11 +69,7 @@ async fn probe(api: &Api, receivers: &Receivers, until: usize) -> anyhow::Result
     let (domains, mut calls) = (real_mail::domains(), Vec::new());
     let content = cli::load::text(0, ByteSize(SIZE as u64));
     while receivers.sink.count()? < until {
-        let to = format!(
-            "probe{}@{}",
-            calls.len(),
-            domains[calls.len() % domains.len()]
-        );
+        let to = format!("probe{}@{}", calls.len(), domains[calls.len() % domains.len()]);
         calls.push(Instant::now());
         let submitted = api.submit(tests::raw(&to, content.to_vec())).await;
         submitted.context("submit a transactional message")?;

@@ -33,21 +33,11 @@ pub(super) async fn through(
 ) -> anyhow::Result<Figures> {
     let dir = bench.fresh()?;
     let sink = Sink::of_many_hosts().await?;
-    let layout = Layout {
-        nodes: 1,
-        providers: providers(SETS),
-        sink: Some(sink.port),
-        configure,
-    };
+    let layout = Layout { nodes: 1, providers: providers(SETS), sink: Some(sink.port), configure };
     let mut cell = Cell::start(&dir, layout).await?;
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;
-    let load = Load {
-        messages: messages / bench.part,
-        size: 10 << 10,
-        to,
-        flags: &[],
-    };
+    let load = Load { messages: messages / bench.part, size: 10 << 10, to, flags: &[] };
     let loader = run::postrider_load(&cell, &load)?;
     let figures = run::through(&load, loader, &cell.pids(), &sink, &dir).await?;
     cell.check()?;

@@ -25,12 +25,8 @@ enum Protocol {
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     for (size, name) in SIZES {
-        let layout = Layout {
-            nodes: 1,
-            providers: providers(1),
-            sink: None,
-            configure: |_: &mut _| {},
-        };
+        let layout =
+            Layout { nodes: 1, providers: providers(1), sink: None, configure: |_: &mut _| {} };
         let mut cell = Cell::start(&bench.fresh()?, layout).await?;
         let mut figures = [(Protocol::Grpc, Vec::new()), (Protocol::Http, Vec::new())];
         for (protocol, _) in &figures {
@@ -44,11 +40,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         let row = |protocol: &str, runs: &[(f64, f64)]| Row {
             msgs_per_s: median(runs.iter().map(|run| run.0).collect()),
             cpu_s_per_1000: median(runs.iter().map(|run| run.1).collect()),
-            ..Row::new(
-                format!("{protocol} calls, {name}"),
-                "ingest alone",
-                runs.len(),
-            )
+            ..Row::new(format!("{protocol} calls, {name}"), "ingest alone", runs.len())
         };
         let (grpc, mut http) = (row("gRPC", &figures[0].1), row("HTTP", &figures[1].1));
         http.compare_with(&grpc, TO_GRPC);
@@ -67,10 +59,7 @@ async fn measure(
     size: usize,
     count: usize,
 ) -> anyhow::Result<(f64, f64)> {
-    let (grpc, http) = (
-        Api::anonymous(&cell.url())?.with_key(KEY)?,
-        Http::new(&cell.url(), KEY)?,
-    );
+    let (grpc, http) = (Api::anonymous(&cell.url())?.with_key(KEY)?, Http::new(&cell.url(), KEY)?);
     let line = "Thank you for your order. We will write again when it is on its way.\n";
     let text = line.repeat(size / line.len());
     let submit = async |number: usize| {
@@ -88,13 +77,7 @@ async fn measure(
     let ingest = [*cell.pids().last().context("ingest runs")?];
     let (before, began) = (meter::cpu(&ingest)?, Instant::now());
     let calls = stream::iter(0..count).map(&submit);
-    calls
-        .buffer_unordered(IN_FLIGHT)
-        .try_collect::<()>()
-        .await?;
+    calls.buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;
     let (used, count) = (meter::cpu(&ingest)? - before, count as f64);
-    Ok((
-        count / began.elapsed().as_secs_f64(),
-        used.as_secs_f64() * 1000.0 / count,
-    ))
+    Ok((count / began.elapsed().as_secs_f64(), used.as_secs_f64() * 1000.0 / count))
 }

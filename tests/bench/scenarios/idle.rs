@@ -54,10 +54,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         ("accepted_p99_ms", at(0.99, |run| &run.accepted)),
         ("sync_p50_ms", at(0.5, |run| &run.synced)),
         ("sync_p99_ms", at(0.99, |run| &run.synced)),
-        (
-            "idle_cores",
-            middle(&|run| run.idle_cores).unwrap_or_default(),
-        ),
+        ("idle_cores", middle(&|run| run.idle_cores).unwrap_or_default()),
     ];
     table.add(row);
     Ok(())
@@ -66,12 +63,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
 async fn through(bench: &Bench) -> anyhow::Result<Run> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
-    let layout = Layout {
-        nodes: 1,
-        providers: providers(1),
-        sink: Some(sink.port),
-        configure: |_| {},
-    };
+    let layout =
+        Layout { nodes: 1, providers: providers(1), sink: Some(sink.port), configure: |_| {} };
     let mut cell = Cell::start(&dir, layout).await?;
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;

@@ -10,21 +10,13 @@ use crate::run::{self, Load};
 use crate::scenarios::{Bench, ONE_PROVIDER, providers};
 
 /// Each message size and its count, for about the same total bytes.
-const SIZES: [(usize, usize, &str); 3] = [
-    (1 << 10, 60_000, "1 KB"),
-    (10 << 10, 40_000, "10 KB"),
-    (100 << 10, 6_000, "100 KB"),
-];
+const SIZES: [(usize, usize, &str); 3] =
+    [(1 << 10, 60_000, "1 KB"), (10 << 10, 40_000, "10 KB"), (100 << 10, 6_000, "100 KB")];
 
 pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> {
     for (size, messages, name) in SIZES {
         for (way, flags) in [("stream", &[][..]), ("batch", &["--batch", "50"][..])] {
-            let load = Load {
-                messages: messages / bench.part,
-                size,
-                to: ONE_PROVIDER,
-                flags,
-            };
+            let load = Load { messages: messages / bench.part, size, to: ONE_PROVIDER, flags };
             let row = Row::new(format!("ingest {way}, {name}"), "postrider", 1);
             table.add(measured(bench, &load, row).await?);
         }
@@ -34,17 +26,9 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
 
 async fn measured(bench: &Bench, load: &Load<'_>, mut row: Row) -> anyhow::Result<Row> {
     let dir = bench.fresh()?;
-    let layout = Layout {
-        nodes: 1,
-        providers: providers(1),
-        sink: None,
-        configure: |_| {},
-    };
+    let layout = Layout { nodes: 1, providers: providers(1), sink: None, configure: |_| {} };
     let mut cell = Cell::start(&dir, layout).await?;
-    let warm_up = Load {
-        messages: 500,
-        ..load.clone()
-    };
+    let warm_up = Load { messages: 500, ..load.clone() };
     run::load_only(run::postrider_load(&cell, &warm_up)?, &dir).await?;
     let before = meter::cpu(&cell.pids())?;
     let report = run::load_only(run::postrider_load(&cell, load)?, &dir).await?;

@@ -76,20 +76,13 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Figures> {
         cell.start_service("events-service")?;
     }
     if mode == Mode::Content {
-        let request = SetKeepContentRequest {
-            tenant: "bench".into(),
-            keep_content: true,
-        };
+        let request = SetKeepContentRequest { tenant: "bench".into(), keep_content: true };
         admin.contents().set_keep_content(request).await?;
     }
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;
-    let load = Load {
-        messages: MESSAGES / bench.part,
-        size: 10 << 10,
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let load =
+        Load { messages: MESSAGES / bench.part, size: 10 << 10, to: ONE_PROVIDER, flags: &[] };
     let mut pids = cell.pids();
     pids.extend(postgres.as_ref().and_then(|server| server.child().pid()));
     let loader = run::postrider_load(&cell, &load)?;

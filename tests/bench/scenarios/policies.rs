@@ -30,10 +30,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         };
         table.add(Row::of(&format!("{name}, policies off"), "postrider", &off));
         let mut row = Row::of(&format!("{name}, policies on"), "postrider", &on);
-        row.more
-            .push(("part_of_msgs_per_s_without", ratio(|run| run.msgs_per_s)));
-        row.more
-            .push(("times_cpu_without", ratio(|run| run.cpu_s_per_1000)));
+        row.more.push(("part_of_msgs_per_s_without", ratio(|run| run.msgs_per_s)));
+        row.more.push(("times_cpu_without", ratio(|run| run.cpu_s_per_1000)));
         table.add(row);
     }
     Ok(())

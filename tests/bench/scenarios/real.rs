@@ -9,10 +9,8 @@ use crate::report::{Row, TO_POSTFIX, Table};
 use crate::run::Figures;
 use crate::scenarios::Bench;
 
-const LAYOUTS: [(&str, Processes); 2] = [
-    ("real mail", Processes::Separate),
-    ("real mail, one process", Processes::One),
-];
+const LAYOUTS: [(&str, Processes); 2] =
+    [("real mail", Processes::Separate), ("real mail, one process", Processes::One)];
 /// The measured messages of each system: about ten seconds. Half as many go first, as the warm-up.
 const MESSAGES: usize = 9000;
 const POSTFIX_MESSAGES: usize = 2000;
@@ -26,10 +24,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         for (scenario, processes) in LAYOUTS {
             for (system, program) in bench.builds()? {
                 let figures = through_postrider(bench, &program, processes).await?;
-                postrider
-                    .entry((scenario, system))
-                    .or_default()
-                    .push(figures);
+                postrider.entry((scenario, system)).or_default().push(figures);
             }
         }
     }
@@ -69,9 +64,7 @@ async fn through_postfix(bench: &Bench) -> anyhow::Result<Figures> {
     let (postfix, opendkim) = postfix::start_signing(&receivers.dir, receivers.sink.port).await?;
     let system: Vec<u32> = postfix.pids().into_iter().chain(opendkim.pid()).collect();
     let messages = POSTFIX_MESSAGES / bench.part;
-    receivers
-        .by_smtp(messages / 2, postfix.port, &system)
-        .await?;
+    receivers.by_smtp(messages / 2, postfix.port, &system).await?;
     let figures = receivers.by_smtp(messages, postfix.port, &system).await?;
     postfix.stop().await?;
     opendkim.kill().await?;

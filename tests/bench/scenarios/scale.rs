@@ -34,8 +34,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     for (workers, runs) in WORKERS.into_iter().zip(&all) {
         let mut row = Row::of(&format!("{workers} workers, 50 ms"), "postrider", runs);
         let rate = row.msgs_per_s.context("nothing was measured")?;
-        row.more
-            .push(("times_one_worker", rate / *alone.get_or_insert(rate)));
+        row.more.push(("times_one_worker", rate / *alone.get_or_insert(rate)));
         table.add(row);
     }
     Ok(())

@@ -55,14 +55,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     let costs = costs
         .map(|((signed, unsigned), rsa)| (signed.cpu_s_per_1000 - unsigned.cpu_s_per_1000) / rsa);
     let more = [
-        (
-            "rsa_cpu_s_per_1000",
-            median(rsa.clone()).unwrap_or_default(),
-        ),
-        (
-            "difference_times_rsa",
-            median(costs.collect()).unwrap_or_default(),
-        ),
+        ("rsa_cpu_s_per_1000", median(rsa.clone()).unwrap_or_default()),
+        ("difference_times_rsa", median(costs.collect()).unwrap_or_default()),
         ("part_of_unsigned_msgs_per_s", ratio(|run| run.msgs_per_s)),
         ("times_unsigned_cpu", ratio(|run| run.cpu_s_per_1000)),
     ];
@@ -89,12 +83,8 @@ async fn through(bench: &Bench, mail: Mail) -> anyhow::Result<Figures> {
         cell.add_domain(DOMAIN).await?;
     }
     cell.warm_up(&sink, &dir, WARM_UP).await?;
-    let load = Load {
-        messages: MESSAGES / bench.part,
-        size: 10 << 10,
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let load =
+        Load { messages: MESSAGES / bench.part, size: 10 << 10, to: ONE_PROVIDER, flags: &[] };
     let loader = run::postrider_load(&cell, &load)?;
     let figures = run::through(&load, loader, &cell.pids(), &sink, &dir).await?;
     cell.check()?;

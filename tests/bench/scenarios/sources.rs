@@ -79,9 +79,9 @@ async fn through(bench: &Bench, way: Way) -> anyhow::Result<Figures> {
     let mut pool = "pool set default".to_owned();
     let login = format!("--username s --password-file {}", password.display());
     let ways = match way {
-        Way::Sources(count) => (1..=count)
-            .map(|number| format!("--address 127.0.9.{number}"))
-            .collect(),
+        Way::Sources(count) => {
+            (1..=count).map(|number| format!("--address 127.0.9.{number}")).collect()
+        }
         Way::Proxy => vec![format!("--proxy {proxy} {login}")],
     };
     for (number, way) in ways.iter().enumerate() {
@@ -91,12 +91,8 @@ async fn through(bench: &Bench, way: Way) -> anyhow::Result<Figures> {
     administer(&pool).await?;
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;
-    let load = Load {
-        messages: MESSAGES / bench.part,
-        size: 10 << 10,
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let load =
+        Load { messages: MESSAGES / bench.part, size: 10 << 10, to: ONE_PROVIDER, flags: &[] };
     let loader = run::postrider_load(&cell, &load)?;
     let figures = run::through(&load, loader, &cell.pids(), &sink, &dir).await?;
     cell.check()?;

@@ -13,14 +13,8 @@ use crate::sink::Sink;
 const SIZE: usize = 10 << 10;
 const SESSIONS: usize = 20;
 /// The warm-up of each system: about seven seconds.
-const WARM_UP: Messages = Messages {
-    postrider: 10_000,
-    postfix: 4_000,
-};
-const MEASURED: Messages = Messages {
-    postrider: 30_000,
-    postfix: 8_000,
-};
+const WARM_UP: Messages = Messages { postrider: 10_000, postfix: 4_000 };
+const MEASURED: Messages = Messages { postrider: 30_000, postfix: 8_000 };
 
 struct Messages {
     postrider: usize,
@@ -50,12 +44,8 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
 async fn through_postrider(bench: &Bench) -> anyhow::Result<Figures> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
-    let layout = Layout {
-        nodes: 1,
-        providers: providers(1),
-        sink: Some(sink.port),
-        configure: |_| {},
-    };
+    let layout =
+        Layout { nodes: 1, providers: providers(1), sink: Some(sink.port), configure: |_| {} };
     let mut cell = Cell::start(&dir, layout).await?;
     cell.start_worker("worker", &[])?;
     let system = cell.pids();
@@ -90,12 +80,7 @@ async fn submit(
     sink: &Sink,
     dir: &Path,
 ) -> anyhow::Result<Figures> {
-    let load = Load {
-        messages,
-        size: SIZE,
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let load = Load { messages, size: SIZE, to: ONE_PROVIDER, flags: &[] };
     let loader = run::smtp_source(port, SESSIONS, &load, dir)?;
     run::through(&load, loader, system, sink, dir).await
 }

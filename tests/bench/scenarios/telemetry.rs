@@ -55,11 +55,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     for ((_, name), with) in MANNERS.iter().zip(&runs) {
         let ratio = |of: fn(&Run) -> f64| {
             let pairs = with.iter().zip(without);
-            median(
-                pairs
-                    .map(|(with, without)| of(with) / of(without))
-                    .collect(),
-            )
+            median(pairs.map(|(with, without)| of(with) / of(without)).collect())
         };
         let end = median(with.iter().map(|run| run.end_s).collect());
         let more = [
@@ -99,12 +95,8 @@ async fn through(bench: &Bench, manner: Manner) -> anyhow::Result<Run> {
     let mut cell = Cell::start(&dir, layout).await?;
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;
-    let load = Load {
-        messages: MESSAGES / bench.part,
-        size: 10 << 10,
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let load =
+        Load { messages: MESSAGES / bench.part, size: 10 << 10, to: ONE_PROVIDER, flags: &[] };
     let loader = run::postrider_load(&cell, &load)?;
     let figures = run::through(&load, loader, &cell.pids(), &sink, &dir).await?;
     cell.check()?;

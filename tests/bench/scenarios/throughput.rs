@@ -41,10 +41,7 @@ pub(crate) async fn run(bench: &Bench, nodes: usize, table: &mut Table) -> anyho
         own >= beneath * MIN_SYNC_RATIO,
         "the disk of the cluster is too fast to stand for a real one; repeat the run where nothing else uses the disk"
     );
-    let bench = Bench {
-        dir: disk.store(),
-        ..bench.clone()
-    };
+    let bench = Bench { dir: disk.store(), ..bench.clone() };
     compare(&bench, nodes, table).await
 }
 
@@ -81,12 +78,7 @@ async fn compare(bench: &Bench, nodes: usize, table: &mut Table) -> anyhow::Resu
 }
 
 fn load(messages: usize) -> Load<'static> {
-    Load {
-        messages,
-        size: SIZE,
-        to: ONE_PROVIDER,
-        flags: &[],
-    }
+    Load { messages, size: SIZE, to: ONE_PROVIDER, flags: &[] }
 }
 
 /// With idempotency keys, unless `flags` of the load say otherwise.
@@ -97,24 +89,13 @@ async fn through_postrider(
 ) -> anyhow::Result<Figures> {
     let dir = bench.fresh()?;
     let sink = Sink::start(&dir).await?;
-    let layout = Layout {
-        nodes,
-        providers: providers(1),
-        sink: Some(sink.port),
-        configure: |_| {},
-    };
+    let layout =
+        Layout { nodes, providers: providers(1), sink: Some(sink.port), configure: |_| {} };
     let mut cell = Cell::start(&dir, layout).await?;
     cell.start_worker("worker", &[])?;
-    let (a_second, measured) = if nodes == 1 {
-        (4000, 48_000)
-    } else {
-        (3000, 30_000)
-    };
+    let (a_second, measured) = if nodes == 1 { (4000, 48_000) } else { (3000, 30_000) };
     cell.warm_up(&sink, &dir, WARM_UP * a_second).await?;
-    let load = Load {
-        flags,
-        ..load(measured / bench.part)
-    };
+    let load = Load { flags, ..load(measured / bench.part) };
     let loader = run::postrider_load(&cell, &load)?;
     let figures = run::through(&load, loader, &cell.pids(), &sink, &dir).await?;
     cell.print_cpu()?;
@@ -132,10 +113,7 @@ async fn through_postfix(bench: &Bench) -> anyhow::Result<Figures> {
     let loader = run::smtp_source(postfix.port, SESSIONS, &warm_up, &dir)?;
     run::through(&warm_up, loader, &postfix.pids(), &sink, &dir).await?;
     let (load, probes) = (load(8_000 / bench.part), PROBES / bench.part);
-    let loader = Load {
-        messages: load.messages - probes,
-        ..load.clone()
-    };
+    let loader = Load { messages: load.messages - probes, ..load.clone() };
     let loader = run::smtp_source(postfix.port, SESSIONS - 1, &loader, &dir)?;
     let pids = postfix.pids();
     let (figures, p99) = tokio::try_join!(
@@ -144,8 +122,5 @@ async fn through_postfix(bench: &Bench) -> anyhow::Result<Figures> {
     )?;
     postfix.stop().await?;
     sink.stop().await?;
-    Ok(Figures {
-        p99_ms: Some(p99),
-        ..figures
-    })
+    Ok(Figures { p99_ms: Some(p99), ..figures })
 }

@@ -33,13 +33,7 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
     let ratios =
         pairs.map(|(tracked, untracked)| tracked.cpu_s_per_1000 / untracked.cpu_s_per_1000);
     let mut row = Row::of("tracked newsletter", "postrider", &tracked);
-    row.more.insert(
-        0,
-        (
-            "times_untracked_cpu",
-            median(ratios.collect()).unwrap_or_default(),
-        ),
-    );
+    row.more.insert(0, ("times_untracked_cpu", median(ratios.collect()).unwrap_or_default()));
     table.add(Row::of("untracked newsletter", "postrider", &untracked));
     table.add(row);
     Ok(())
@@ -61,36 +55,15 @@ async fn through(bench: &Bench, switch: &str) -> anyhow::Result<Figures> {
     let mut cell = Cell::start(&dir, layout).await?;
     cell.start_worker("worker", &[])?;
     cell.add_domain("load.example").await?;
-    cell.client(&["tracking", "set", "--opens", switch, "--clicks", switch])
-        .await?;
+    cell.client(&["tracking", "set", "--opens", switch, "--clicks", switch]).await?;
     cell.warm_up(&sink, &dir, WARM_UP / bench.part).await?;
     let (file, content) = (dir.join("newsletter.eml"), newsletter());
     std::fs::write(&file, &content).context("write the newsletter")?;
-    let load = Load {
-        messages: MESSAGES / bench.part,
-        size: content.len(),
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let load =
+        Load { messages: MESSAGES / bench.part, size: content.len(), to: ONE_PROVIDER, flags: &[] };
     let mut loader = Command::new(crate::program()?);
-    loader.args([
-        "load",
-        "--output",
-        "json",
-        "--server",
-        &cell.url(),
-        "--api-key",
-        KEY,
-    ]);
-    loader
-        .args([
-            "--messages",
-            &load.messages.to_string(),
-            "--to",
-            load.to,
-            "--raw",
-        ])
-        .arg(file);
+    loader.args(["load", "--output", "json", "--server", &cell.url(), "--api-key", KEY]);
+    loader.args(["--messages", &load.messages.to_string(), "--to", load.to, "--raw"]).arg(file);
     let figures = run::through(&load, loader, &cell.pids(), &sink, &dir).await?;
     cell.check()?;
     cell.stop().await?;

@@ -57,20 +57,13 @@ pub(crate) async fn run(bench: &Bench, table: &mut Table) -> anyhow::Result<()> 
         };
         let (loaded, idle) = with.iter().filter_map(|run| run.delays).unzip();
         let more = [
-            (
-                "times_cpu",
-                median(with.iter().zip(&runs[0]).map(cpu).collect()),
-            ),
+            ("times_cpu", median(with.iter().zip(&runs[0]).map(cpu).collect())),
             ("webhook_p95_ms", median(loaded)),
             ("idle_webhook_p95_ms", median(idle)),
         ];
         let figures: Vec<Figures> = with.iter().map(|run| run.figures.clone()).collect();
         let mut row = Row::of(name, "postrider", &figures);
-        row.more.splice(
-            0..0,
-            more.into_iter()
-                .filter_map(|(name, value)| Some((name, value?))),
-        );
+        row.more.splice(0..0, more.into_iter().filter_map(|(name, value)| Some((name, value?))));
         table.add(row);
     }
     Ok(())
@@ -98,27 +91,16 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Run> {
     }
     cell.warm_up(&sink, &dir, WARM_UP).await?;
     if mode == Mode::Batches {
-        receiver
-            .receive("all", WARM_UP * EVENTS_PER_MESSAGE)
-            .await?;
+        receiver.receive("all", WARM_UP * EVENTS_PER_MESSAGE).await?;
     }
-    let load = Load {
-        messages: MESSAGES / bench.part,
-        size: 10 << 10,
-        to: ONE_PROVIDER,
-        flags: &[],
-    };
+    let load =
+        Load { messages: MESSAGES / bench.part, size: 10 << 10, to: ONE_PROVIDER, flags: &[] };
     let loader = run::postrider_load(&cell, &load)?;
     let figures = run::through(&load, loader, &cell.pids(), &sink, &dir).await?;
     let mut delays = None;
     if mode == Mode::Batches {
-        let loaded = receiver
-            .receive("all", load.messages * EVENTS_PER_MESSAGE)
-            .await?;
-        delays = Some((
-            p95_ms(&loaded)?,
-            p95_ms(&one_by_one(&cell, &receiver).await?)?,
-        ));
+        let loaded = receiver.receive("all", load.messages * EVENTS_PER_MESSAGE).await?;
+        delays = Some((p95_ms(&loaded)?, p95_ms(&one_by_one(&cell, &receiver).await?)?));
     }
     cell.check()?;
     cell.stop().await?;
@@ -127,16 +109,10 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Run> {
 }
 
 async fn add_webhook(cell: &Cell, receiver: &Receiver) -> anyhow::Result<()> {
-    let settings = WebhookSettings {
-        url: receiver.url("all"),
-        batch_size: 500,
-        ..WebhookSettings::default()
-    };
-    let request = AddWebhookRequest {
-        tenant: "bench".into(),
-        name: "all".into(),
-        settings: Some(settings),
-    };
+    let settings =
+        WebhookSettings { url: receiver.url("all"), batch_size: 500, ..WebhookSettings::default() };
+    let request =
+        AddWebhookRequest { tenant: "bench".into(), name: "all".into(), settings: Some(settings) };
     let client = ApiClient::new(&ServerArgs::new(cell.url(), ADMIN_KEY.to_owned()))?;
     client.webhooks().add(request).await?;
     Ok(())
@@ -163,8 +139,6 @@ fn p95_ms(hooks: &[Hook]) -> anyhow::Result<f64> {
         }
     }
     delays.sort();
-    let p95 = delays
-        .get(delays.len() * 95 / 100)
-        .context("no webhook arrived")?;
+    let p95 = delays.get(delays.len() * 95 / 100).context("no webhook arrived")?;
     Ok(p95.as_secs_f64() * 1000.0)
 }

@@ -24,10 +24,7 @@ const BULK_HOUR: usize = 16;
 
 /// Two providers with a name, and two without.
 fn setup() -> Setup {
-    let named = |name| RawProvider {
-        limits: RawProviderLimits::default(),
-        ..limited(name, 1)
-    };
+    let named = |name| RawProvider { limits: RawProviderLimits::default(), ..limited(name, 1) };
     Setup::new(PROGRAM).administered().configured(|config| {
         config.mailsim.providers = ["gmail", "yahoo", "one", "two"].map(provider).into();
         config.delivery.providers = vec![named("gmail"), named("yahoo")];
@@ -64,9 +61,7 @@ async fn submit(
     to: &str,
 ) -> anyhow::Result<()> {
     let mail = (0..count).map(|number| make(&to.replace('@', &format!("+{number}@"))));
-    submit_all(&cluster.api(0)?, mail.collect::<Vec<_>>(), drop)
-        .await
-        .map(drop)
+    submit_all(&cluster.api(0)?, mail.collect::<Vec<_>>(), drop).await.map(drop)
 }
 
 /// The messages that `providers` have accepted from `address`.
@@ -74,9 +69,7 @@ fn accepted(cluster: &Cluster, address: &str, providers: &[&str]) -> anyhow::Res
     let (address, ledger): (IpAddr, _) = (address.parse()?, cluster.ledger()?);
     let entries = ledger.iter().filter(|entry| entry.client == Some(address));
     let entries = entries.filter(|entry| providers.contains(&entry.provider.as_str()));
-    Ok(entries
-        .filter(|entry| entry.outcome == Outcome::Accepted)
-        .count())
+    Ok(entries.filter(|entry| entry.outcome == Outcome::Accepted).count())
 }
 
 async fn has_accepted(
@@ -101,9 +94,7 @@ async fn progress(
     let mut client = WarmUpsClient::new(cluster.admin()?.channel());
     eventually(&format!("progress at {provider}"), PATIENCE, async || {
         let mut request = tonic::Request::new(ListWarmUpsRequest {});
-        request
-            .metadata_mut()
-            .insert("authorization", format!("Bearer {ADMIN_KEY}").parse()?);
+        request.metadata_mut().insert("authorization", format!("Bearer {ADMIN_KEY}").parse()?);
         let warm_ups = client.list_warm_ups(request).await?.into_inner().warm_ups;
         let mut all = warm_ups.into_iter().flat_map(|warm_up| warm_up.providers);
         Ok(all.find(|progress| progress.provider == provider && is_met(progress)))
@@ -121,10 +112,7 @@ async fn mail_above_the_cap_waits_also_after_redis_is_flushed() -> anyhow::Resul
     let last = cluster.api(0)?.submit(bulk("last@gmail.example")).await?;
     let verbs = cluster.verbs()?;
     eventually("why forecasts", PATIENCE, async || {
-        let why = verbs
-            .run(&["why", &last.message_id, "-o", "json"])
-            .await?
-            .out;
+        let why = verbs.run(&["why", &last.message_id, "-o", "json"]).await?.out;
         Ok(why.contains("needs 5 days, but expires in 3").then_some(()))
     })
     .await?;
@@ -143,18 +131,9 @@ async fn mail_above_the_cap_waits_also_after_redis_is_flushed() -> anyhow::Resul
     progress(&cluster, "yahoo", |yahoo| yahoo.delivered == HOUR as u64).await?;
     let ledger = cluster.ledger()?;
     let is_bulk = |recipient: &str| !recipient.starts_with("bob");
-    assert_eq!(
-        ledger
-            .iter()
-            .filter(|entry| is_bulk(&entry.recipient))
-            .count(),
-        BULK_HOUR
-    );
+    assert_eq!(ledger.iter().filter(|entry| is_bulk(&entry.recipient)).count(), BULK_HOUR);
     assert_eq!(accepted(&cluster, COLD, &["gmail"])?, HOUR);
-    assert_eq!(
-        progress(&cluster, "gmail", |_| true).await?.delivered,
-        HOUR as u64
-    );
+    assert_eq!(progress(&cluster, "gmail", |_| true).await?.delivered, HOUR as u64);
     cluster.finish().await
 }
 
@@ -204,25 +183,10 @@ async fn complaints_step_back_at_one_provider_and_count_once() -> anyhow::Result
 
     let watch = ["events", "--kind", "warm_up_changed", "--since", "1h"];
     let mut events = cluster.verbs_with(ADMIN_KEY)?.command(&watch).spawn()?;
-    let out = events
-        .stdout
-        .take()
-        .ok_or_else(|| anyhow::anyhow!("no output"))?;
+    let out = events.stdout.take().ok_or_else(|| anyhow::anyhow!("no output"))?;
     let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(out));
-    let line = tokio::time::timeout(PATIENCE, lines.next_line())
-        .await??
-        .unwrap_or_default();
-    assert!(
-        line.starts_with("default at yahoo") && line.contains("complaints"),
-        "{line}"
-    );
-    assert!(
-        cluster
-            .verbs()?
-            .run(&watch)
-            .await?
-            .err
-            .contains("admin key")
-    );
+    let line = tokio::time::timeout(PATIENCE, lines.next_line()).await??.unwrap_or_default();
+    assert!(line.starts_with("default at yahoo") && line.contains("complaints"), "{line}");
+    assert!(cluster.verbs()?.run(&watch).await?.err.contains("admin key"));
     cluster.finish().await
 }

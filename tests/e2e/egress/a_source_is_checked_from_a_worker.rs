@@ -16,16 +16,8 @@ spf.shop.example. 60 IN TXT \"v=spf1 ip4:193.99.144.1 ip4:127.0.0.2 -all\"
 ";
 /// Each source with its address, and its results for port 25, reverse DNS, the EHLO name and SPF.
 const SOURCES: [(&str, &str, [&str; 4]); 3] = [
-    (
-        "local",
-        "127.0.0.2",
-        ["passed", "unknown", "unknown", "passed"],
-    ),
-    (
-        "named",
-        "193.99.144.1",
-        ["failed", "passed", "passed", "passed"],
-    ),
+    ("local", "127.0.0.2", ["passed", "unknown", "unknown", "passed"]),
+    ("named", "193.99.144.1", ["failed", "passed", "passed", "passed"]),
     ("wrong", "193.99.144.2", ["failed"; 4]),
 ];
 
@@ -41,10 +33,7 @@ async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
         succeed(&admin, &set).await?;
     }
     let unanswered = admin.run(&["source", "check", "local"]).await?;
-    assert!(
-        unanswered.err.contains("no worker has answered"),
-        "{unanswered:?}"
-    );
+    assert!(unanswered.err.contains("no worker has answered"), "{unanswered:?}");
 
     cluster.stack()?.start_worker("worker-1")?;
     cluster.shared_out(&["worker-1"], PATIENCE).await?;
@@ -53,11 +42,9 @@ async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
         let code = i32::from(results.contains(&"failed"));
         let results = results.map(str::to_owned);
         let expected = (Some(code), results.to_vec());
-        eventually(
-            &format!("{source} gives {expected:?}"),
-            PATIENCE,
-            async || Ok((check(&admin, source).await? == expected).then_some(())),
-        )
+        eventually(&format!("{source} gives {expected:?}"), PATIENCE, async || {
+            Ok((check(&admin, source).await? == expected).then_some(()))
+        })
         .await?;
     }
     let refused = cluster.verbs()?.run(&["source", "check", "local"]).await?;
@@ -68,15 +55,7 @@ async fn a_source_is_checked_from_a_worker() -> anyhow::Result<()> {
 
 /// The exit code, and the result of each check.
 async fn check(admin: &Verbs, source: &str) -> anyhow::Result<(Option<i32>, Vec<String>)> {
-    let args = [
-        "source",
-        "check",
-        source,
-        "--to",
-        "gmail.example",
-        "-o",
-        "json",
-    ];
+    let args = ["source", "check", source, "--to", "gmail.example", "-o", "json"];
     let printed = admin.run(&args).await?;
     let checked = printed.json().unwrap_or_default();
     let findings = checked["findings"].as_array().into_iter().flatten();

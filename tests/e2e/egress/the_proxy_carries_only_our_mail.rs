@@ -30,10 +30,7 @@ struct World {
 impl World {
     async fn start(more_config: &str) -> anyhow::Result<Self> {
         tests::install().await?;
-        let (dir, server) = (
-            tempfile::tempdir()?,
-            TcpListener::bind("127.0.2.1:0").await?,
-        );
+        let (dir, server) = (tempfile::tempdir()?, TcpListener::bind("127.0.2.1:0").await?);
         let passwords = format!("the-former-password\n{PASSWORD}\n");
         std::fs::write(dir.path().join("password"), passwords)?;
         let config = format!(
@@ -146,15 +143,7 @@ async fn strangers_other_ports_and_private_addresses_are_refused() -> anyhow::Re
         (&["--socks4", &by_name], "bad_handshake"),
         (&["--connect-to", "::127.0.2.1:22"], "forbidden_port"),
         (&["--connect-to", "::10.0.0.1:"], "forbidden_address"),
-        (
-            &[
-                "--socks5-hostname",
-                &by_name,
-                "--connect-to",
-                "::a.example:",
-            ],
-            "unsupported_request",
-        ),
+        (&["--socks5-hostname", &by_name, "--connect-to", "::a.example:"], "unsupported_request"),
     ] {
         let output = ended(world.curl("127.0.3.1", flags).await?).await?;
         assert!(!output.status.success(), "{outcome}: {output:?}");
@@ -179,10 +168,8 @@ async fn an_open_connection_outlasts_a_full_proxy_and_a_shutdown() -> anyhow::Re
     })
     .await?;
     assert_eq!(answer(open, curl).await?, "127.0.3.1");
-    eventually("the proxy ends", PATIENCE, async || {
-        Ok(world.proxy.has_ended().then_some(()))
-    })
-    .await?;
+    eventually("the proxy ends", PATIENCE, async || Ok(world.proxy.has_ended().then_some(())))
+        .await?;
     assert!(world.proxy.stop(PATIENCE).await?.success());
     Ok(())
 }

@@ -50,12 +50,10 @@ const LATER: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
 async fn a_full_stream_loses_nothing() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .allowing("message not accepted")
-        .configured(|config| {
-            config.nats.lanes = 1;
-            config.nats.ready_bytes = READY_BYTES.into();
-        });
+    let setup = Setup::new(PROGRAM).allowing("message not accepted").configured(|config| {
+        config.nats.lanes = 1;
+        config.nats.ready_bytes = READY_BYTES.into();
+    });
     let mut cluster = setup.start_with(0).await?;
     let (api, mut books) = (cluster.api(0)?, Books::default());
     let refused = submit_until_refused(&api, &mut books).await?;
@@ -95,11 +93,7 @@ async fn a_full_store_loses_nothing() -> anyhow::Result<()> {
     let mut books = Books::default();
     submit_up_to(&api, &mut books, count / 2).await?;
     broker::fill(cluster.nats_url()?).await?;
-    refuses(
-        &submit_until_refused(&api, &mut books).await?,
-        "QUEUE_FULL",
-        "max_file_store",
-    );
+    refuses(&submit_until_refused(&api, &mut books).await?, "QUEUE_FULL", "max_file_store");
     println!("full, {} arrived", cluster.ledger()?.len());
 
     // No event and no schedule can be stored. The worker sends what it can, and dies before
@@ -111,11 +105,7 @@ async fn a_full_store_loses_nothing() -> anyhow::Result<()> {
     cluster.kill("worker-1").await?;
     cluster.stack()?.start_worker("worker-2")?;
     tokio::time::sleep(2 * ACK_WAIT).await;
-    refuses(
-        &submit_until_refused(&api, &mut books).await?,
-        "QUEUE_FULL",
-        "max_file_store",
-    );
+    refuses(&submit_until_refused(&api, &mut books).await?, "QUEUE_FULL", "max_file_store");
 
     let server = &mut cluster.stack()?.nats_mut()[0];
     server.set_max_file(ByteSize(4 * STORE));
@@ -168,15 +158,10 @@ const SCHEDULE_DELAY: Duration = Duration::from_secs(40);
 /// The nats-server cannot make them ready then, and does not try again by itself (ingest does).
 #[tokio::test]
 async fn due_mail_waits_for_a_full_store() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .storing_at_most(ByteSize(STORE / 2))
-        .saying_anything();
+    let setup = Setup::new(PROGRAM).storing_at_most(ByteSize(STORE / 2)).saying_anything();
     let cluster = setup.start_with(1).await?;
     let (api, url) = (cluster.api(0)?, cluster.nats_url()?);
-    let (began, due) = (
-        Instant::now(),
-        SystemClock.now().checked_add(SCHEDULE_DELAY)?,
-    );
+    let (began, due) = (Instant::now(), SystemClock.now().checked_add(SCHEDULE_DELAY)?);
     let planned = |number| SubmitRequest {
         send_at: Some(api::timestamp_to_wire(due)),
         ..tests::letter(&format!("customer{number}@gmail.example"))
@@ -189,10 +174,8 @@ async fn due_mail_waits_for_a_full_store() -> anyhow::Result<()> {
     println!("{arrived} arrived while the store was full");
     assert!(arrived < DUE, "nothing was held up");
     broker::make_room(url, u64::from(u32::MAX)).await?;
-    eventually("all arrive", PATIENCE, async || {
-        Ok((cluster.ledger()?.len() == DUE).then_some(()))
-    })
-    .await?;
+    eventually("all arrive", PATIENCE, async || Ok((cluster.ledger()?.len() == DUE).then_some(())))
+        .await?;
     cluster.finish().await
 }
 
@@ -214,11 +197,7 @@ async fn a_full_disk_loses_nothing() -> anyhow::Result<()> {
     disk.make_room()?;
     // Room alone does not help a server that has failed to write.
     tokio::time::sleep(STATE_CHECK_INTERVAL).await;
-    refuses(
-        &submit_until_refused(&api, &mut books).await?,
-        "QUEUE_NOT_WRITABLE",
-        "restart",
-    );
+    refuses(&submit_until_refused(&api, &mut books).await?, "QUEUE_NOT_WRITABLE", "restart");
     cluster.stack()?.nats_mut()[0].restart().await?;
     go_on(&cluster, &mut books, count).await?;
     eventually("every job is settled", PATIENCE, async || {
@@ -244,23 +223,17 @@ fn unhurried(setup: Setup) -> Setup {
 /// Waits for all accepted mail that needs no retry. If that exceeds the worker's window, waits
 /// until arrivals stop.
 async fn all_active_jobs_arrive(cluster: &Cluster, books: &Books) -> anyhow::Result<()> {
-    let taken = (0..books.accepted_count())
-        .filter(|number| !is_greylisted(*number))
-        .count();
+    let taken = (0..books.accepted_count()).filter(|number| !is_greylisted(*number)).count();
     let before = arrived(cluster)?;
     let (mut known, mut since) = (before, Instant::now());
-    eventually(
-        "mail arrives though the queue is full",
-        PATIENCE * 3,
-        async || {
-            let arrived = arrived(cluster)?;
-            if arrived != known {
-                (known, since) = (arrived, Instant::now());
-            }
-            let is_over = arrived > before && since.elapsed() > QUIET;
-            Ok((arrived >= taken || is_over).then_some(()))
-        },
-    )
+    eventually("mail arrives though the queue is full", PATIENCE * 3, async || {
+        let arrived = arrived(cluster)?;
+        if arrived != known {
+            (known, since) = (arrived, Instant::now());
+        }
+        let is_over = arrived > before && since.elapsed() > QUIET;
+        Ok((arrived >= taken || is_over).then_some(()))
+    })
     .await?;
     println!("{known} arrived of {taken}");
     Ok(())
@@ -320,11 +293,7 @@ async fn end(cluster: Cluster, books: &Books, count: usize) -> anyhow::Result<()
 
 /// Message `number`, always with the same idempotency key.
 fn letter(number: usize) -> SubmitRequest {
-    let provider = if is_greylisted(number) {
-        "outlook"
-    } else {
-        "gmail"
-    };
+    let provider = if is_greylisted(number) { "outlook" } else { "gmail" };
     let to = format!("customer{number}@{provider}.example");
     keyed(&to, &format!("letter/{number}"))
 }

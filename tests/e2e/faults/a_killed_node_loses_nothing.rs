@@ -20,26 +20,19 @@ const STREAM: &str = "T-default-h0";
 
 #[tokio::test]
 async fn a_killed_node_loses_nothing() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .on_three_nodes()
-        .saying_anything()
-        .configured(|config| {
-            config.nats.lanes = 1;
-            config.delivery.limits.connections = CONNECTIONS;
-        });
+    let setup = Setup::new(PROGRAM).on_three_nodes().saying_anything().configured(|config| {
+        config.nats.lanes = 1;
+        config.delivery.limits.connections = CONNECTIONS;
+    });
     let mut cluster = setup.start_with(WORKERS).await?;
     // The last kill hits all servers, and the others hit a leader.
     let (count, kills) = (messages(MESSAGES), sized(2, 4));
-    let survived = survive(
-        &mut cluster,
-        Clients::Call,
-        count,
-        kills,
-        async |cluster, number| match kills - number {
+    let survived = survive(&mut cluster, Clients::Call, count, kills, async |cluster, number| {
+        match kills - number {
             1 => kill_all(cluster).await,
             _ => kill_leader(cluster).await,
-        },
-    )
+        }
+    })
     .await?;
     let cut = kills * CONNECTIONS as usize;
     assert!(survived.duplicates.len() <= cut, "{survived:#?}");

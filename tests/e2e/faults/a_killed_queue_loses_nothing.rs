@@ -35,13 +35,9 @@ async fn a_killed_queue_loses_nothing() -> anyhow::Result<()> {
     }
     let mut cluster = setup.start_with(WORKERS).await?;
     let (count, kills) = (messages(MESSAGES), sized(2, 3));
-    let survived = survive(
-        &mut cluster,
-        Clients::Call,
-        count,
-        kills,
-        async |cluster, _| cluster.stack()?.nats_mut()[0].kill_and_restart().await,
-    )
+    let survived = survive(&mut cluster, Clients::Call, count, kills, async |cluster, _| {
+        cluster.stack()?.nats_mut()[0].kill_and_restart().await
+    })
     .await?;
     let cut = kills * CONNECTIONS as usize;
     assert!(survived.duplicates.len() <= cut, "{survived:#?}");

@@ -59,18 +59,10 @@ async fn a_killed_worker_loses_no_job() -> anyhow::Result<()> {
     drained(cluster.nats_url()?).await?;
 
     let reconciled = books.reconcile(cluster.ledger()?);
-    println!(
-        "{:?}, {} duplicates",
-        reconciled.endings,
-        reconciled.duplicates.len()
-    );
+    println!("{:?}, {} duplicates", reconciled.endings, reconciled.duplicates.len());
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     let cut = kills * PROVIDERS * CONNECTIONS as usize;
-    assert!(
-        reconciled.duplicates.len() <= cut,
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.len() <= cut, "{:#?}", reconciled.duplicates);
     let went_without_redis = (1..=kills).any(|dead| {
         let log = cluster.log(&format!("worker-{dead}"));
         log.is_ok_and(|log| log.contains(WITHOUT_REDIS))
@@ -83,11 +75,7 @@ async fn a_killed_worker_loses_no_job() -> anyhow::Result<()> {
     }
     assert_eq!(
         reconciled.endings,
-        [
-            ("EVENT_KIND_BOUNCED", count / 10),
-            ("EVENT_KIND_DELIVERED", count - count / 10)
-        ]
-        .into()
+        [("EVENT_KIND_BOUNCED", count / 10), ("EVENT_KIND_DELIVERED", count - count / 10)].into()
     );
     cluster.finish().await
 }

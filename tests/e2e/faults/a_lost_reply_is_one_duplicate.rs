@@ -26,9 +26,7 @@ async fn a_lost_reply_is_one_duplicate() -> anyhow::Result<()> {
     let mut books = Books::default();
     let letters = (0..count).map(|number| letter(&format!("customer{number}@gmail.example")));
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
-    books
-        .read_until_ended(count, &mut events, PATIENCE * 10)
-        .await?;
+    books.read_until_ended(count, &mut events, PATIENCE * 10).await?;
     drained(cluster.nats_url()?).await?;
 
     let ledger = cluster.ledger()?;

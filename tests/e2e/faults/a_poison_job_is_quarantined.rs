@@ -32,10 +32,7 @@ async fn a_poison_job_is_quarantined() -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     let mut books = Books::default();
     for number in 0..OTHER_JOBS {
-        books.accepted(
-            api.submit(letter(&format!("ann{number}@gmail.example")))
-                .await?,
-        );
+        books.accepted(api.submit(letter(&format!("ann{number}@gmail.example"))).await?);
         if number == OTHER_JOBS / 2 {
             for poison in ["poison-panic@gmail.example", "poison-abort@gmail.example"] {
                 books.accepted(api.submit(letter(poison)).await?);
@@ -84,24 +81,14 @@ async fn a_poison_job_is_quarantined() -> anyhow::Result<()> {
     assert_eq!(
         said,
         [
-            (
-                "poison-abort@gmail.example",
-                "every attempt to send it crashed the worker"
-            ),
-            (
-                "poison-panic@gmail.example",
-                "a bug in Postrider interrupted the attempt to send it"
-            ),
+            ("poison-abort@gmail.example", "every attempt to send it crashed the worker"),
+            ("poison-panic@gmail.example", "a bug in Postrider interrupted the attempt to send it"),
         ]
     );
     assert!(DEATHS.contains(&deaths), "{deaths} workers died");
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     let cut = deaths * CONNECTIONS as usize;
-    assert!(
-        reconciled.duplicates.len() <= cut,
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.len() <= cut, "{:#?}", reconciled.duplicates);
     cluster.finish().await
 }

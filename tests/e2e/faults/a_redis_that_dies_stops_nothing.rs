@@ -22,13 +22,8 @@ async fn a_redis_that_dies_stops_nothing() -> anyhow::Result<()> {
     let letters = |numbers: std::ops::Range<usize>| {
         numbers.map(|number| letter(&format!("customer{number}@gmail.example")))
     };
-    submit_all(&api, letters(0..MESSAGES / 2), |answer| {
-        books.accepted(answer)
-    })
-    .await?;
-    books
-        .read_until_ended(MESSAGES / 10, &mut events, PATIENCE)
-        .await?;
+    submit_all(&api, letters(0..MESSAGES / 2), |answer| books.accepted(answer)).await?;
+    books.read_until_ended(MESSAGES / 10, &mut events, PATIENCE).await?;
     cluster.stack()?.redis().child().signal(Signal::KILL)?;
 
     let mut last = String::new();
@@ -37,16 +32,10 @@ async fn a_redis_that_dies_stops_nothing() -> anyhow::Result<()> {
         books.accepted(answer);
     })
     .await?;
-    books
-        .read_until_ended(MESSAGES, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut events, PATIENCE).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
-    assert!(
-        reconciled.duplicates.is_empty(),
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.is_empty(), "{:#?}", reconciled.duplicates);
 
     let refused = api.get(&last).await.err().map(|status| status.code());
     assert_eq!(refused, Some(Code::Unavailable));

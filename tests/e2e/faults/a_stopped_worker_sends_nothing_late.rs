@@ -53,9 +53,7 @@ async fn a_stopped_worker_sends_nothing_late() -> anyhow::Result<()> {
     let mut books = Books::default();
     let letters = (0..count).map(|number| letter(&format!("customer{number}@gmail.example")));
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
-    books
-        .read_until_ended(count / 10, &mut events, TIMEOUT)
-        .await?;
+    books.read_until_ended(count / 10, &mut events, TIMEOUT).await?;
 
     let worker = cluster.take("worker-1")?;
     worker.signal(Signal::STOP)?;
@@ -70,16 +68,9 @@ async fn a_stopped_worker_sends_nothing_late() -> anyhow::Result<()> {
     println!("{} duplicates", reconciled.duplicates.len());
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     assert_eq!(reconciled.endings, [("EVENT_KIND_DELIVERED", count)].into());
-    assert!(
-        reconciled.duplicates.len() <= CONNECTIONS as usize,
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.len() <= CONNECTIONS as usize, "{:#?}", reconciled.duplicates);
     for duplicate in &reconciled.duplicates {
-        assert!(
-            was_past_the_dot(duplicate, stopped_at),
-            "stopped at {stopped_at}: {duplicate:?}"
-        );
+        assert!(was_past_the_dot(duplicate, stopped_at), "stopped at {stopped_at}: {duplicate:?}");
     }
     cluster.finish().await
 }

@@ -41,10 +41,9 @@ async fn a_wiped_queue_is_set_up_again() -> anyhow::Result<()> {
     .await?;
     let mut books = Books::default();
     books.accepted(sent);
-    let mut events = eventually("events are there again", PATIENCE, async || {
-        Ok(api.events().await.ok())
-    })
-    .await?;
+    let mut events =
+        eventually("events are there again", PATIENCE, async || Ok(api.events().await.ok()))
+            .await?;
     books.read_until_ended(1, &mut events, PATIENCE).await?;
     assert_eq!(refusal(&api, &seen.cursor).await, Some(Code::OutOfRange));
     // A graceful stop would wait for the job in progress, which never gets a reply.

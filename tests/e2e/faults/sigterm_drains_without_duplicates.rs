@@ -23,29 +23,18 @@ async fn sigterm_drains_without_duplicates() -> anyhow::Result<()> {
     let mut books = Books::default();
     let requests = (0..MESSAGES).map(|number| letter(&format!("customer{number}@gmail.example")));
     submit_all(&api, requests, |answer| books.accepted(answer)).await?;
-    books
-        .read_until_ended(MESSAGES / 10, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES / 10, &mut events, PATIENCE).await?;
 
     let status = cluster.take("worker-1")?.stop(PATIENCE).await?;
     assert_eq!(status.code(), Some(0), "{status}");
     let arrived = cluster.ledger()?.len();
-    assert!(
-        arrived < MESSAGES,
-        "everything was sent before the worker was asked to end"
-    );
+    assert!(arrived < MESSAGES, "everything was sent before the worker was asked to end");
 
     cluster.stack()?.start_worker("worker-2")?;
-    books
-        .read_until_ended(MESSAGES, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut events, PATIENCE).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
-    assert!(
-        reconciled.duplicates.is_empty(),
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.is_empty(), "{:#?}", reconciled.duplicates);
     let delivered = reconciled.endings.get("EVENT_KIND_DELIVERED");
     assert_eq!(*delivered.context("nothing was delivered")?, MESSAGES);
     cluster.finish().await
@@ -86,15 +75,9 @@ async fn a_message_past_its_final_dot_is_waited_for() -> anyhow::Result<()> {
     assert_eq!(status.code(), Some(0), "{status}");
     cluster.stack()?.start_worker("worker-2")?;
     cluster.logged("worker-2", "delivery working").await?;
-    books
-        .read_until_ended(1, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(1, &mut api.events().await?, PATIENCE).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
-    assert!(
-        reconciled.duplicates.is_empty(),
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.is_empty(), "{:#?}", reconciled.duplicates);
     cluster.finish().await
 }

@@ -64,15 +64,11 @@ async fn sigterm_ends_sessions_in_every_state() -> anyhow::Result<()> {
         Ok((recipients.len() == MESSAGES).then_some(()))
     })
     .await?;
-    let (dot, others) = cluster
-        .ledger()?
-        .into_iter()
-        .partition::<Vec<_>, _>(|entry| entry.provider == "dot");
+    let (dot, others) =
+        cluster.ledger()?.into_iter().partition::<Vec<_>, _>(|entry| entry.provider == "dot");
     assert_eq!(dot.len(), MESSAGES, "one decision for each message");
     assert!(dot.iter().all(|entry| entry.outcome == Outcome::Accepted));
-    let arrived = others
-        .iter()
-        .filter(|entry| entry.outcome == Outcome::Accepted);
+    let arrived = others.iter().filter(|entry| entry.outcome == Outcome::Accepted);
     let arrived: Vec<&str> = arrived.map(|entry| entry.recipient.as_str()).collect();
     let distinct: HashSet<&str> = arrived.iter().copied().collect();
     assert_eq!(distinct.len(), arrived.len(), "duplicates");

@@ -32,21 +32,14 @@ fn portion() -> usize {
 #[tokio::test]
 async fn a_bad_list_is_paused() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).tenant("globex").administered();
-    let setup = setup
-        .allowing("mail paused by the guard")
-        .allowing("mail is above a line of the guard");
+    let setup =
+        setup.allowing("mail paused by the guard").allowing("mail is above a line of the guard");
     let mut cluster = setup.start_with(2).await?;
     let problems = reputation(&cluster.admin()?).await?.problems;
-    assert!(
-        problems.concat().contains("The guard does not run"),
-        "{problems:?}"
-    );
+    assert!(problems.concat().contains("The guard does not run"), "{problems:?}");
     cluster.stack()?.start_feedback().await?;
     for (number, tenant) in TENANTS.iter().enumerate() {
-        cluster
-            .stack()?
-            .add_domain(number, &format!("{tenant}.example"))
-            .await?;
+        cluster.stack()?.add_domain(number, &format!("{tenant}.example")).await?;
     }
     cluster.logged("feedback", "guard leading").await?;
 
@@ -74,18 +67,12 @@ async fn policies_are_set(cluster: &Cluster) -> anyhow::Result<()> {
     std::fs::write(&file, policies)?;
     let apply = format!("apply -f {}", file.display());
     let applied = cluster.administer(&apply).await?;
-    assert_eq!(
-        applied,
-        "~ default guard policy\n~ guard policy of tenant globex\n"
-    );
+    assert_eq!(applied, "~ default guard policy\n~ guard policy of tenant globex\n");
     assert_eq!(cluster.administer(&apply).await?, "nothing to change\n");
     let refused = cluster.administer("guard set --complaint-percent 0").await;
     assert!(refused.is_err_and(|error| error.to_string().contains("complaint_percent: must be")));
     let by_tenant = cluster.verbs()?.run(&["guard", "remove"]).await?;
-    assert!(
-        by_tenant.err.contains("needs an admin key"),
-        "{by_tenant:?}"
-    );
+    assert!(by_tenant.err.contains("needs an admin key"), "{by_tenant:?}");
     Ok(())
 }
 
@@ -95,21 +82,12 @@ async fn a_campaign_stops_after_its_first_portion(cluster: &Cluster) -> anyhow::
     submit_all(&api, list, drop).await?;
     let finding = eventually("the rest of the campaign is paused", PATIENCE, async || {
         let rest = (list_size() - offered(cluster, "+spring-")?.len()) as u64;
-        Ok(findings(&api)
-            .await?
-            .pop()
-            .filter(|finding| finding.waiting == rest))
+        Ok(findings(&api).await?.pop().filter(|finding| finding.waiting == rest))
     })
     .await?;
     let selection = finding.selection.clone().unwrap_or_default();
-    assert_eq!(
-        (&*selection.campaign, selection.class()),
-        ("spring", Class::Bulk)
-    );
-    assert!(
-        finding.is_paused && finding.reason.ends_with("the line is 5 %"),
-        "{finding:?}"
-    );
+    assert_eq!((&*selection.campaign, selection.class()), ("spring", Class::Bulk));
+    assert!(finding.is_paused && finding.reason.ends_with("the line is 5 %"), "{finding:?}");
 
     let events = "events --tenant acme --kind guard_paused --since 1h";
     eventually("the pause has an event", PATIENCE, async || {
@@ -120,26 +98,14 @@ async fn a_campaign_stops_after_its_first_portion(cluster: &Cluster) -> anyhow::
     .await?;
     let expiry = finding.expires_at.context("an expiry")?.seconds as f64;
     assert!(expiry > (SystemClock.now() + Duration::from_secs(3600)).as_second() as f64);
-    eventually(
-        "the alert can say when the mail expires",
-        PATIENCE,
-        async || {
-            let metric = "postrider_ingest_guard_expiry_seconds";
-            let seconds = cluster
-                .metric("ingest", metric, &["tenant=\"acme\""])
-                .await?;
-            Ok(seconds.filter(|seconds| *seconds == expiry))
-        },
-    )
+    eventually("the alert can say when the mail expires", PATIENCE, async || {
+        let metric = "postrider_ingest_guard_expiry_seconds";
+        let seconds = cluster.metric("ingest", metric, &["tenant=\"acme\""]).await?;
+        Ok(seconds.filter(|seconds| *seconds == expiry))
+    })
     .await?;
-    let refused = cluster
-        .verbs()?
-        .run(&["resume", "--campaign", "spring"])
-        .await?;
-    assert!(
-        refused.err.contains("only the admin key can end"),
-        "{refused:?}"
-    );
+    let refused = cluster.verbs()?.run(&["resume", "--campaign", "spring"]).await?;
+    assert!(refused.err.contains("only the admin key can end"), "{refused:?}");
     Ok(())
 }
 
@@ -148,34 +114,18 @@ async fn other_mail_goes_on(cluster: &Cluster) -> anyhow::Result<()> {
     let good = |name: &'static str| {
         (0..portion() + 20).map(move |number| format!("ann+{name}-{number}@gmail.example"))
     };
-    submit_all(
-        &globex,
-        good("news").map(|to| campaign(GLOBEX, "news", &to)),
-        drop,
-    )
-    .await?;
-    let receipt = SubmitRequest {
-        campaign: "spring".into(),
-        ..mail(ACME, "complaint@gmail.example")
-    };
+    submit_all(&globex, good("news").map(|to| campaign(GLOBEX, "news", &to)), drop).await?;
+    let receipt =
+        SubmitRequest { campaign: "spring".into(), ..mail(ACME, "complaint@gmail.example") };
     let receipt = acme.submit(receipt).await?.message_id;
     acme.has_event(&receipt, EventKind::Complained).await?;
 
-    submit_all(
-        &acme,
-        good("summer").map(|to| campaign(ACME, "summer", &to)),
-        drop,
-    )
-    .await?;
-    let last = acme
-        .submit(campaign(ACME, "summer", "ann+last@gmail.example"))
-        .await?;
+    submit_all(&acme, good("summer").map(|to| campaign(ACME, "summer", &to)), drop).await?;
+    let last = acme.submit(campaign(ACME, "summer", "ann+last@gmail.example")).await?;
     waits_for(&acme, &last.message_id, "the first portion of its campaign").await?;
-    eventually(
-        "a good campaign is sent after its wait",
-        PATIENCE,
-        async || Ok((offered(cluster, "+news-")?.len() == portion() + 20).then_some(())),
-    )
+    eventually("a good campaign is sent after its wait", PATIENCE, async || {
+        Ok((offered(cluster, "+news-")?.len() == portion() + 20).then_some(()))
+    })
     .await
 }
 
@@ -184,14 +134,9 @@ async fn mail_without_labels_is_paused_by_choice(cluster: &mut Cluster) -> anyho
     let api = cluster.api(GLOBEX)?;
     let mut list = bad_list("plain").map(|to| mail(GLOBEX, &to));
     submit_all(&api, list.by_ref().take(200), drop).await?;
-    let warning = eventually("a warning", PATIENCE, async || {
-        Ok(findings(&api).await?.pop())
-    })
-    .await?;
-    assert!(
-        !warning.is_paused && warning.reason.ends_with("the line is 10 %"),
-        "{warning:?}"
-    );
+    let warning =
+        eventually("a warning", PATIENCE, async || Ok(findings(&api).await?.pop())).await?;
+    assert!(!warning.is_paused && warning.reason.ends_with("the line is 10 %"), "{warning:?}");
 
     // A second process takes over, and is killed with counts that it has not stored.
     let listen = free_port()?.to_string();
@@ -207,9 +152,7 @@ async fn mail_without_labels_is_paused_by_choice(cluster: &mut Cluster) -> anyho
         ..Service::new("feedback-3", "feedback")
     })?;
     cluster.logged("feedback-3", "guard leading").await?;
-    cluster
-        .administer("guard set --tenant globex --action pause")
-        .await?;
+    cluster.administer("guard set --tenant globex --action pause").await?;
     submit_all(&api, list, drop).await?;
     let finding = eventually("the rest of the list is paused", PATIENCE, async || {
         let rest = (list_size() - offered(cluster, "+plain-")?.len()) as u64;
@@ -219,31 +162,19 @@ async fn mail_without_labels_is_paused_by_choice(cluster: &mut Cluster) -> anyho
             .filter(|finding| finding.is_paused && finding.waiting == rest))
     })
     .await?;
-    println!(
-        "without labels: {} of {} wait",
-        finding.waiting,
-        list_size()
-    );
+    println!("without labels: {} of {} wait", finding.waiting, list_size());
     assert!(finding.waiting >= sized(0, 10_000), "{finding:?}");
     Ok(())
 }
 
 async fn resumed_mail_is_counted_anew(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(GLOBEX)?;
-    cluster
-        .administer("cancel --tenant globex --class transactional")
-        .await?;
-    let held = api
-        .submit(mail(GLOBEX, "ann+held@gmail.example"))
-        .await?
-        .message_id;
+    cluster.administer("cancel --tenant globex --class transactional").await?;
+    let held = api.submit(mail(GLOBEX, "ann+held@gmail.example")).await?.message_id;
     let explained = waits_for(&api, &held, "addresses are dead").await?;
     assert_eq!(explained.cause(), Cause::Suspended);
-    let news = api
-        .submit(campaign(GLOBEX, "", "ann+bulk@gmail.example"))
-        .await?;
-    api.has_event(&news.message_id, EventKind::Delivered)
-        .await?;
+    let news = api.submit(campaign(GLOBEX, "", "ann+bulk@gmail.example")).await?;
+    api.has_event(&news.message_id, EventKind::Delivered).await?;
     assert_eq!(offered(cluster, "+held")?.len(), 0);
 
     let resumed = cluster.administer("resume --tenant globex").await?;
@@ -274,15 +205,8 @@ async fn the_figures_are_those_of_the_ledger(cluster: &Cluster) -> anyhow::Resul
     })
     .await?;
     assert_eq!(found.problems, [""; 0]);
-    assert_eq!(
-        found.tenants[ACME].results.map(|all| all.complaints),
-        Some(1)
-    );
-    assert_eq!(
-        found.tenants[GLOBEX].findings,
-        [],
-        "paused again for the old mail"
-    );
+    assert_eq!(found.tenants[ACME].results.map(|all| all.complaints), Some(1));
+    assert_eq!(found.tenants[GLOBEX].findings, [], "paused again for the old mail");
     let checks = &found.tenants[ACME].domains[0].checks;
     for (name, expected) in [
         ("spf", CheckResult::Passed),
@@ -295,42 +219,22 @@ async fn the_figures_are_those_of_the_ledger(cluster: &Cluster) -> anyhow::Resul
         ("dmarc reports", CheckResult::Unknown),
     ] {
         let check = checks.iter().find(|check| check.check == name);
-        assert_eq!(
-            check.map(|check| check.result()),
-            Some(expected),
-            "{name}: {checks:?}"
-        );
+        assert_eq!(check.map(|check| check.result()), Some(expected), "{name}: {checks:?}");
     }
-    let shown = cluster
-        .verbs_with(ADMIN_KEY)?
-        .run(&["reputation"])
-        .await?
-        .out;
+    let shown = cluster.verbs_with(ADMIN_KEY)?.run(&["reputation"]).await?.out;
     println!("{shown}");
     let command = "postrider resume --tenant acme --campaign spring --class bulk";
-    assert!(
-        shown.contains(command) && shown.contains("source default"),
-        "{shown}"
-    );
+    assert!(shown.contains(command) && shown.contains("source default"), "{shown}");
     Ok(())
 }
 
 async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(GLOBEX)?;
     let own = reputation(&api).await?;
-    assert_eq!(
-        (own.sources.len(), own.tenants.len(), &*own.tenants[0].name),
-        (0, 1, "globex")
-    );
-    let request = GetReputationRequest {
-        tenant: "acme".into(),
-        ..GetReputationRequest::default()
-    };
+    assert_eq!((own.sources.len(), own.tenants.len(), &*own.tenants[0].name), (0, 1, "globex"));
+    let request = GetReputationRequest { tenant: "acme".into(), ..GetReputationRequest::default() };
     let refused = api.reputation().get_reputation(request).await.err();
-    assert_eq!(
-        refused.map(|status| status.code()),
-        Some(Code::PermissionDenied)
-    );
+    assert_eq!(refused.map(|status| status.code()), Some(Code::PermissionDenied));
     Ok(())
 }
 
@@ -348,14 +252,8 @@ async fn a_campaign_is_released_for_good(cluster: &Cluster) -> anyhow::Result<()
     assert_eq!(expired.unwrap_or_default().suspended_by, "guard");
 
     let resume = "resume --tenant acme --campaign spring --for-good";
-    let by_tenant = cluster
-        .verbs()?
-        .run(&Vec::from_iter(resume.split(' ')))
-        .await?;
-    assert!(
-        by_tenant.err.contains("only the admin key"),
-        "{by_tenant:?}"
-    );
+    let by_tenant = cluster.verbs()?.run(&Vec::from_iter(resume.split(' '))).await?;
+    assert!(by_tenant.err.contains("only the admin key"), "{by_tenant:?}");
     let resumed = cluster.administer(resume).await?;
     assert!(resumed.contains("will not pause"), "{resumed}");
     eventually("all of it is sent and counted", PATIENCE, async || {
@@ -388,11 +286,7 @@ fn mail(tenant: usize, to: &str) -> SubmitRequest {
 }
 
 fn campaign(tenant: usize, name: &str, to: &str) -> SubmitRequest {
-    SubmitRequest {
-        class: Class::Bulk.into(),
-        campaign: name.into(),
-        ..mail(tenant, to)
-    }
+    SubmitRequest { class: Class::Bulk.into(), campaign: name.into(), ..mail(tenant, to) }
 }
 
 /// The ledger's entries for the recipients that contain `part`.
@@ -414,19 +308,9 @@ async fn findings(api: &Api) -> anyhow::Result<Vec<GuardFinding>> {
 /// Waits until `why` says that a message waits for `text`.
 async fn waits_for(api: &Api, id: &str, text: &str) -> anyhow::Result<Explanation> {
     eventually(text, PATIENCE, async || {
-        let request = ExplainRequest {
-            id: id.to_owned(),
-            tenant: String::new(),
-        };
-        let jobs = api
-            .operations()
-            .explain(request)
-            .await
-            .map(|answer| answer.into_inner().jobs);
-        Ok(jobs
-            .into_iter()
-            .flatten()
-            .find(|job| job.waits_for.contains(text)))
+        let request = ExplainRequest { id: id.to_owned(), tenant: String::new() };
+        let jobs = api.operations().explain(request).await.map(|answer| answer.into_inner().jobs);
+        Ok(jobs.into_iter().flatten().find(|job| job.waits_for.contains(text)))
     })
     .await
 }

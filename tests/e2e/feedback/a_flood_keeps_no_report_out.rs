@@ -41,19 +41,12 @@ async fn a_flood_keeps_no_report_out() -> anyhow::Result<()> {
 
     // One bounce returns a message of 6 MB.
     let mut server = connect(port, 1).await?;
-    send(
-        &mut server,
-        &[&ann],
-        &bounce("ann@gmail.example", 6_000_000),
-    )
-    .await?;
+    send(&mut server, &[&ann], &bounce("ann@gmail.example", 6_000_000)).await?;
     repeat_reports(&mut server, &ann, "ann@gmail.example").await?;
     let once = [EventKind::Bounced, EventKind::Complained];
     assert_eq!(reported(&cluster, &api).await?, once);
     let (_, metrics) = cluster.ask_health("feedback", "/metrics").await?;
-    let mut counted = metrics
-        .lines()
-        .filter(|line| line.contains("\"complained\""));
+    let mut counted = metrics.lines().filter(|line| line.contains("\"complained\""));
     assert_eq!(counted.clone().count(), 2, "{metrics}");
     assert!(counted.all(|line| line.ends_with(" 1")), "{metrics}");
 
@@ -96,11 +89,7 @@ async fn mail_to_abuse_outlives_a_flood(cluster: &Cluster, port: SocketAddr) -> 
         send(&mut flooder, &[ABUSE], &junk).await?;
     }
     all_are_read(cluster).await?;
-    let to = [
-        ABUSE,
-        "postmaster@bounces.acme.example",
-        "unsubscribe@bounces.acme.example",
-    ];
+    let to = [ABUSE, "postmaster@bounces.acme.example", "unsubscribe@bounces.acme.example"];
     let late = format!("Subject: late warning\r\n\r\n{}", filler(240_000));
     send(&mut connect(port, 2).await?, &to, &late).await?;
     all_are_read(cluster).await?;

@@ -47,10 +47,7 @@ async fn a_suppressed_address_gets_no_mail() -> anyhow::Result<()> {
     assert_eq!(removed.out, format!("{DEAD} is no longer suppressed\n"));
     assert_eq!(send(&acme, &[DEAD]).await?.code, Some(0));
     let kept = acme.run(&["suppression", "remove", ANN]).await?;
-    assert!(
-        kept.out.contains("still gets no mail of the list news"),
-        "{kept:?}"
-    );
+    assert!(kept.out.contains("still gets no mail of the list news"), "{kept:?}");
     cluster.finish().await
 }
 
@@ -60,10 +57,7 @@ async fn a_list_s_suppression_stops_the_list_alone(
 ) -> anyhow::Result<()> {
     let args = ["suppression", "add", ANN, "--list", "news"];
     assert_eq!(acme.run(&args).await?.code, Some(0));
-    let of_list = |list: &str| SubmitRequest {
-        list: list.into(),
-        ..bulk(ANN)
-    };
+    let of_list = |list: &str| SubmitRequest { list: list.into(), ..bulk(ANN) };
     suppressed_at(other, &of_list("news")).await?;
     for accepted in [of_list("offers"), letter(ANN)] {
         let answer = other.submit(accepted).await?;

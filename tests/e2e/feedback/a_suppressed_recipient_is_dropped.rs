@@ -28,10 +28,7 @@ async fn a_suppressed_recipient_is_dropped_by_smtp() -> anyhow::Result<()> {
 
     let dropped = send(&cluster, "transactional", &[ANN]).await?;
     let job = reaches(&api, &dropped, JobState::Suppressed).await?;
-    assert!(
-        job.events.iter().all(|event| event.at_submission),
-        "{job:?}"
-    );
+    assert!(job.events.iter().all(|event| event.at_submission), "{job:?}");
     send(&cluster, "bulk", &[ANN, BOB]).await?;
     assert_eq!(failures(&cluster).await?, 0, "neither needs bounce mail");
 
@@ -52,18 +49,9 @@ async fn a_suppressed_recipient_is_dropped_by_smtp() -> anyhow::Result<()> {
         Ok((failures(&cluster).await? == 0 && told()? > 0).then_some(()))
     })
     .await?;
-    assert_eq!(
-        rest_of_quota(&api).await,
-        QUOTA - 7,
-        "six recipients and a bounce mail"
-    );
+    assert_eq!(rest_of_quota(&api).await, QUOTA - 7, "six recipients and a bounce mail");
     assert_eq!(told()?, 1);
-    assert!(
-        cluster
-            .ledger()?
-            .iter()
-            .all(|entry| [BOB, STRANGER].contains(&&*entry.recipient))
-    );
+    assert!(cluster.ledger()?.iter().all(|entry| [BOB, STRANGER].contains(&&*entry.recipient)));
 
     let why = suppression(&cluster, &["why", "joe@yahoo.example"]).await?;
     assert!(why.contains("whole domain: *@yahoo.example"), "{why}");
@@ -71,10 +59,7 @@ async fn a_suppressed_recipient_is_dropped_by_smtp() -> anyhow::Result<()> {
     std::fs::write(&file, suppression(&cluster, &["export"]).await?)?;
     suppression(&cluster, &["remove", "*@yahoo.example"]).await?;
     let why = suppression(&cluster, &["why", "joe@yahoo.example"]).await?;
-    assert!(
-        why.starts_with("joe@yahoo.example is not suppressed"),
-        "{why}"
-    );
+    assert!(why.starts_with("joe@yahoo.example is not suppressed"), "{why}");
     suppression(&cluster, &["import", &file.to_string_lossy()]).await?;
     let kept = suppression(&cluster, &["remove", "joe@yahoo.example"]).await?;
     assert!(kept.contains("remove '*@yahoo.example'"), "{kept}");
@@ -86,10 +71,8 @@ async fn a_suppressed_recipient_is_sent_by_a_repeated_call() -> anyhow::Result<(
     let cluster = cluster(1).await?;
     let api = cluster.api(0)?;
     suppression(&cluster, &["add", ANN]).await?;
-    let request = SubmitRequest {
-        idempotency_key: "receipt/4711".into(),
-        ..letter_of(300 << 10, ANN)
-    };
+    let request =
+        SubmitRequest { idempotency_key: "receipt/4711".into(), ..letter_of(300 << 10, ANN) };
     let answers = try_join_all((0..5).map(|_| api.submit(request.clone()))).await?;
     for answer in &answers {
         let error = answer.recipients[0].error.as_ref();
@@ -103,22 +86,11 @@ async fn a_suppressed_recipient_is_sent_by_a_repeated_call() -> anyhow::Result<(
     assert_eq!(api.submit(request).await?.recipients[0].error, None);
     let job = reaches(&api, message, JobState::Delivered).await?;
     let kinds: Vec<EventKind> = job.events.iter().map(Event::kind).collect();
-    assert_eq!(
-        kinds,
-        [
-            EventKind::Suppressed,
-            EventKind::Accepted,
-            EventKind::Delivered
-        ]
-    );
+    assert_eq!(kinds, [EventKind::Suppressed, EventKind::Accepted, EventKind::Delivered]);
     assert_eq!(cluster.ledger()?.len(), 1);
 
     a_suppression_gets_its_address(&cluster, &job.events[2]).await?;
-    assert_eq!(
-        rest_of_quota(&api).await,
-        QUOTA - 1,
-        "six calls are one message"
-    );
+    assert_eq!(rest_of_quota(&api).await, QUOTA - 1, "six calls are one message");
     cluster.finish().await
 }
 
@@ -151,10 +123,7 @@ async fn cluster(workers: usize) -> anyhow::Result<Cluster> {
     let cluster = setup.start_with(workers).await?;
     let request = SetQuotasRequest {
         tenant: "acme".into(),
-        quotas: Some(Quotas {
-            messages_per_day: QUOTA,
-            ..Quotas::default()
-        }),
+        quotas: Some(Quotas { messages_per_day: QUOTA, ..Quotas::default() }),
         revision: 0,
     };
     cluster.admin()?.admin().set_quotas(request).await?;
@@ -181,9 +150,7 @@ async fn send(cluster: &Cluster, class: &str, to: &[&str]) -> anyhow::Result<Str
     let content =
         format!("From: shop@acme.example\r\nX-Postrider-Class: {class}\r\n\r\nHello\r\n.\r\n");
     let reply = client.grant(content).await?;
-    let (_, rest) = reply
-        .split_once("queued as ")
-        .with_context(|| reply.clone())?;
+    let (_, rest) = reply.split_once("queued as ").with_context(|| reply.clone())?;
     Ok(rest.split([';', '\r']).take(1).collect())
 }
 

@@ -33,10 +33,7 @@ async fn bounces_and_complaints_become_events() -> anyhow::Result<()> {
     let bounced = send_until_reported(&api, "latebounce@gmail.example", EventKind::Bounced).await?;
     assert_eq!(bounced.state(), JobState::Bounced, "{bounced:?}");
     let event = last(&bounced);
-    assert!(
-        event.is_dead_address && !event.report_id.is_empty(),
-        "{event:?}"
-    );
+    assert!(event.is_dead_address && !event.report_id.is_empty(), "{event:?}");
     assert_eq!(event.recipient, "latebounce@gmail.example");
     let shown = cluster.verbs()?.run(&["status", &bounced.job_id]).await?;
     assert!(shown.out.contains("by report  550 5.1.1"), "{shown:?}");
@@ -67,14 +64,8 @@ async fn bounces_and_complaints_become_events() -> anyhow::Result<()> {
     assert_eq!(server.forged(token).await?, FORGERIES);
     a_killed_service_loses_none(&mut cluster, &api).await?;
     let told = api.reported(BURST + 3).await?;
-    assert!(
-        told.iter().all(|event| !event.recipient.starts_with("bob")),
-        "{told:?}"
-    );
-    let distinct: HashSet<_> = told
-        .iter()
-        .map(|event| (&event.job_id, event.kind))
-        .collect();
+    assert!(told.iter().all(|event| !event.recipient.starts_with("bob")), "{told:?}");
+    let distinct: HashSet<_> = told.iter().map(|event| (&event.job_id, event.kind)).collect();
     assert_eq!(distinct.len(), told.len(), "reported twice: {told:?}");
     let bob = api.submit(letter("bob@gmail.example")).await?;
     assert_eq!(bob.recipients[0].error, None);
@@ -183,9 +174,7 @@ impl Server {
         }
         let (mut refused, mut sent) = (0, 0);
         for command in commands.lines() {
-            self.0
-                .write_all(format!("{command}\r\n").as_bytes())
-                .await?;
+            self.0.write_all(format!("{command}\r\n").as_bytes()).await?;
             sent += 1;
             refused += usize::from(self.reply().await?.starts_with("550"));
         }

@@ -27,36 +27,20 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
         .configured(|config| config.delivery.source_address = "192.0.2.1".into());
     let mut cluster = setup.start_with(0).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    let rival = cluster
-        .verbs_of(1)?
-        .run(&["domain", "add", "acme.example"])
-        .await?;
+    let rival = cluster.verbs_of(1)?.run(&["domain", "add", "acme.example"]).await?;
     let google = signer(&mut cluster, "google.com")?;
     let evil = signer(&mut cluster, "evil.example")?;
     cluster.stack()?.start_feedback().await?;
     let port = cluster.stack()?.feedback_address()?;
-    let shown = cluster
-        .verbs()?
-        .run(&["domain", "show", "acme.example"])
-        .await?
-        .out;
-    let (address, selector) = (
-        word(&shown, "rua=mailto:", "")?,
-        word(&shown, "", "._domainkey.acme.example")?,
-    );
+    let shown = cluster.verbs()?.run(&["domain", "show", "acme.example"]).await?.out;
+    let (address, selector) =
+        (word(&shown, "rua=mailto:", "")?, word(&shown, "", "._domainkey.acme.example")?);
     assert!(
         address.ends_with("@bounces.acme.example")
             && rival.out.contains("rua=")
             && !rival.out.contains(address)
     );
-    assert!(
-        cluster
-            .verbs()?
-            .run(&REPORTS)
-            .await?
-            .out
-            .contains("No report has arrived")
-    );
+    assert!(cluster.verbs()?.run(&REPORTS).await?.out.contains("No report has arrived"));
 
     let forwarded = format!(
         "<dkim><domain>acme.example</domain><selector>{selector}</selector><result>pass</result></dkim>"
@@ -82,10 +66,9 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
     let large = mail(&report("acme.example", 8, &crm))?.replace("A report.\r\n", &filler);
     let large = signed(&google, &large)?;
     send(&mut reporter, &address.to_uppercase(), &large).await?;
-    for (xml, reason) in [
-        (report("bank.example", 9, &rows), "another domain"),
-        ("<feedback>".to_owned(), "damaged"),
-    ] {
+    for (xml, reason) in
+        [(report("bank.example", 9, &rows), "another domain"), ("<feedback>".to_owned(), "damaged")]
+    {
         let answer = send(&mut reporter, address, &mail(&xml)?).await?;
         assert!(answer.contains(reason), "{answer}");
     }
@@ -102,19 +85,9 @@ async fn dmarc_reports_are_summed_up() -> anyhow::Result<()> {
 /// Sends a report without a signature, one that a stranger has signed for Google, and one under his own name.
 async fn forge(port: SocketAddr, address: &str, evil: &Signer) -> anyhow::Result<()> {
     let mut client = connect(port, 3).await?;
-    let forged = |day| {
-        mail(&report(
-            "acme.example",
-            day,
-            &record("192.0.2.1", 500, "fail", ""),
-        ))
-    };
+    let forged = |day| mail(&report("acme.example", day, &record("192.0.2.1", 500, "fail", "")));
     let own_name = forged(3)?.replace("@google.com", "@evil.example");
-    for forged in [
-        forged(1)?,
-        signed(evil, &forged(2)?)?,
-        signed(evil, &own_name)?,
-    ] {
+    for forged in [forged(1)?, signed(evil, &forged(2)?)?, signed(evil, &own_name)?] {
         send(&mut client, address, &forged).await?;
     }
     Ok(())
@@ -137,9 +110,8 @@ async fn the_figures_are_those_that_were_sent(cluster: &Cluster) -> anyhow::Resu
     }
     for (tenant, reports) in [(0, 3), (1, 0)] {
         let http = Http::new(&cluster.url()?, cluster.key(tenant)?)?;
-        let summary = http
-            .call("GET /v1/domains/acme.example/reports?days=7", &Value::Null)
-            .await?;
+        let summary =
+            http.call("GET /v1/domains/acme.example/reports?days=7", &Value::Null).await?;
         assert_eq!(summary["unauthenticated_reports"], reports, "{summary}");
     }
     let of_another = cluster
@@ -156,37 +128,21 @@ async fn a_stranger_takes_bounded_room(
     address: &str,
 ) -> anyhow::Result<()> {
     let mut stranger = connect(port, 66).await?;
-    let guessed = begin(
-        &mut stranger,
-        &["dmarc-00000000000000000000@bounces.acme.example"],
-    )
-    .await;
+    let guessed = begin(&mut stranger, &["dmarc-00000000000000000000@bounces.acme.example"]).await;
     assert!(guessed.is_err_and(|error| error.to_string().contains("550")));
     stranger.grant("RSET\r\n").await?;
     let bomb = mail_of(&gzip(&gzip(&vec![b' '; 1 << 20])?.repeat(1000))?);
-    assert!(
-        send(&mut stranger, address, &bomb)
-            .await?
-            .contains("too large")
-    );
+    assert!(send(&mut stranger, address, &bomb).await?.contains("too large"));
     for day in 100..105 {
         let rows: String = (0..2000)
             .map(|number| record(&format!("2001:db8:{day}::{number}"), 1, "fail", ""))
             .collect();
-        send(
-            &mut stranger,
-            address,
-            &mail(&report("acme.example", day, &rows))?,
-        )
-        .await?;
+        send(&mut stranger, address, &mail(&report("acme.example", day, &rows))?).await?;
     }
     let mut deferred = false;
     for _ in 0..1000 {
         stranger.grant("MAIL FROM:<>\r\n").await?;
-        deferred = stranger
-            .ask(format!("RCPT TO:<{address}>\r\n"))
-            .await?
-            .starts_with("450");
+        deferred = stranger.ask(format!("RCPT TO:<{address}>\r\n")).await?.starts_with("450");
         if deferred {
             break;
         }
@@ -196,57 +152,35 @@ async fn a_stranger_takes_bounded_room(
     assert!(deferred);
     let mut reporter = connect(port, 2).await?;
     assert!(
-        send(
-            &mut reporter,
-            address,
-            &mail(&report("acme.example", 10, ""))?
-        )
-        .await?
-        .contains("stored")
+        send(&mut reporter, address, &mail(&report("acme.example", 10, ""))?)
+            .await?
+            .contains("stored")
     );
     let url = cluster.nats_url()?;
     assert_eq!(broker::messages(url, &["DMARC"]).await?, 1);
     let nats = async_nats::jetstream::new(async_nats::connect(url).await?);
-    let (dmarc, bounces) = (
-        nats.get_stream("DMARC").await?,
-        nats.get_stream("REPORTS").await?,
-    );
-    assert!(
-        dmarc.cached_info().state.bytes < 4 << 10,
-        "{:?}",
-        dmarc.cached_info().state
-    );
+    let (dmarc, bounces) = (nats.get_stream("DMARC").await?, nats.get_stream("REPORTS").await?);
+    assert!(dmarc.cached_info().state.bytes < 4 << 10, "{:?}", dmarc.cached_info().state);
     assert_eq!(
         bounces.cached_info().state.last_sequence,
         0,
         "nothing has passed through the stream of bounces"
     );
-    let counted = cluster.metric(
-        "feedback",
-        "postrider_feedback_dmarc_reports_total",
-        &["\"counted\""],
-    );
+    let counted =
+        cluster.metric("feedback", "postrider_feedback_dmarc_reports_total", &["\"counted\""]);
     assert_eq!(counted.await?, Some(6.0));
     Ok(())
 }
 
 /// A policy without our address is valid, and `verify` says how to add it.
 async fn an_existing_policy_is_kept(cluster: &mut Cluster, address: &str) -> anyhow::Result<()> {
-    let (zone, verify) = (
-        cluster.stack()?.zone_file(),
-        ["domain", "verify", "acme.example"],
-    );
+    let (zone, verify) = (cluster.stack()?.zone_file(), ["domain", "verify", "acme.example"]);
     assert!(!cluster.verbs()?.run(&verify).await?.out.contains("rua"));
-    std::fs::write(
-        &zone,
-        std::fs::read_to_string(&zone)?.replace(address, "it@acme.example"),
-    )?;
+    std::fs::write(&zone, std::fs::read_to_string(&zone)?.replace(address, "it@acme.example"))?;
     let verified = cluster.verbs()?.run(&verify).await?;
     assert_eq!(verified.code, Some(0), "{verified:?}");
     assert!(
-        verified
-            .out
-            .contains(&format!("rua=mailto:it@acme.example,mailto:{address}")),
+        verified.out.contains(&format!("rua=mailto:it@acme.example,mailto:{address}")),
         "{verified:?}"
     );
     Ok(())
@@ -254,16 +188,11 @@ async fn an_existing_policy_is_kept(cluster: &mut Cluster, address: &str) -> any
 
 /// Publishes a DKIM key of `name`.
 fn signer(cluster: &mut Cluster, name: &str) -> anyhow::Result<Signer> {
-    let (sealer, now) = (
-        Sealer::new(&STANDARD.encode([7; 32]))?,
-        Timestamp::UNIX_EPOCH,
-    );
+    let (sealer, now) = (Sealer::new(&STANDARD.encode([7; 32]))?, Timestamp::UNIX_EPOCH);
     let key = NewKey::generate(DkimAlgorithm::Ed25519).context("no key")?;
     let mut domain = SendingDomain::new("reporter".parse()?, name.parse()?, now);
     domain.keys = vec![key.seal(&domain, &sealer, KeyStage::Active, now)?];
-    let zone = std::fs::File::options()
-        .append(true)
-        .open(cluster.stack()?.zone_file());
+    let zone = std::fs::File::options().append(true).open(cluster.stack()?.zone_file());
     let (selector, record) = (key.selector(), key.record());
     zone?
         .write_all(format!("{selector}._domainkey.{name}. 300 IN TXT \"{record}\"\n").as_bytes())?;
@@ -277,9 +206,8 @@ fn signed(signer: &Signer, mail: &str) -> anyhow::Result<String> {
 
 /// The first word of `text` with this prefix and suffix, without them.
 fn word<'a>(text: &'a str, prefix: &str, suffix: &str) -> anyhow::Result<&'a str> {
-    let found = text
-        .split_whitespace()
-        .find_map(|word| word.strip_prefix(prefix)?.strip_suffix(suffix));
+    let found =
+        text.split_whitespace().find_map(|word| word.strip_prefix(prefix)?.strip_suffix(suffix));
     found.with_context(|| format!("no {prefix}…{suffix} in {text}"))
 }
 
@@ -310,10 +238,7 @@ fn mail(xml: &str) -> std::io::Result<String> {
 }
 
 fn mail_of(attachment: &[u8]) -> String {
-    let lines: String = attachment
-        .chunks(57)
-        .map(|line| STANDARD.encode(line) + "\r\n")
-        .collect();
+    let lines: String = attachment.chunks(57).map(|line| STANDARD.encode(line) + "\r\n").collect();
     format!(
         "From: noreply-dmarc-support@google.com\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nA report.\r\n--b\r\n\
          Content-Type: application/gzip\r\nContent-Transfer-Encoding: base64\r\n\r\n{lines}--b--\r\n"

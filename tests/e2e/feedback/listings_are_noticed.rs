@@ -49,41 +49,26 @@ async fn listings_are_noticed() -> anyhow::Result<()> {
     let address = free_port()?;
     let mut server = Server::start(address).await?;
     let mut cluster = start(address, &server).await?;
-    assert_eq!(
-        states(&check(&cluster).await?),
-        "default clean, six clean, others clean"
-    );
+    assert_eq!(states(&check(&cluster).await?), "default clean, six clean, others clean");
     let rounds = server.queries("7.0.0.127.")?;
     check(&cluster).await?;
-    assert_eq!(
-        server.queries("7.0.0.127.")?,
-        rounds + 1,
-        "two processes, one round"
-    );
+    assert_eq!(server.queries("7.0.0.127.")?, rounds + 1, "two processes, one round");
 
     for (tenant, to, kind) in [
         (0, "ann@wary.example", EventKind::Deferred),
         (0, "ann@gmail.example", EventKind::Delivered),
     ] {
         let api = cluster.api(tenant)?;
-        api.has_event(&api.submit(letter(to)).await?.message_id, kind)
-            .await?;
+        api.has_event(&api.submit(letter(to)).await?.message_id, kind).await?;
     }
     server.serve(LISTED)?;
     a_listing_is_explained(&cluster).await?;
 
     // Neither a dead list nor an error code ends a listing.
     for (files, problem) in [
+        (["192.0.2.9", "2001:db8:9::9", "other.example"], "does not list its test entry 127.0.0.2"),
         (
-            ["192.0.2.9", "2001:db8:9::9", "other.example"],
-            "does not list its test entry 127.0.0.2",
-        ),
-        (
-            [
-                "0.0.0.0/1 :127.255.255.254:",
-                "::/0 :127.255.255.254:",
-                "test\ninvalid",
-            ],
+            ["0.0.0.0/1 :127.255.255.254:", "::/0 :127.255.255.254:", "test\ninvalid"],
             "public resolvers",
         ),
     ] {
@@ -93,19 +78,13 @@ async fn listings_are_noticed() -> anyhow::Result<()> {
             states(&status),
             "default listed, six listed, acme.example listed, others unknown"
         );
-        assert!(
-            status["lists"][0]["problem"].to_string().contains(problem),
-            "{status}"
-        );
+        assert!(status["lists"][0]["problem"].to_string().contains(problem), "{status}");
     }
     restart_feedback(&mut cluster).await?;
     server.serve(LISTED)?;
     check(&cluster).await?;
     server.serve(CLEAN)?;
-    assert_eq!(
-        states(&check(&cluster).await?),
-        "default clean, six clean, others clean"
-    );
+    assert_eq!(states(&check(&cluster).await?), "default clean, six clean, others clean");
 
     // An error code for one entry, or for a list that answers everything, begins no listing.
     server.serve([
@@ -122,14 +101,8 @@ async fn listings_are_noticed() -> anyhow::Result<()> {
 
     each_change_is_one_event(&cluster).await?;
     for name in FEEDBACKS {
-        let (log, (_, metrics)) = (
-            cluster.log(name)?,
-            cluster.ask_health(name, "/metrics").await?,
-        );
-        assert!(
-            !format!("{log}{metrics}").to_lowercase().contains(KEY),
-            "{log}{metrics}"
-        );
+        let (log, (_, metrics)) = (cluster.log(name)?, cluster.ask_health(name, "/metrics").await?);
+        assert!(!format!("{log}{metrics}").to_lowercase().contains(KEY), "{log}{metrics}");
     }
     cluster.finish().await
 }
@@ -161,22 +134,13 @@ async fn start(dns: SocketAddr, server: &Server) -> anyhow::Result<Cluster> {
     });
     let mut cluster = setup.saying_anything().start_with(1).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    cluster
-        .administer("source set six --address 2001:db8::25")
-        .await?;
+    cluster.administer("source set six --address 2001:db8::25").await?;
     let unchecked = cluster.administer("blocklist check").await.err();
     let unchecked = unchecked.context("a check without feedback is refused")?;
-    assert!(
-        unchecked.to_string().contains("feedback.blocklists.lists"),
-        "{unchecked}"
-    );
+    assert!(unchecked.to_string().contains("feedback.blocklists.lists"), "{unchecked}");
     start_feedback(&mut cluster).await?;
     eventually("the first round has ended", PATIENCE, async || {
-        Ok(cluster
-            .administer("blocklist list")
-            .await?
-            .contains("works")
-            .then_some(()))
+        Ok(cluster.administer("blocklist list").await?.contains("works").then_some(()))
     })
     .await?;
     Ok(cluster)
@@ -207,31 +171,17 @@ async fn restart_feedback(cluster: &mut Cluster) -> anyhow::Result<()> {
     for name in FEEDBACKS {
         cluster.take(name)?.stop(PATIENCE).await?;
     }
-    assert!(
-        cluster
-            .administer("blocklist list")
-            .await?
-            .contains("listed by: spamhaus")
-    );
+    assert!(cluster.administer("blocklist list").await?.contains("listed by: spamhaus"));
     start_feedback(cluster).await
 }
 
 async fn a_listing_is_explained(cluster: &Cluster) -> anyhow::Result<()> {
     let status = check(cluster).await?;
-    assert_eq!(
-        states(&status),
-        "default listed, six listed, acme.example listed, others clean"
-    );
+    assert_eq!(states(&status), "default listed, six listed, acme.example listed, others clean");
     let listing = &status["sources"][0]["listings"][0];
     assert_eq!(listing["codes"], json!(["127.0.0.3"]));
-    assert_eq!(
-        listing["removal_url"],
-        "https://lists.example/remove?ip=127.0.0.7&key={key}"
-    );
-    let printed = cluster
-        .verbs_with(ADMIN_KEY)?
-        .run(&["blocklist", "check"])
-        .await?;
+    assert_eq!(listing["removal_url"], "https://lists.example/remove?ip=127.0.0.7&key={key}");
+    let printed = cluster.verbs_with(ADMIN_KEY)?.run(&["blocklist", "check"]).await?;
     println!("{}", printed.out);
     assert_eq!(printed.code, Some(1), "{printed:?}");
     for line in [
@@ -240,30 +190,15 @@ async fn a_listing_is_explained(cluster: &Cluster) -> anyhow::Result<()> {
         "used by: acme, with 2 attempts",
         "ask for removal: https://lists.example/domains",
     ] {
-        assert_eq!(
-            printed.out.matches(line).count(),
-            1,
-            "{line}: {}",
-            printed.out
-        );
+        assert_eq!(printed.out.matches(line).count(), 1, "{line}: {}", printed.out);
     }
     assert_eq!(
-        cluster
-            .ledger()?
-            .iter()
-            .filter(|entry| entry.recipient == "ann@gmail.example")
-            .count(),
+        cluster.ledger()?.iter().filter(|entry| entry.recipient == "ann@gmail.example").count(),
         1
     );
-    for (metric, label) in [
-        ("addresses", "source=\"default\""),
-        ("domains", "tenant=\"acme\""),
-    ] {
+    for (metric, label) in [("addresses", "source=\"default\""), ("domains", "tenant=\"acme\"")] {
         let metric = format!("postrider_blocklist_listed_{metric}");
-        assert_eq!(
-            cluster.metric(FEEDBACKS[0], &metric, &[label]).await?,
-            Some(1.0)
-        );
+        assert_eq!(cluster.metric(FEEDBACKS[0], &metric, &[label]).await?, Some(1.0));
     }
     let refused = cluster.verbs()?.run(&["blocklist", "list"]).await?;
     assert!(refused.err.contains("admin key"), "{refused:?}");
@@ -273,19 +208,12 @@ async fn a_listing_is_explained(cluster: &Cluster) -> anyhow::Result<()> {
 async fn each_change_is_one_event(cluster: &Cluster) -> anyhow::Result<()> {
     let command = "events --kind blocklist_listed --kind blocklist_delisted --since 1h -o json";
     let of_admin = cluster.administer(command).await?;
-    let of_tenant = cluster
-        .verbs()?
-        .run(&command.split(' ').collect::<Vec<_>>())
-        .await?
-        .out;
+    let of_tenant = cluster.verbs()?.run(&command.split(' ').collect::<Vec<_>>()).await?.out;
     assert_eq!(of_tenant.lines().count(), 2, "{of_tenant}");
     assert!(!of_tenant.contains("spamhaus"), "{of_tenant}");
     let events = of_admin.lines().map(serde_json::from_str);
     let events: Vec<Value> = events.collect::<Result<_, _>>()?;
-    let details: Vec<&str> = events
-        .iter()
-        .filter_map(|event| event["detail"].as_str())
-        .collect();
+    let details: Vec<&str> = events.iter().filter_map(|event| event["detail"].as_str()).collect();
     expect_test::expect![[r#"
         spamhaus lists 127.0.0.7 of the source default (127.0.0.3); reason: See https://lists.example/remove?ip=127.0.0.7&key={key}; refusals that name it: 1 from mx1.wary.example; attempts by tenant: acme (2); ask for removal at: https://lists.example/remove?ip=127.0.0.7&key={key}
         spamhaus lists 2001:db8::25 of the source six (127.0.0.2)
@@ -311,13 +239,10 @@ async fn check(cluster: &Cluster) -> anyhow::Result<Value> {
 
 /// "default clean, six listed, others clean"
 fn states(status: &Value) -> String {
-    let results = ["sources", "domains"]
-        .into_iter()
-        .flat_map(|name| status[name].as_array())
-        .flatten();
-    let named: String = results
-        .map(|result| format!("{} {}, ", result["name"], result["state"]))
-        .collect();
+    let results =
+        ["sources", "domains"].into_iter().flat_map(|name| status[name].as_array()).flatten();
+    let named: String =
+        results.map(|result| format!("{} {}, ", result["name"], result["state"])).collect();
     format!("{named}others {}", status["other_domains_state"]).replace('"', "")
 }
 
@@ -325,20 +250,11 @@ impl Server {
     async fn start(address: SocketAddr) -> anyhow::Result<Self> {
         install_tool("rbldnsd")?;
         // If root starts rbldnsd, it becomes another user.
-        let dir = tempfile::Builder::new()
-            .permissions(Permissions::from_mode(0o755))
-            .tempdir()?;
+        let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir()?;
         write_files(&dir, CLEAN, 1)?;
         let mut command = Command::new("/usr/sbin/rbldnsd");
         command
-            .args([
-                "-n",
-                "-l",
-                "+-",
-                "-b",
-                &format!("{}/{}", address.ip(), address.port()),
-                "-w",
-            ])
+            .args(["-n", "-l", "+-", "-b", &format!("{}/{}", address.ip(), address.port()), "-w"])
             .arg(dir.path());
         command.args(
             ["ip4trie:ipv4", "ip6trie:ipv6"]
@@ -346,17 +262,11 @@ impl Server {
         );
         command.arg("dbl.lists.example:dnset:domains");
         let process = Child::start("rbldnsd", &mut command, &dir.path().join("log"))?;
-        let server = Self {
-            process,
-            dir,
-            versions: 1,
-        };
+        let server = Self { process, dir, versions: 1 };
         let is_up = eventually("rbldnsd has started", PATIENCE, async || {
             Ok(server.log()?.contains("started").then_some(()))
         });
-        is_up
-            .await
-            .with_context(|| server.log().unwrap_or_default())?;
+        is_up.await.with_context(|| server.log().unwrap_or_default())?;
         Ok(server)
     }
 

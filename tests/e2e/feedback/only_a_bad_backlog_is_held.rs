@@ -43,18 +43,13 @@ async fn only_a_bad_backlog_is_held() -> anyhow::Result<()> {
         }
     });
     submit_all(&api, list, drop).await?;
-    cluster
-        .logged("feedback", "mail paused by the guard")
-        .await?;
+    cluster.logged("feedback", "mail paused by the guard").await?;
     let later = api.submit(letter("ann+later@gmail.example")).await?;
-    api.has_event(&later.message_id, EventKind::Delivered)
-        .await?;
+    api.has_event(&later.message_id, EventKind::Delivered).await?;
 
     let offered = |part: &str| -> anyhow::Result<usize> {
         let ledger = cluster.ledger()?.into_iter();
-        Ok(ledger
-            .filter(|entry| entry.recipient.contains(part))
-            .count())
+        Ok(ledger.filter(|entry| entry.recipient.contains(part)).count())
     };
     let held = eventually("only the bought addresses wait", PATIENCE, async || {
         let request = GetReputationRequest::default();

@@ -43,31 +43,20 @@ async fn senders_learn_of_failures() -> anyhow::Result<()> {
     cluster.kill("ingest").await?;
     cluster.stack()?.start_ingest().await?;
     let mails = bounce_mails(&cluster, 1).await?;
-    let results = mails[0]
-        .authentication
-        .as_ref()
-        .map(|seen| (&*seen.dkim, &*seen.dmarc));
+    let results = mails[0].authentication.as_ref().map(|seen| (&*seen.dkim, &*seen.dmarc));
     assert_eq!(results, Some(("pass", "pass")), "{mails:?}");
 
     asks_for_no_bounce_mail(&cluster).await?;
 
     // A recipient that is now suppressed is refused in the text of a 250, which few programs read.
-    let second = send(
-        &cluster,
-        SENDER,
-        &["bounce@gmail.example", "bob@gmail.example"],
-    )
-    .await?;
+    let second = send(&cluster, SENDER, &["bounce@gmail.example", "bob@gmail.example"]).await?;
     bounce_mails(&cluster, 2).await?;
 
     // No bounce mail goes to a null sender, a foreign address, a gRPC client, or a tenant that
     // turned it off.
     send(&cluster, "<>", &["bounce+1@gmail.example"]).await?;
     send(&cluster, "eve@gmail.example", &["bounce+2@gmail.example"]).await?;
-    cluster
-        .api(0)?
-        .submit(letter("bounce+3@gmail.example"))
-        .await?;
+    cluster.api(0)?.submit(letter("bounce+3@gmail.example")).await?;
     let admin = cluster.verbs()?.with_key(tests::ADMIN_KEY);
     let off = admin.run(&["tenant", "bounce-mail", "acme", "off"]).await?;
     assert_eq!(off.code, Some(0), "{off:?}");
@@ -78,11 +67,7 @@ async fn senders_learn_of_failures() -> anyhow::Result<()> {
     let mails = bounce_mails(&cluster, 2).await?;
     assert_eq!(mails.len(), 2, "{mails:?}");
     let events = about(&cluster).await?;
-    assert_eq!(
-        events,
-        [first, second],
-        "each names the message that it is about"
-    );
+    assert_eq!(events, [first, second], "each names the message that it is about");
     cluster.finish().await
 }
 
@@ -104,16 +89,13 @@ async fn a_webhook_replaces_bounce_mail_about_bulk_mail(cluster: &Cluster) -> an
 async fn asks_for_no_bounce_mail(cluster: &Cluster) -> anyhow::Result<()> {
     let mut client = cluster.dialogue(std::net::Ipv4Addr::LOCALHOST).await?;
     client.log_in("acme", cluster.key(0)?).await?;
-    for (sender, recipient) in [
-        (SENDER, "<bounce+5@gmail.example> NOTIFY=NEVER"),
-        ("root", "<bounce+6@gmail.example>"),
-    ] {
+    for (sender, recipient) in
+        [(SENDER, "<bounce+5@gmail.example> NOTIFY=NEVER"), ("root", "<bounce+6@gmail.example>")]
+    {
         client.grant(format!("MAIL FROM:<{sender}>\r\n")).await?;
         client.grant(format!("RCPT TO:{recipient}\r\n")).await?;
         client.grant("DATA\r\n").await?;
-        let said = client
-            .grant(format!("From: {SENDER}\r\n\r\nHi.\r\n.\r\n"))
-            .await?;
+        let said = client.grant(format!("From: {SENDER}\r\n\r\nHi.\r\n.\r\n")).await?;
         let id = said.split("queued as ").nth(1).unwrap_or_default().trim();
         has_failed(cluster, id, 1).await?;
     }
@@ -126,10 +108,11 @@ async fn cluster() -> anyhow::Result<Cluster> {
             domains: vec!["mail.acme.example".into()],
             ..provider("acme")
         });
-        config.ingest.smtp.listeners.push(RawListener {
-            listen: "127.0.0.1:0".into(),
-            tls: ListenerTls::Starttls,
-        });
+        config
+            .ingest
+            .smtp
+            .listeners
+            .push(RawListener { listen: "127.0.0.1:0".into(), tls: ListenerTls::Starttls });
     });
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
@@ -146,10 +129,7 @@ async fn send(cluster: &Cluster, from: &str, to: &[&str]) -> anyhow::Result<Stri
     let client = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous("127.0.0.1")
         .port(cluster.smtp()?.port())
         .tls(Tls::Required(tls))
-        .credentials(Credentials::new(
-            "acme".to_owned(),
-            cluster.key(0)?.to_owned(),
-        ))
+        .credentials(Credentials::new("acme".to_owned(), cluster.key(0)?.to_owned()))
         .build();
     let from = match from {
         "<>" => None,

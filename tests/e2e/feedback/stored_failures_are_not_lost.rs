@@ -28,23 +28,16 @@ async fn stored_failures_are_not_lost() -> anyhow::Result<()> {
     let (failures, messages) = (queue.failures(), [(); 10].map(|()| MessageId::fresh()));
     for message in messages {
         let failure = Bytes::from(vec![0; 1 << 10]);
-        failures
-            .store(message, &message.to_string(), failure)
-            .await?;
+        failures.store(message, &message.to_string(), failure).await?;
     }
     assert_eq!(failures.of(messages[0]).await?.len(), 1);
     assert_eq!(failures.of(messages[9]).await?.len(), 0);
 
     // The reader of the first has died. The second is removed while it is in progress, and the
     // third is acknowledged. The product's own consumer would make this test wait much longer.
-    let config = pull::Config {
-        ack_wait: Duration::from_secs(2),
-        ..pull::Config::default()
-    };
+    let config = pull::Config { ack_wait: Duration::from_secs(2), ..pull::Config::default() };
     let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
-    let consumer = jetstream
-        .create_consumer_on_stream(config, "FAILURES")
-        .await?;
+    let consumer = jetstream.create_consumer_on_stream(config, "FAILURES").await?;
     let mut pulled = consumer.messages().await?;
     let mut next = async || {
         let message = tokio::time::timeout(PATIENCE, pulled.try_next()).await??;
@@ -53,10 +46,7 @@ async fn stored_failures_are_not_lost() -> anyhow::Result<()> {
     let (first, _, third) = (next().await?, next().await?, next().await?);
     failures.remove(2).await?;
     failures.remove(2).await?;
-    third
-        .double_ack()
-        .await
-        .map_err(anyhow::Error::from_boxed)?;
+    third.double_ack().await.map_err(anyhow::Error::from_boxed)?;
     assert_eq!(failures.of(messages[1]).await?.len(), 0);
     while let message = next().await?
         && message.subject != first.subject

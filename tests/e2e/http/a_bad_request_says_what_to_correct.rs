@@ -37,33 +37,21 @@ async fn a_bad_request_says_what_to_correct() -> anyhow::Result<()> {
     for (route, body, status, detail) in CASES {
         let answer = HttpAnswer::to(http.request(route)?.body(body)).await?;
         let found = answer.json["detail"].as_str().unwrap_or_default();
-        assert!(
-            answer.status == status && found.starts_with(detail),
-            "{body}: {answer:?}"
-        );
+        assert!(answer.status == status && found.starts_with(detail), "{body}: {answer:?}");
         assert_eq!(answer.headers["content-type"], "application/problem+json");
         if status == 400 {
-            assert_eq!(
-                answer.json["errors"][0]["field"].as_str(),
-                detail.split(':').next()
-            );
+            assert_eq!(answer.json["errors"][0]["field"].as_str(), detail.split(':').next());
         }
     }
     let many = format!("{{\"to\": [{}0]}}", "0,".repeat(250_000));
-    assert_eq!(
-        HttpAnswer::to(http.request(SEND)?.body(many)).await?.status,
-        413
-    );
+    assert_eq!(HttpAnswer::to(http.request(SEND)?.body(many)).await?.status, 413);
     let long = format!("{SEND}?recipients={}", "a@b.example,".repeat(100));
     let answer = HttpAnswer::to(http.request(&long)?).await?;
     let detail = answer.json["detail"].as_str().unwrap_or_default();
     assert!(detail.contains("too long a query"), "{answer:?}");
     // These are answered although their bodies never come.
     assert_eq!(status_of_head(&cluster, "no such key", 1000).await?, "401");
-    assert_eq!(
-        status_of_head(&cluster, cluster.key(0)?, 1 << 30).await?,
-        "413"
-    );
+    assert_eq!(status_of_head(&cluster, cluster.key(0)?, 1 << 30).await?, "413");
     assert_eq!(jobs(cluster.nats_url()?).await?.values().sum::<u64>(), 0);
 
     a_quota_says_when_to_retry(&cluster, &http).await?;
@@ -91,10 +79,7 @@ async fn a_quota_says_when_to_retry(cluster: &Cluster, http: &Http) -> anyhow::R
         Ok((answer.status != 200).then_some(answer))
     });
     let refused = refused.await?;
-    assert_eq!(
-        (refused.status, &refused.json["reason"]),
-        (429, &Value::from("QUOTA_EXCEEDED"))
-    );
+    assert_eq!((refused.status, &refused.json["reason"]), (429, &Value::from("QUOTA_EXCEEDED")));
     let seconds: u32 = refused.headers["retry-after"].to_str()?.parse()?;
     assert!((1..=86_400).contains(&seconds), "{seconds}");
     Ok(())

@@ -44,12 +44,7 @@ async fn every_protocol_gives_the_same_mail() -> anyhow::Result<()> {
         events.insert(event.id.clone(), event);
     }
     let summary = |event: &Event| {
-        (
-            event.recipient.clone(),
-            event.kind(),
-            event.class,
-            event.tags.get("order").cloned(),
-        )
+        (event.recipient.clone(), event.kind(), event.class, event.tags.get("order").cloned())
     };
     let mut expected = BTreeMap::new();
     for (name, count) in [("ann", 3), ("bob", 3), ("eve", 3), ("zoe", 1)] {
@@ -96,8 +91,7 @@ async fn by_smtp(cluster: &Cluster) -> anyhow::Result<()> {
     let header = format!(
         "From: {FROM}\r\nTo: {TO}\r\nCc: {CC}\r\nBcc: {BCC}\r\nSubject: Hello\r\nX-Postrider-Tags: order=1"
     );
-    smtp.grant(format!("{header}\r\n\r\nThank you.\r\n.\r\n"))
-        .await?;
+    smtp.grant(format!("{header}\r\n\r\nThank you.\r\n.\r\n")).await?;
     Ok(())
 }
 

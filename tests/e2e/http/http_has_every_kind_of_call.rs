@@ -24,9 +24,7 @@ async fn http_has_every_kind_of_call() -> anyhow::Result<()> {
     let ids = submit_with_keys(&http).await?;
     assert_eq!(ids.len(), 1 + BATCH + 2);
     assert_eq!(submit_with_keys(&http).await?, ids);
-    let reused = http
-        .request("POST /v1/messages")?
-        .header("idempotency-key", "one");
+    let reused = http.request("POST /v1/messages")?.header("idempotency-key", "one");
     let reused = HttpAnswer::to(reused.body(message("other").to_string())).await?;
     assert_eq!(reused.status, 409, "{reused:?}");
     suppressions_are_imported_and_removed(&http).await?;
@@ -48,59 +46,33 @@ async fn submit_with_keys(http: &Http) -> anyhow::Result<BTreeSet<String>> {
     let mut ids = vec![one["message_id"].clone()];
 
     let mut messages = vec![message("batch"); BATCH];
-    let odd = [
-        json!({ "to": [null] }),
-        json!({ "tags": { "a": 1 } }),
-        json!({ "body": "" }),
-        json!(7),
-    ];
+    let odd =
+        [json!({ "to": [null] }), json!({ "tags": { "a": 1 } }), json!({ "body": "" }), json!(7)];
     messages.splice(1..1, odd);
     let batch = json!({ "messages": messages });
     let batch: Value =
         serde_json::from_str(&post("POST /v1/messages/batch", "batch", batch.to_string()).await?)?;
     let mut results = batch["results"].as_array().context("no results")?.clone();
-    let details = [
-        "to[0]: must",
-        "tags: must",
-        "message: unknown",
-        "message: must",
-    ];
+    let details = ["to[0]: must", "tags: must", "message: unknown", "message: must"];
     for (result, detail) in results.drain(1..5).zip(details) {
         let found = result["refused"]["detail"].as_str().unwrap_or_default();
         assert!(found.starts_with(detail), "{result}");
     }
-    ids.extend(
-        results
-            .iter()
-            .map(|result| result["accepted"]["message_id"].clone()),
-    );
+    ids.extend(results.iter().map(|result| result["accepted"]["message_id"].clone()));
 
     let lines = [large, message("small")].map(|message| json!({ "message": message }));
     let odd = json!({ "reference": "odd", "message": { "subject": 1 } });
     let lines = format!("{}\r\n\n{odd}\n{}\n{{\"mesage\": 1}}", lines[0], lines[1]);
     let answers = post("POST /v1/messages/stream", "stream", lines).await?;
-    let mut answers: Vec<Value> = answers
-        .lines()
-        .map(serde_json::from_str)
-        .collect::<Result<_, _>>()?;
+    let mut answers: Vec<Value> =
+        answers.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let last = answers.pop().context("no answer")?;
     assert_eq!(last["error"]["errors"][0]["field"], "lines[3]", "{last}");
     let odd = answers.iter().position(|it| it["reference"] == "odd");
     let odd = answers.remove(odd.context("the odd message has no answer")?);
-    assert_eq!(
-        odd["result"]["refused"]["detail"],
-        "subject: must be a string"
-    );
-    ids.extend(
-        answers
-            .iter()
-            .map(|answer| answer["result"]["accepted"]["message_id"].clone()),
-    );
-    Ok(ids
-        .iter()
-        .filter_map(Value::as_str)
-        .map(str::to_owned)
-        .collect())
+    assert_eq!(odd["result"]["refused"]["detail"], "subject: must be a string");
+    ids.extend(answers.iter().map(|answer| answer["result"]["accepted"]["message_id"].clone()));
+    Ok(ids.iter().filter_map(Value::as_str).map(str::to_owned).collect())
 }
 
 async fn events_continue_after_their_last_id(http: &Http) -> anyhow::Result<()> {
@@ -117,16 +89,8 @@ async fn events_continue_after_their_last_id(http: &Http) -> anyhow::Result<()> 
         }
     }
     let again = http.request(&format!("{route}&until_now=true"))?;
-    let again = again
-        .header("last-event-id", cursor)
-        .send()
-        .await?
-        .text()
-        .await?;
-    assert!(
-        again.contains("third@") && !again.contains("first@"),
-        "{again}"
-    );
+    let again = again.header("last-event-id", cursor).send().await?.text().await?;
+    assert!(again.contains("third@") && !again.contains("first@"), "{again}");
     Ok(())
 }
 
@@ -141,25 +105,15 @@ async fn read_until(events: &mut Response, text: &str) -> anyhow::Result<String>
 
 async fn suppressions_are_imported_and_removed(http: &Http) -> anyhow::Result<()> {
     let addresses = json!({ "addresses": [{ "recipient": "a+b/c@gmail.example" }, { "line": 2, "recipient": "bob" }] });
-    let imported = http
-        .call("POST /v1/suppressions/import", &addresses)
-        .await?;
-    assert_eq!(
-        (&imported["stored"], &imported["refused"][0]["line"]),
-        (&json!(1), &json!(2))
-    );
+    let imported = http.call("POST /v1/suppressions/import", &addresses).await?;
+    assert_eq!((&imported["stored"], &imported["refused"][0]["line"]), (&json!(1), &json!(2)));
     eventually("the address is listed", PATIENCE, async || {
-        let why = http
-            .call("GET /v1/suppressions/a+b%2Fc@gmail.example", &Value::Null)
-            .await?;
+        let why = http.call("GET /v1/suppressions/a+b%2Fc@gmail.example", &Value::Null).await?;
         Ok((why["suppressions"][0]["reason"] == "manual").then_some(()))
     })
     .await?;
     let removed = http
-        .call(
-            "DELETE /v1/suppressions/a+b%2Fc%40gmail.example?scope=all",
-            &Value::Null,
-        )
+        .call("DELETE /v1/suppressions/a+b%2Fc%40gmail.example?scope=all", &Value::Null)
         .await?;
     assert_eq!(removed, json!({ "removed": 1 }));
     Ok(())

@@ -35,10 +35,7 @@ impl Browser {
         let form = format!("key={}", key.replace(' ', "+"));
         let answer = browser.form("/login", &form).header("origin", url);
         let answer = answer.send().await?;
-        let cookie = answer
-            .headers()
-            .get("set-cookie")
-            .context("not logged in")?;
+        let cookie = answer.headers().get("set-cookie").context("not logged in")?;
         browser.cookie = cookie.to_str()?.split(';').take(1).collect();
         ensure!(!browser.cookie.contains(key), "the cookie shows the key");
         Ok(browser)
@@ -47,9 +44,7 @@ impl Browser {
     fn form(&self, path: &str, fields: &str) -> RequestBuilder {
         let request = self.client.post(format!("{}{path}", self.url));
         let request = request.header("content-type", "application/x-www-form-urlencoded");
-        request
-            .header("cookie", &self.cookie)
-            .body(fields.to_owned())
+        request.header("cookie", &self.cookie).body(fields.to_owned())
     }
 
     /// The status of a form that is sent from the console's own page.
@@ -77,28 +72,15 @@ async fn start_console(
     })?;
     cluster.logged(name, "console is listening").await?;
     let log = cluster.log(name)?;
-    let line = log
-        .lines()
-        .find(|line| line.contains("console is listening"));
-    let (_, rest) = line
-        .and_then(|line| line.split_once("127.0.0.1:"))
-        .context("no address")?;
+    let line = log.lines().find(|line| line.contains("console is listening"));
+    let (_, rest) = line.and_then(|line| line.split_once("127.0.0.1:")).context("no address")?;
     let port: String = rest.chars().take_while(char::is_ascii_digit).collect();
     Ok(format!("http://127.0.0.1:{port}"))
 }
 
 async fn key_names(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
-    let listed = cluster
-        .admin()?
-        .admin()
-        .list_keys(ListKeysRequest::default())
-        .await?;
-    Ok(listed
-        .into_inner()
-        .keys
-        .into_iter()
-        .map(|key| key.name)
-        .collect())
+    let listed = cluster.admin()?.admin().list_keys(ListKeysRequest::default()).await?;
+    Ok(listed.into_inner().keys.into_iter().map(|key| key.name).collect())
 }
 
 async fn mail_is_shown_only_to_its_tenant(cluster: &Cluster, url: &str) -> anyhow::Result<()> {
@@ -112,35 +94,23 @@ async fn mail_is_shown_only_to_its_tenant(cluster: &Cluster, url: &str) -> anyho
     let own = Browser::log_in(url, cluster.key(0)?).await?;
     let (_, page) = own.get(&format!("/messages/{id}")).await?;
     ensure!(page.contains("This address does not exist"), "{page}");
-    ensure!(
-        page.contains("onerror") && !page.contains(HOSTILE),
-        "{page}"
-    );
+    ensure!(page.contains("onerror") && !page.contains(HOSTILE), "{page}");
     for path in ["/", "/messages", "/campaigns", "/statistics", "/audit"] {
         let (status, page) = own.get(path).await?;
-        ensure!(
-            status == 200 && page.contains("needs the message log"),
-            "{path}: {page}"
-        );
+        ensure!(status == 200 && page.contains("needs the message log"), "{path}: {page}");
     }
 
     let other = Browser::log_in(url, cluster.key(1)?).await?;
     for (path, expected) in [
         (format!("/messages/{id}"), 404),
         (format!("/messages/{id}?tenant=acme"), 403),
-        (
-            "/recipient?address=bounce@gmail.example&tenant=acme".into(),
-            403,
-        ),
+        ("/recipient?address=bounce@gmail.example&tenant=acme".into(), 403),
         ("/live/events?since=0&tenant=acme".into(), 403),
         ("/domains?tenant=acme".into(), 403),
         ("/limits".into(), 403),
     ] {
         let (status, page) = other.get(&path).await?;
-        ensure!(
-            status == expected && !page.contains("onerror"),
-            "{path}: {status} {page}"
-        );
+        ensure!(status == expected && !page.contains("onerror"), "{path}: {status} {page}");
     }
     let lift = "owner=acme&address=bounce@gmail.example";
     ensure!(other.post("/recipient/lift", lift).await? == 403);
@@ -155,24 +125,14 @@ async fn a_forged_form_changes_nothing(cluster: &Cluster, url: &str) -> anyhow::
         forged().header("origin", "null"),
         forged().header("origin", "http://127.0.0.1:1"),
         forged().header("origin", format!("{url}.evil.example")),
-        forged()
-            .header("origin", url)
-            .header("sec-fetch-site", "same-site"),
+        forged().header("origin", url).header("sec-fetch-site", "same-site"),
     ] {
         ensure!(request.send().await?.status() == 403);
     }
     ensure!(admin.post("/keys?tenant=acme", "name=own&scopes=1").await? == 200);
     let names = key_names(cluster).await?;
-    ensure!(
-        names.contains(&"own".into()) && !names.contains(&"forged".into()),
-        "{names:?}"
-    );
-    ensure!(
-        admin
-            .post("/keys?tenant=acme", &"x".repeat(100_000))
-            .await?
-            == 413
-    );
+    ensure!(names.contains(&"own".into()) && !names.contains(&"forged".into()), "{names:?}");
+    ensure!(admin.post("/keys?tenant=acme", &"x".repeat(100_000)).await? == 413);
     Ok(())
 }
 
@@ -187,13 +147,7 @@ async fn a_session_has_the_scopes_and_the_end_of_its_key(
         scopes: vec![Scope::Read.into()],
         ..Default::default()
     };
-    let secret = cluster
-        .admin()?
-        .admin()
-        .create_key(request)
-        .await?
-        .into_inner()
-        .secret;
+    let secret = cluster.admin()?.admin().create_key(request).await?.into_inner().secret;
     let ann = eventually("the key is known", PATIENCE, async || {
         Ok(Browser::log_in(url, &secret).await.ok())
     })
@@ -202,11 +156,7 @@ async fn a_session_has_the_scopes_and_the_end_of_its_key(
     ensure!(ann.get("/keys").await?.0 == 403);
     ensure!(ann.post("/queue/suspend", "owner=acme&reason=none").await? == 403);
 
-    let request = RevokeKeyRequest {
-        tenant,
-        name,
-        revision: 0,
-    };
+    let request = RevokeKeyRequest { tenant, name, revision: 0 };
     cluster.admin()?.admin().revoke_key(request).await?;
     // This page needs no call of its own, so only the check of the key can refuse it.
     let refused = async || Ok((ann.get("/live").await? == (303, String::new())).then_some(()));
@@ -219,10 +169,7 @@ async fn a_session_has_the_scopes_and_the_end_of_its_key(
 async fn logging_out_ends_the_session(cluster: &mut Cluster, url: &str) -> anyhow::Result<()> {
     let mut browsers = Vec::new();
     for key in [ADMIN_KEY, cluster.key(0)?] {
-        let (ended, other) = (
-            Browser::log_in(url, key).await?,
-            Browser::log_in(url, key).await?,
-        );
+        let (ended, other) = (Browser::log_in(url, key).await?, Browser::log_in(url, key).await?);
         ensure!(ended.post("/logout", "").await? == 303);
         ensure!(ended.get("/live").await?.0 == 303);
         browsers.push((ended, other));
@@ -241,12 +188,9 @@ async fn logging_out_ends_the_session(cluster: &mut Cluster, url: &str) -> anyho
 async fn one_address_has_few_logins_in_progress(cluster: &mut Cluster) -> anyhow::Result<()> {
     let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
     let api = format!("http://{}", silent.local_addr()?);
-    let url = start_console(
-        cluster,
-        "waiting-console",
-        &[("POSTRIDER__CONSOLE__API_URL", api.as_str())],
-    )
-    .await?;
+    let url =
+        start_console(cluster, "waiting-console", &[("POSTRIDER__CONSOLE__API_URL", api.as_str())])
+            .await?;
     let stranger = Browser::new(&url)?;
     let logins = (0..5).map(|_| Box::pin(stranger.post("/login", "key=wrong")));
     let (first, ..) = select_all(logins).await;

@@ -37,34 +37,20 @@ const WORDS: [(Cause, &[&str]); 16] = [
     (ProviderRateLimit, &["[TSS04]"]),
     (RefusedConnections, &["]: Connection refused"]),
     (Blocklist, &["blocklist", "spamhaus"]),
-    (
-        BlockedPort,
-        &["25 blocked", "25 is blocked", "25 probably blocked"],
-    ),
+    (BlockedPort, &["25 blocked", "25 is blocked", "25 probably blocked"]),
     (SilentServer, &["silent", "no greeting"]),
     (Bounces, &["messages bounced", "refused permanently"]),
     (
         RedisDown,
-        &[
-            "Redis does not answer",
-            "Redis is not responding",
-            "Start it, or correct redis.url",
-        ],
+        &["Redis does not answer", "Redis is not responding", "Start it, or correct redis.url"],
     ),
     (RedisFull, &["Redis is full"]),
     (RedisPassword, &["password into redis.url"]),
     (
         NatsDown,
-        &[
-            "no nats-server is connected",
-            "Start the nats-server",
-            "queue cannot be reached",
-        ],
+        &["no nats-server is connected", "Start the nats-server", "queue cannot be reached"],
     ),
-    (
-        StoreFull,
-        &["storage is over 80 % full", "Raise max_file_store"],
-    ),
+    (StoreFull, &["storage is over 80 % full", "Raise max_file_store"]),
     (ExpiringCertificate, &["certificate expires in"]),
 ];
 
@@ -103,9 +89,7 @@ impl Operator {
                 named == [cause] || named.is_empty() && !commands.contains(command)
             })
         });
-        try_join_all(checks)
-            .await
-            .with_context(|| format!("{cause:?}"))?;
+        try_join_all(checks).await.with_context(|| format!("{cause:?}"))?;
         Ok(())
     }
 
@@ -121,12 +105,8 @@ impl Operator {
             Ok(text.contains("it was delivered").then_some(()))
         })
         .await?;
-        let checks = ALL
-            .iter()
-            .map(|command| self.until(*command, <[Cause]>::is_empty));
-        try_join_all(checks)
-            .await
-            .context("a healthy installation")?;
+        let checks = ALL.iter().map(|command| self.until(*command, <[Cause]>::is_empty));
+        try_join_all(checks).await.context("a healthy installation")?;
         Ok(())
     }
 
@@ -161,8 +141,6 @@ impl Operator {
 
 fn causes(text: &str) -> Vec<Cause> {
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
-    let named = WORDS
-        .iter()
-        .filter(|(_, words)| words.iter().any(|words| text.contains(words)));
+    let named = WORDS.iter().filter(|(_, words)| words.iter().any(|words| text.contains(words)));
     named.map(|(cause, _)| *cause).collect()
 }

@@ -22,35 +22,18 @@ async fn a_domain_is_no_provider() -> anyhow::Result<()> {
         Ok(Some(suspend("gmail.example").await?).filter(|printed| printed.code == Some(2)))
     });
     let refused = refused.await?;
-    assert!(
-        refused.err.contains("its provider, mx1.gmail.example"),
-        "{refused:?}"
-    );
+    assert!(refused.err.contains("its provider, mx1.gmail.example"), "{refused:?}");
     assert_eq!(suspend("mx1.gmail.example").await?.code, Some(0));
 
     let config = cluster.stack()?.config_file();
-    let doctor = [
-        "doctor",
-        "--to",
-        "gmail.example",
-        "-o",
-        "json",
-        "--config",
-        &config.to_string_lossy(),
-    ];
+    let doctor =
+        ["doctor", "--to", "gmail.example", "-o", "json", "--config", &config.to_string_lossy()];
     let printed = admin.run(&doctor).await?;
-    assert!(
-        printed.out.contains("its provider is mx1.gmail.example"),
-        "{printed:?}"
-    );
+    assert!(printed.out.contains("its provider is mx1.gmail.example"), "{printed:?}");
 
     let mut list = admin.command(&["suspend", "list"]);
-    let empty = [
-        "POSTRIDER_PROFILE",
-        "POSTRIDER_CA_FILE",
-        "POSTRIDER_API_KEY_FILE",
-        "POSTRIDER_CONFIG",
-    ];
+    let empty =
+        ["POSTRIDER_PROFILE", "POSTRIDER_CA_FILE", "POSTRIDER_API_KEY_FILE", "POSTRIDER_CONFIG"];
     let listed = list.envs(empty.map(|name| (name, ""))).output().await?;
     assert!(listed.status.success(), "{listed:?}");
     cluster.finish().await

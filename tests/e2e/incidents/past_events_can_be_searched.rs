@@ -21,9 +21,7 @@ async fn past_events_can_be_searched() -> anyhow::Result<()> {
     });
     let listed = listed.await?;
     assert_eq!(listed.lines().count(), 1, "{listed}");
-    let earlier = admin
-        .run(&[&events[..], &["--until", "30m"]].concat())
-        .await?;
+    let earlier = admin.run(&[&events[..], &["--until", "30m"]].concat()).await?;
     assert_eq!((earlier.code, earlier.out.as_str()), (Some(0), ""));
 
     let id = listed.split(' ').next().context("no id")?;

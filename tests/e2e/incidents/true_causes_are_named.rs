@@ -124,15 +124,9 @@ fn providers(config: &mut RawConfig) {
     config.mailsim.providers = vec![
         provider("gmail"),
         provider("limited"),
+        RawProvider { rate_limit: Some("1/min".into()), ..provider("throttling") },
         RawProvider {
-            rate_limit: Some("1/min".into()),
-            ..provider("throttling")
-        },
-        RawProvider {
-            down: vec![RawDownWindow {
-                from: "0s".into(),
-                until: "1h".into(),
-            }],
+            down: vec![RawDownWindow { from: "0s".into(), until: "1h".into() }],
             ..provider("down")
         },
         odd_provider("distrusting", Tls::Offered, listed),
@@ -157,10 +151,7 @@ async fn send(cluster: &mut Cluster, domain: &str, count: usize) -> anyhow::Resu
 
 /// A listener whose accept queue is full, so that the kernel drops further connection attempts.
 async fn black_hole(port: u16) -> anyhow::Result<(TcpListener, TcpStream)> {
-    let (socket, address) = (
-        TcpSocket::new_v4()?,
-        format!("{BLACK_HOLE}:{port}").parse()?,
-    );
+    let (socket, address) = (TcpSocket::new_v4()?, format!("{BLACK_HOLE}:{port}").parse()?);
     socket.bind(address)?;
     let listener = socket.listen(0)?;
     Ok((listener, TcpStream::connect(address).await?))
@@ -169,11 +160,7 @@ async fn black_hole(port: u16) -> anyhow::Result<(TcpListener, TcpStream)> {
 /// Configures a certificate for ingest that is valid for about `time`.
 fn renew_certificate(cluster: &mut Cluster, time: Duration) -> anyhow::Result<()> {
     let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
-    let end = SystemClock
-        .now()
-        .checked_add(time)?
-        .as_second()
-        .try_into()?;
+    let end = SystemClock.now().checked_add(time)?.as_second().try_into()?;
     params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
     let key = rcgen::KeyPair::generate()?;
     let (certificate_file, key_file) = (cluster.file("short.pem"), cluster.file("short.key"));

@@ -25,9 +25,8 @@ const MAX_OVERTAKING: f64 = 100.0;
 async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.nats.lanes = 1;
-        config.mailsim.providers = (0..PROVIDERS)
-            .map(|number| provider(&format!("p{number}")))
-            .collect();
+        config.mailsim.providers =
+            (0..PROVIDERS).map(|number| provider(&format!("p{number}"))).collect();
     });
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
@@ -45,10 +44,7 @@ async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
     cluster.stack()?.add_domain(0, "acme.example").await?;
     // The first provider gets half of the campaign.
     let to = |number: usize| {
-        format!(
-            "customer{number}@p{}.example",
-            number % 2 * (number / 2 % PROVIDERS)
-        )
+        format!("customer{number}@p{}.example", number % 2 * (number / 2 % PROVIDERS))
     };
     submit_all(&api, (0..CAMPAIGN).map(|number| bulk(&to(number))), drop).await?;
 
@@ -63,27 +59,17 @@ async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
     };
     wait_for(CAMPAIGN / 8).await?;
     let urgent = (0..URGENT).map(|number| letter(&format!("urgent{number}@p{number}.example")));
-    let urgent = pace::transits(
-        &cluster,
-        0,
-        urgent.collect(),
-        "urgent",
-        Duration::from_millis(100),
-    )
-    .await?;
+    let urgent =
+        pace::transits(&cluster, 0, urgent.collect(), "urgent", Duration::from_millis(100)).await?;
     wait_for(CAMPAIGN * 3 / 4).await?;
 
     let overtaking = urgent.iter().map(|transit| {
         let in_worker = transit.accepted..transit.arrived;
-        arrived
-            .iter()
-            .filter(|time| in_worker.contains(*time))
-            .count() as f64
+        arrived.iter().filter(|time| in_worker.contains(*time)).count() as f64
     });
     let overtaking = median(overtaking.collect()).unwrap_or_default();
-    let postponed = broker::streams(cluster.nats_url()?).await?["DB-default-h0"]
-        .state
-        .last_sequence;
+    let postponed =
+        broker::streams(cluster.nats_url()?).await?["DB-default-h0"].state.last_sequence;
     println!(
         "{overtaking} messages overtook a transactional one; {postponed} writes postponed jobs"
     );

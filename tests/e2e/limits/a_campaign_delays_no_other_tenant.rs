@@ -67,15 +67,7 @@ fn room(campaign: usize) -> u64 {
 /// Queues the first tenant's campaign.
 async fn queue(cluster: &Cluster, campaign: usize) -> anyhow::Result<()> {
     let count = campaign.to_string();
-    let load = [
-        "load",
-        "--class",
-        "bulk",
-        "--messages",
-        &count,
-        "--to",
-        "limited.example",
-    ];
+    let load = ["load", "--class", "bulk", "--messages", &count, "--to", "limited.example"];
     let queued = cluster.verbs()?.run(&load).await?;
     ensure!(queued.code == Some(0), "{}{}", queued.out, queued.err);
     Ok(())

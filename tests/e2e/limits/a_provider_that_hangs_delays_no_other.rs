@@ -11,9 +11,8 @@ use crate::PROGRAM;
 use crate::support::pace::Pair;
 
 /// The states in which providers hang.
-const STATES: [&str; 10] = [
-    "connect", "greeting", "ehlo", "starttls", "tls", "mail", "rcpt", "data", "content", "dot",
-];
+const STATES: [&str; 10] =
+    ["connect", "greeting", "ehlo", "starttls", "tls", "mail", "rcpt", "data", "content", "dot"];
 /// For each provider: enough for all its connections, and for some to wait.
 const MESSAGES: usize = 120;
 /// Large enough for all jobs until the providers are found slow, and too small to keep them all
@@ -54,23 +53,14 @@ async fn a_provider_that_hangs_delays_no_other() -> anyhow::Result<()> {
         submit_all(&acme, letters, drop).await?;
     }
     let mut waits = pair.time("soon").await?;
-    cluster
-        .logged("worker-1", "site is slow, jobs postponed")
-        .await?;
+    cluster.logged("worker-1", "site is slow, jobs postponed").await?;
     waits.extend(pair.time("later").await?);
     let worst = waits.troubled.iter().copied().fold(0.0, f64::max);
     pair.ensure_undelayed("while others hang", waits)?;
-    ensure!(
-        worst <= sized(f64::INFINITY, MAX_LATENCY_MS),
-        "{worst:.1} ms"
-    );
+    ensure!(worst <= sized(f64::INFINITY, MAX_LATENCY_MS), "{worst:.1} ms");
     let dialled = cluster.log("worker-1")?;
-    let dialled = dialled
-        .lines()
-        .filter(|line| line.contains("no connection"));
-    let dialled = dialled
-        .filter(|line| line.contains("closed.example"))
-        .count() as u64;
+    let dialled = dialled.lines().filter(|line| line.contains("no connection"));
+    let dialled = dialled.filter(|line| line.contains("closed.example")).count() as u64;
     let seconds = began.elapsed().as_secs();
     println!("{dialled} connections were turned away within {seconds} s");
     let most = TURNED_AWAY + seconds / SECONDS_EACH;

@@ -64,32 +64,22 @@ async fn a_limited_lane_postpones_and_blocks_nothing() -> anyhow::Result<()> {
     let asked = Instant::now();
     let letters = (0..FEW).map(|number| bulk(&format!("friend{number}@gmail.example")));
     submit_all(&globex, letters, |answer| few.accepted(answer)).await?;
-    few.read_until_ended(FEW, &mut globex.events().await?, PATIENCE)
-        .await?;
+    few.read_until_ended(FEW, &mut globex.events().await?, PATIENCE).await?;
     let sent = cluster.ledger()?.len() - FEW;
-    println!(
-        "{FEW} took {:?}, {sent} of {MANY} are sent",
-        asked.elapsed()
-    );
+    println!("{FEW} took {:?}, {sent} of {MANY} are sent", asked.elapsed());
     assert!(sent < MANY, "the few waited for the many");
 
-    many.read_until_ended(MANY, &mut acme.events().await?, PATIENCE)
-        .await?;
+    many.read_until_ended(MANY, &mut acme.events().await?, PATIENCE).await?;
     let (took, ideal) = (began.elapsed().as_secs_f64(), MANY as f64 / f64::from(RATE));
     println!("{MANY} took {took:.1} s, at {RATE} a second {ideal:.1} s");
     let at_most = ideal * sized(MAX_TIME_RATIO[0], MAX_TIME_RATIO[1]);
     assert!(took < at_most, "{took:.1} s against {ideal:.1}");
     for (name, info) in broker::streams(cluster.nats_url()?).await? {
         let scheduled = info.state.last_sequence;
-        assert!(
-            !name.starts_with('D') || scheduled == 0,
-            "{name}: {scheduled}"
-        );
+        assert!(!name.starts_with('D') || scheduled == 0, "{name}: {scheduled}");
     }
-    let (to_few, to_many) = cluster
-        .ledger()?
-        .into_iter()
-        .partition(|entry| entry.recipient.starts_with("friend"));
+    let (to_few, to_many) =
+        cluster.ledger()?.into_iter().partition(|entry| entry.recipient.starts_with("friend"));
     for reconciled in [few.reconcile(to_few), many.reconcile(to_many)] {
         assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
         assert_eq!(reconciled.duplicates.len(), 0);
@@ -112,9 +102,7 @@ async fn jobs_are_not_sent_past_their_lifetime() -> anyhow::Result<()> {
         ..letter(&format!("customer{number}@limited.example"))
     });
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
-    books
-        .read_until_ended(FEW, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(FEW, &mut api.events().await?, PATIENCE).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     let endings = reconciled.endings;
@@ -141,9 +129,7 @@ async fn the_window_limit_holds_when_lanes_move() -> anyhow::Result<()> {
     submit_all(&cluster.api(0)?, letters, drop).await?;
     tokio::time::sleep(NOTICED).await;
     cluster.stack()?.start_worker("worker-2")?;
-    cluster
-        .shared_out(&["worker-1", "worker-2"], PATIENCE)
-        .await?;
+    cluster.shared_out(&["worker-1", "worker-2"], PATIENCE).await?;
     tokio::time::sleep(NOTICED).await;
     cluster.take("worker-2")?.stop(PATIENCE).await?;
     cluster.shared_out(&["worker-1"], PATIENCE).await?;

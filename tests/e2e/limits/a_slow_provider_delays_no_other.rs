@@ -38,25 +38,17 @@ async fn a_slow_provider_delays_no_other() -> anyhow::Result<()> {
     let began = Instant::now();
     let letters = (0..OTHERS).map(|number| letter(&other(number)));
     submit_all(&globex, letters, |answer| others.accepted(answer)).await?;
-    others
-        .read_until_ended(OTHERS, &mut globex.events().await?, TIMEOUT)
-        .await?;
+    others.read_until_ended(OTHERS, &mut globex.events().await?, TIMEOUT).await?;
     println!("{OTHERS} messages passed {SLOW} in {:?}", began.elapsed());
-    cluster
-        .logged("worker-1", "site is slow, jobs postponed")
-        .await?;
+    cluster.logged("worker-1", "site is slow, jobs postponed").await?;
 
     let mut books = Books::default();
     cancel_all(&acme, &slow).await?;
     slow.into_iter().for_each(|answer| books.accepted(answer));
-    books
-        .read_until_ended(SLOW, &mut acme.events().await?, TIMEOUT)
-        .await?;
+    books.read_until_ended(SLOW, &mut acme.events().await?, TIMEOUT).await?;
     drained(cluster.nats_url()?).await?;
-    let (to_slow, to_others) = cluster
-        .ledger()?
-        .into_iter()
-        .partition(|entry| entry.recipient.ends_with("@slow.example"));
+    let (to_slow, to_others) =
+        cluster.ledger()?.into_iter().partition(|entry| entry.recipient.ends_with("@slow.example"));
     let reconciled = [books.reconcile(to_slow), others.reconcile(to_others)];
     for reconciled in &reconciled {
         assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
@@ -95,9 +87,7 @@ async fn many_dead_domains_delay_no_other() -> anyhow::Result<()> {
     cluster.logged("worker-1", "delivery working").await?;
 
     let began = Instant::now();
-    others
-        .read_until_ended(OTHERS, &mut globex.events().await?, TIMEOUT)
-        .await?;
+    others.read_until_ended(OTHERS, &mut globex.events().await?, TIMEOUT).await?;
     println!("{OTHERS} messages passed {DEAD} in {:?}", began.elapsed());
     cluster.finish().await
 }
@@ -117,10 +107,7 @@ fn one_message_a_second(name: &str) -> RawProvider {
     RawProvider {
         name: name.into(),
         mx: vec![format!(".{name}.example")],
-        limits: RawProviderLimits {
-            rate: Some("1/s".into()),
-            ..RawProviderLimits::default()
-        },
+        limits: RawProviderLimits { rate: Some("1/s".into()), ..RawProviderLimits::default() },
         ..RawProvider::default()
     }
 }

@@ -27,18 +27,12 @@ async fn dead_exchangers_hold_no_provider() -> anyhow::Result<()> {
             mx_hosts: vec![format!("mx.{hosts}")],
             ..provider(name)
         });
-        let dead = DEAD
-            .iter()
-            .enumerate()
-            .map(|(number, manners)| RawProvider {
-                address: Some(dead_address(number)),
-                ..odd_provider(&format!("dead{number}"), Tls::Off, manners)
-            });
-        config.mailsim.providers = working
-            .into_iter()
-            .chain(dead)
-            .chain([provider("free")])
-            .collect();
+        let dead = DEAD.iter().enumerate().map(|(number, manners)| RawProvider {
+            address: Some(dead_address(number)),
+            ..odd_provider(&format!("dead{number}"), Tls::Off, manners)
+        });
+        config.mailsim.providers =
+            working.into_iter().chain(dead).chain([provider("free")]).collect();
     });
     let mut pair = Pair::start(setup).await?;
     // More domains for each provider than it can ever get connections.
@@ -53,9 +47,7 @@ async fn dead_exchangers_hold_no_provider() -> anyhow::Result<()> {
     let letters = (0..domains).map(|number| letter(&format!("ann@evil{number}.example")));
     submit_all(&acme, letters, drop).await?;
 
-    let waits = pair
-        .time_to(&WORKING.map(|(name, _)| name), "other")
-        .await?;
+    let waits = pair.time_to(&WORKING.map(|(name, _)| name), "other").await?;
     pair.ensure_undelayed("while dead exchangers claim their names", waits)?;
     pair.finish().await
 }
@@ -71,10 +63,8 @@ fn zone(domains: usize) -> String {
         "mixed.google.example. 60 IN MX 1 mx.evil.example.\nmx.evil.example. 60 IN A 127.0.9.99\n"
             .to_owned();
     for (number, (_, hosts)) in (0..domains).zip(WORKING.iter().cycle()) {
-        let (host, address) = (
-            format!("web{number}.{hosts}."),
-            dead_address(number / WORKING.len()),
-        );
+        let (host, address) =
+            (format!("web{number}.{hosts}."), dead_address(number / WORKING.len()));
         zone += &format!("evil{number}.example. 60 IN MX 10 {host}\n{host} 60 IN A {address}\n");
     }
     zone

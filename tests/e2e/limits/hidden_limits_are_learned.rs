@@ -26,17 +26,13 @@ fn letters(name: &str, count: usize) -> impl Iterator<Item = SubmitRequest> {
 
 fn count(cluster: &Cluster, name: &str, outcome: Outcome) -> anyhow::Result<usize> {
     let ledger = cluster.ledger()?.into_iter();
-    Ok(ledger
-        .filter(|entry| entry.recipient.starts_with(name) && entry.outcome == outcome)
-        .count())
+    Ok(ledger.filter(|entry| entry.recipient.starts_with(name) && entry.outcome == outcome).count())
 }
 
 async fn delivered(cluster: &Cluster, name: &str, at_least: usize) -> anyhow::Result<()> {
-    eventually(
-        &format!("{at_least} of {name} arrive"),
-        PATIENCE * 2,
-        async || Ok((count(cluster, name, Outcome::Accepted)? >= at_least).then_some(())),
-    )
+    eventually(&format!("{at_least} of {name} arrive"), PATIENCE * 2, async || {
+        Ok((count(cluster, name, Outcome::Accepted)? >= at_least).then_some(()))
+    })
     .await
 }
 
@@ -44,10 +40,8 @@ async fn delivered(cluster: &Cluster, name: &str, at_least: usize) -> anyhow::Re
 async fn listed_cut(cluster: &Cluster) -> anyhow::Result<api::v1::LearnedLimits> {
     eventually("a cut is listed", PATIENCE, async || {
         let mut limits = cluster.admin()?.limits();
-        let listed: ListLimitsResponse = limits
-            .list_limits(api::v1::ListLimitsRequest::default())
-            .await?
-            .into_inner();
+        let listed: ListLimitsResponse =
+            limits.list_limits(api::v1::ListLimitsRequest::default()).await?.into_inner();
         Ok(listed.learned.into_iter().find(|row| row.cut_at.is_some()))
     })
     .await
@@ -55,36 +49,17 @@ async fn listed_cut(cluster: &Cluster) -> anyhow::Result<api::v1::LearnedLimits>
 
 #[tokio::test]
 async fn refused_mail_goes_out_at_the_learned_rate() -> anyhow::Result<()> {
-    let limit = RawHiddenLimit {
-        messages: 2,
-        ..RawHiddenLimit::default()
-    };
-    let cluster = start(RawProvider {
-        hidden_limits: vec![limit],
-        ..provider("hiding")
-    })
-    .await?;
+    let limit = RawHiddenLimit { messages: 2, ..RawHiddenLimit::default() };
+    let cluster = start(RawProvider { hidden_limits: vec![limit], ..provider("hiding") }).await?;
     submit_all(&cluster.api(0)?, letters("ann", 30), drop).await?;
     // A message that is refused four times waits for the schedule.
     delivered(&cluster, "ann", 24).await?;
     let cut = listed_cut(&cluster).await?;
-    assert!(
-        cut.reply.contains("TSS04") && cut.source == "default",
-        "{cut:?}"
-    );
-    assert!(
-        cut.messages_per_second < 20.0,
-        "it started at 20/s: {cut:?}"
-    );
-    let listed = cluster
-        .verbs_with(ADMIN_KEY)?
-        .run(&["limit", "list"])
-        .await?;
+    assert!(cut.reply.contains("TSS04") && cut.source == "default", "{cut:?}");
+    assert!(cut.messages_per_second < 20.0, "it started at 20/s: {cut:?}");
+    let listed = cluster.verbs_with(ADMIN_KEY)?.run(&["limit", "list"]).await?;
     println!("{}", listed.out);
-    assert!(
-        listed.out.contains("TSS04") && listed.out.contains("20 (published)"),
-        "{listed:?}"
-    );
+    assert!(listed.out.contains("TSS04") && listed.out.contains("20 (published)"), "{listed:?}");
     cluster.finish().await
 }
 
@@ -95,11 +70,7 @@ async fn a_limit_is_learned_from_refusals_that_name_none() -> anyhow::Result<()>
         text: Some("temporary system problem".into()),
         ..RawHiddenLimit::default()
     };
-    let cluster = start(RawProvider {
-        hidden_limits: vec![limit],
-        ..provider("hiding")
-    })
-    .await?;
+    let cluster = start(RawProvider { hidden_limits: vec![limit], ..provider("hiding") }).await?;
     submit_all(&cluster.api(0)?, letters("ann", 400), drop).await?;
     let cut = listed_cut(&cluster).await?;
     assert!(
@@ -111,19 +82,13 @@ async fn a_limit_is_learned_from_refusals_that_name_none() -> anyhow::Result<()>
 
 #[tokio::test]
 async fn a_refused_connection_costs_no_message_an_attempt() -> anyhow::Result<()> {
-    let few = RawProvider {
-        max_connections: Some(2),
-        latency: "30ms".into(),
-        ..provider("hiding")
-    };
+    let few =
+        RawProvider { max_connections: Some(2), latency: "30ms".into(), ..provider("hiding") };
     let cluster = start(few).await?;
     submit_all(&cluster.api(0)?, letters("ann", 60), drop).await?;
     delivered(&cluster, "ann", 60).await?;
     let cut = listed_cut(&cluster).await?;
-    assert!(
-        cut.reply.contains("too many connections") && cut.connections < 20,
-        "{cut:?}"
-    );
+    assert!(cut.reply.contains("too many connections") && cut.connections < 20, "{cut:?}");
     cluster.finish().await
 }
 
@@ -135,17 +100,10 @@ async fn a_limited_sending_domain_slows_no_other_tenant() -> anyhow::Result<()> 
         sender_domain: Some("acme.example".into()),
         ..RawHiddenLimit::default()
     };
-    let cluster = start(RawProvider {
-        hidden_limits: vec![limit],
-        ..provider("hiding")
-    })
-    .await?;
+    let cluster = start(RawProvider { hidden_limits: vec![limit], ..provider("hiding") }).await?;
     submit_all(&cluster.api(0)?, letters("ann", 120), drop).await?;
     let cut = listed_cut(&cluster).await?;
-    assert_eq!(
-        (cut.tenant.as_str(), cut.sending_domain.as_str()),
-        ("acme", "acme.example")
-    );
+    assert_eq!((cut.tenant.as_str(), cut.sending_domain.as_str()), ("acme", "acme.example"));
     let others = letters("bob", 40).map(|mut letter| {
         if let Some(Content::Parts(parts)) = &mut letter.content {
             parts.from = "news@globex.example".into();
@@ -155,10 +113,7 @@ async fn a_limited_sending_domain_slows_no_other_tenant() -> anyhow::Result<()> 
     submit_all(&cluster.api(1)?, others, drop).await?;
     delivered(&cluster, "bob", 40).await?;
     let refused = count(&cluster, "ann", Outcome::Deferred)?;
-    assert!(
-        refused < 100,
-        "the domain is paused, but had {refused} refusals"
-    );
+    assert!(refused < 100, "the domain is paused, but had {refused} refusals");
     let admin = cluster.verbs_with(ADMIN_KEY)?;
     eventually("top names the domain", PATIENCE, async || {
         let top = admin.run(&["top", "--by", "tenant"]).await?.out;

@@ -21,10 +21,7 @@ async fn start(
     let setup = Setup::new(PROGRAM).administered().saying_anything();
     let setup = setup.configured(|config| {
         config.delivery.limits.learning = learning;
-        config.mailsim.providers = vec![RawProvider {
-            hidden_limits,
-            ..provider("hiding")
-        }];
+        config.mailsim.providers = vec![RawProvider { hidden_limits, ..provider("hiding") }];
     });
     setup.start_with(workers).await
 }
@@ -49,17 +46,12 @@ fn peak_rate(ledger: &[Entry], since: Timestamp, seconds: f64) -> f64 {
 #[ignore = "takes two minutes: make proof"]
 async fn a_learned_rate_outlives_a_worker_and_redis() -> anyhow::Result<()> {
     const MESSAGES: usize = 8000;
-    let limit = RawHiddenLimit {
-        messages: 100,
-        ..RawHiddenLimit::default()
-    };
+    let limit = RawHiddenLimit { messages: 100, ..RawHiddenLimit::default() };
     let mut cluster = start(true, vec![limit], 4).await?;
     let (api, mut books) = (cluster.api(0)?, Books::reporting_duplicates());
     let mut events = api.events().await?;
     submit_all(&api, letters(0..MESSAGES), |answer| books.accepted(answer)).await?;
-    books
-        .read_until_ended(MESSAGES / 2, &mut events, TIMEOUT)
-        .await?;
+    books.read_until_ended(MESSAGES / 2, &mut events, TIMEOUT).await?;
     let mut limits = cluster.admin()?.limits();
     let listed = limits.list_limits(ListLimitsRequest::default()).await?;
     let learned = listed.into_inner().learned.remove(0);
@@ -68,9 +60,7 @@ async fn a_learned_rate_outlives_a_worker_and_redis() -> anyhow::Result<()> {
     let struck_at = SystemClock.now();
     cluster.kill("worker-1").await?;
     flush_all(&cluster.stack()?.redis().url).await?;
-    books
-        .read_until_ended(MESSAGES, &mut events, TIMEOUT)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut events, TIMEOUT).await?;
     let ledger = cluster.ledger()?;
     let times = peak_rate(&ledger, struck_at, f64::MAX) / learned.messages_per_second;
     println!("the busiest 10 s carried {times:.2} times the learned rate");

@@ -17,35 +17,17 @@ async fn run(verbs: &Verbs, line: &str, code: i32) -> anyhow::Result<String> {
 
 async fn shows(verbs: &Verbs, line: &str, text: &str) -> anyhow::Result<()> {
     eventually(&format!("{line} shows {text}"), PATIENCE, async || {
-        Ok(verbs
-            .run(&line.split(' ').collect::<Vec<_>>())
-            .await?
-            .out
-            .contains(text)
-            .then_some(()))
+        Ok(verbs.run(&line.split(' ').collect::<Vec<_>>()).await?.out.contains(text).then_some(()))
     })
     .await
 }
 
 /// Waits until the cap stops mail, and `count` attempts are stored as counted. Checks the ledger.
 async fn stops_at(cluster: &Cluster, count: u32) -> anyhow::Result<()> {
-    shows(
-        &cluster.verbs_with(ADMIN_KEY)?,
-        "top",
-        &format!("our cap: {count}/d"),
-    )
-    .await?;
+    shows(&cluster.verbs_with(ADMIN_KEY)?, "top", &format!("our cap: {count}/d")).await?;
     eventually("the attempts are counted", PATIENCE, async || {
-        let listed = cluster
-            .admin()?
-            .limits()
-            .list_limits(ListLimitsRequest::default())
-            .await?;
-        let counted = listed
-            .get_ref()
-            .learned
-            .first()
-            .map(|row| row.sent_last_day);
+        let listed = cluster.admin()?.limits().list_limits(ListLimitsRequest::default()).await?;
+        let counted = listed.get_ref().learned.first().map(|row| row.sent_last_day);
         Ok((counted == Some(count) && cluster.ledger()?.len() >= count as usize - 2).then_some(()))
     })
     .await?;
@@ -55,16 +37,10 @@ async fn stops_at(cluster: &Cluster, count: u32) -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_daily_cap_survives_the_loss_of_redis_and_its_worker() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM)
-        .administered()
-        .saying_anything()
-        .start_with(1)
-        .await?;
+    let mut cluster = Setup::new(PROGRAM).administered().saying_anything().start_with(1).await?;
     let admin = cluster.verbs_with(ADMIN_KEY)?;
     eventually("the worker knows the provider", PATIENCE, async || {
-        let set = admin
-            .run(&["limit", "set", GMAIL, "--rate", "10/d"])
-            .await?;
+        let set = admin.run(&["limit", "set", GMAIL, "--rate", "10/d"]).await?;
         Ok((set.code == Some(0)).then_some(()))
     })
     .await?;
@@ -101,16 +77,10 @@ async fn a_wrong_limit_is_refused_and_the_old_one_stays() -> anyhow::Result<()> 
     let guard = run(&admin, "guard list", 0).await?;
     assert!(guard.contains("0.7 %") && guard.contains("9 %"), "{guard}");
     let set = run(&admin, "limit set yahoo --rate 5/s", 0).await?;
-    assert!(
-        set.contains("rate 5/s, 90/h, 900/d; connections 3"),
-        "{set}"
-    );
+    assert!(set.contains("rate 5/s, 90/h, 900/d; connections 3"), "{set}");
     for (line, remedy) in [
         ("limit set yahoo --connections 0", "postrider suspend"),
-        (
-            "limit set yahoo --messages-per-connection 21",
-            "set 20 or less",
-        ),
+        ("limit set yahoo --messages-per-connection 21", "set 20 or less"),
         ("limit set yahoo --start-rate 6/s", "set 5/s or less"),
         ("limit set yahoo --rate 5/week", "is not a rate such as"),
         ("limit remove google", "no limits were set"),
@@ -132,16 +102,10 @@ async fn a_wrong_limit_is_refused_and_the_old_one_stays() -> anyhow::Result<()> 
     shows(&admin, "limit list yahoo", "900/d (set)").await?;
 
     let file = cluster.file("limits.toml");
-    std::fs::write(
-        &file,
-        "[[limits]]\nprovider = 'google'\nrate = '7/second'\nlearning = true",
-    )?;
+    std::fs::write(&file, "[[limits]]\nprovider = 'google'\nrate = '7/second'\nlearning = true")?;
     let apply = format!("apply --prune --file {}", file.display());
     let applied = run(&admin, &apply, 0).await?;
-    assert_eq!(
-        applied,
-        "~ limits of google: rate 7/s; learning on\n- limits of yahoo\n"
-    );
+    assert_eq!(applied, "~ limits of google: rate 7/s; learning on\n- limits of yahoo\n");
     assert_eq!(run(&admin, &apply, 0).await?, "nothing to change\n");
     shows(&admin, "limit list google", "7/s (set)").await?;
     cluster.finish().await

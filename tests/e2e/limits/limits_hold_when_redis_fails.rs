@@ -89,19 +89,11 @@ async fn hold_through(fault: Fault) -> anyhow::Result<()> {
     let ledger = cluster.ledger()?;
     let mut times: Vec<f64> = ledger
         .iter()
-        .map(|entry| {
-            entry
-                .time
-                .duration_since(Timestamp::UNIX_EPOCH)
-                .as_secs_f64()
-        })
+        .map(|entry| entry.time.duration_since(Timestamp::UNIX_EPOCH).as_secs_f64())
         .collect();
     times.sort_by(f64::total_cmp);
     let since = began.duration_since(Timestamp::UNIX_EPOCH).as_secs_f64();
-    let arrived = times
-        .iter()
-        .filter(|time| (since..since + MEASURED).contains(*time))
-        .count();
+    let arrived = times.iter().filter(|time| (since..since + MEASURED).contains(*time)).count();
     let used = arrived as f64 / MEASURED / RATE;
     println!("{:.0} % of the limit used", used * 100.0);
     let started = times.partition_point(|time| time - times[0] < STARTING);
@@ -110,11 +102,7 @@ async fn hold_through(fault: Fault) -> anyhow::Result<()> {
 
     let reconciled = books.reconcile(ledger);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
-    assert!(
-        reconciled.duplicates.is_empty(),
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.is_empty(), "{:#?}", reconciled.duplicates);
     cluster.finish().await
 }
 
@@ -148,10 +136,7 @@ fn check_limit(times: &[f64]) {
                 first += 1;
             }
             let count = last - first + 1;
-            assert!(
-                count as f64 <= allowed,
-                "{count} in {window} s, {allowed} allowed"
-            );
+            assert!(count as f64 <= allowed, "{count} in {window} s, {allowed} allowed");
         }
     }
 }

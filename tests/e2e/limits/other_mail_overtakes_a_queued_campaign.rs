@@ -14,9 +14,7 @@ const IN_FRONT: usize = 1500;
 #[tokio::test]
 async fn other_mail_overtakes_a_queued_campaign() -> anyhow::Result<()> {
     let campaign = messages(CAMPAIGN);
-    let setup = Setup::new(PROGRAM)
-        .tenant("globex")
-        .configured(|config| config.nats.lanes = 1);
+    let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| config.nats.lanes = 1);
     let mut cluster = setup.start_with(0).await?;
     let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
     let mut few = Books::default();
@@ -30,12 +28,9 @@ async fn other_mail_overtakes_a_queued_campaign() -> anyhow::Result<()> {
     assert!(waiting["B-default-h0"] as usize <= IN_FRONT, "{waiting:?}");
 
     cluster.stack()?.start_worker("worker-1")?;
-    few.read_until_ended(FEW, &mut globex.events().await?, PATIENCE)
-        .await?;
+    few.read_until_ended(FEW, &mut globex.events().await?, PATIENCE).await?;
     let ledger = cluster.ledger()?;
-    let last = ledger
-        .iter()
-        .rposition(|entry| entry.recipient.starts_with("friend"));
+    let last = ledger.iter().rposition(|entry| entry.recipient.starts_with("friend"));
     println!("the last of the few came as number {last:?}");
     assert!(last.is_some_and(|last| last < IN_FRONT), "{last:?}");
     // The rest of the campaign shows nothing more.

@@ -60,13 +60,7 @@ async fn keep_submitting(api: Api, domain: &str) {
         let messages = (0..BATCH).map(letter).collect();
         let mut submission = api.submission();
         // Retry what a busy machine refuses.
-        async move {
-            drop(
-                submission
-                    .submit_batch(SubmitBatchRequest { messages })
-                    .await,
-            )
-        }
+        async move { drop(submission.submit_batch(SubmitBatchRequest { messages }).await) }
     });
     batches.buffer_unordered(BATCHES).collect().await
 }

@@ -39,18 +39,13 @@ async fn urgent_mail_goes_first_across_workers() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn urgent_mail_gets_the_next_connection() -> anyhow::Result<()> {
-    let counting_connections = RawProviderLimits {
-        connections: Some(FEW_CONNECTIONS),
-        ..RawProviderLimits::default()
-    };
+    let counting_connections =
+        RawProviderLimits { connections: Some(FEW_CONNECTIONS), ..RawProviderLimits::default() };
     goes_first(1, counting_connections, LATENCY).await
 }
 
 fn counting_messages() -> RawProviderLimits {
-    RawProviderLimits {
-        connections: Some(MANY_CONNECTIONS),
-        ..limited("hosted", RATE).limits
-    }
+    RawProviderLimits { connections: Some(MANY_CONNECTIONS), ..limited("hosted", RATE).limits }
 }
 
 /// Sends a campaign to a domain in one lane, and transactional messages to a domain in the other.
@@ -68,10 +63,8 @@ async fn goes_first(
     });
     let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| {
         config.nats.lanes = LANES;
-        config.delivery.providers = vec![delivery::config::RawProvider {
-            limits,
-            ..limited("hosted", RATE)
-        }];
+        config.delivery.providers =
+            vec![delivery::config::RawProvider { limits, ..limited("hosted", RATE) }];
         config.mailsim.providers = world.into();
         config.mailsim.providers.push(provider("free"));
     });

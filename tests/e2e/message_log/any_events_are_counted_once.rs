@@ -40,19 +40,13 @@ async fn any_events_are_counted_once() -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     let stream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
     let (old, scheduled) = (old_mail(), job("scheduled", 40, 0));
-    let due = Event {
-        next_attempt_at: ago(0, 0),
-        ..scheduled.clone()
-    };
+    let due = Event { next_attempt_at: ago(0, 0), ..scheduled.clone() };
     let story = story();
     // Two transactions, and the later events first.
     let (early, late) = story.split_at(3);
     publish(&stream, [&old[..], &[due], late, late].concat()).await?;
     // As for an upgrade by logical replication. A table without a primary key then refuses changes.
-    cluster
-        .postgres()?
-        .query("CREATE PUBLICATION everything FOR ALL TABLES")
-        .await?;
+    cluster.postgres()?.query("CREATE PUBLICATION everything FOR ALL TABLES").await?;
     start_events(&mut cluster, "events").await?;
     caught_up(&api).await?;
     let delivered = later(&scheduled, EventKind::Delivered, "1:delivered", 40 * 24);
@@ -105,10 +99,7 @@ pub(super) fn job(campaign: &str, days: i64, hour: i64) -> Event {
 
 /// An event of the job of `accepted`, some `hours` after it.
 pub(super) fn later(accepted: &Event, kind: EventKind, id: &str, hours: i64) -> Event {
-    let at = accepted
-        .accepted_at
-        .as_ref()
-        .and_then(api::timestamp_from_wire);
+    let at = accepted.accepted_at.as_ref().and_then(api::timestamp_from_wire);
     Event {
         id: format!("{}:{id}", accepted.job_id),
         kind: kind.into(),
@@ -122,9 +113,7 @@ pub(super) fn later(accepted: &Event, kind: EventKind, id: &str, hours: i64) -> 
 /// Mail of two hours of a day beyond the retention, and of a day beyond that of statistics.
 fn old_mail() -> Vec<Event> {
     let jobs = [job("old", 40, 3), job("old", 40, 5), job("ancient", 800, 0)];
-    let delivered = jobs
-        .each_ref()
-        .map(|it| later(it, EventKind::Delivered, "1:delivered", 0));
+    let delivered = jobs.each_ref().map(|it| later(it, EventKind::Delivered, "1:delivered", 0));
     [jobs, delivered].concat()
 }
 
@@ -146,12 +135,7 @@ fn story() -> Vec<Event> {
             user_agent: "\0".into(),
             ..Engagement::default()
         }),
-        ..later(
-            &accepted,
-            EventKind::Opened,
-            &format!("0:opened:{number}"),
-            3,
-        )
+        ..later(&accepted, EventKind::Opened, &format!("0:opened:{number}"), 3)
     };
     let anonymous = |number| Event {
         id: JobId::fresh().to_string(),
@@ -168,12 +152,7 @@ fn story() -> Vec<Event> {
         enhanced_code: String::new(),
         text: "\0\\x00'); DROP TABLE mail; --".into(),
     });
-    let mut refused = later(
-        &accepted,
-        EventKind::Suppressed,
-        "0:suppressed:submission",
-        0,
-    );
+    let mut refused = later(&accepted, EventKind::Suppressed, "0:suppressed:submission", 0);
     refused.at_submission = true;
     // It came after the job's history in Redis had expired.
     let complained = Event {
@@ -199,10 +178,7 @@ fn story() -> Vec<Event> {
 }
 
 fn of_globex(number: u64) -> Event {
-    Event {
-        tenant: "globex".into(),
-        ..job(&format!("order-{number}"), 1, 0)
-    }
+    Event { tenant: "globex".into(), ..job(&format!("order-{number}"), 1, 0) }
 }
 
 async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
@@ -215,20 +191,11 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
         recipients,
         accepted: recipients,
         delivered: recipients,
-        delivery_times: vec![DeliveryTimeCount {
-            within_seconds,
-            recipients,
-        }],
+        delivery_times: vec![DeliveryTimeCount { within_seconds, recipients }],
         ..Counts::default()
     };
-    let expected = Counts {
-        complained: 1,
-        opened: 1,
-        opens: 2,
-        clicked: 1,
-        clicks: 2,
-        ..delivered(1, 3600)
-    };
+    let expected =
+        Counts { complained: 1, opened: 1, opens: 2, clicked: 1, clicks: 2, ..delivered(1, 3600) };
     assert_eq!(total(api, of("story")).await?, expected);
     assert_eq!(total(api, of("scheduled")).await?, delivered(1, 1));
     assert_eq!(total(api, of("ancient")).await?, Counts::default());
@@ -238,15 +205,9 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
 
     let found = search(api, SearchRequest::default()).await?;
     let states = Vec::from_iter(found.iter().map(|it| (&*it.campaign, it.state())));
-    assert_eq!(
-        states,
-        ["story", "scheduled"].map(|it| (it, JobState::Delivered))
-    );
+    assert_eq!(states, ["story", "scheduled"].map(|it| (it, JobState::Delivered)));
     let subject = found[0].message.as_ref().map(|it| &*it.subject);
-    assert_eq!(
-        (subject, found[0].opens),
-        (Some("Hello world, ΣΟΦΟΣ İzmir Isparta sıfır"), 2)
-    );
+    assert_eq!((subject, found[0].opens), (Some("Hello world, ΣΟΦΟΣ İzmir Isparta sıfır"), 2));
     for part in ["o\0w", "ΣΟΦΟΣ", "σοφος", "İzmir", "Isparta sıfır"] {
         let opened = SearchRequest {
             statuses: vec![LogStatus::Opened.into()],
@@ -269,10 +230,8 @@ async fn check(cluster: &Cluster, api: &Api) -> anyhow::Result<()> {
 }
 
 pub(super) async fn until_true(database: &PostgresServer, query: &str) -> anyhow::Result<()> {
-    eventually(query, PATIENCE, async || {
-        Ok((database.query(query).await? == "t").then_some(()))
-    })
-    .await
+    eventually(query, PATIENCE, async || Ok((database.query(query).await? == "t").then_some(())))
+        .await
 }
 
 /// Returns when `statements` sleep. They go on without their client.
@@ -296,10 +255,7 @@ async fn an_abandoned_search_delays_no_other_tenant(cluster: &mut Cluster) -> an
     }
     // As many calls as ingest has connections.
     for _ in 0..8 {
-        let nothing = StatisticsRequest {
-            since: ago(0, 0),
-            ..StatisticsRequest::default()
-        };
+        let nothing = StatisticsRequest { since: ago(0, 0), ..StatisticsRequest::default() };
         let answer = timeout(Duration::from_secs(4), statistics(&globex, nothing));
         answer.await.context("globex waits for acme's search")??;
     }
@@ -327,10 +283,7 @@ async fn lost_events_are_a_gap(
     publish(stream, vec![job("kept", 0, 0)]).await?;
     stream.get_stream("EVENTS").await?.purge().keep(1).await?;
     cluster.postgres()?.start_again().await?;
-    tests::eventually("a search works", tests::PATIENCE, async || {
-        Ok(gaps().await.ok())
-    })
-    .await?;
+    tests::eventually("a search works", tests::PATIENCE, async || Ok(gaps().await.ok())).await?;
     let read_only_at = SystemClock.now();
     let primary = "BEGIN READ WRITE; ALTER DATABASE postgres RESET ALL; COMMIT";
     cluster.postgres()?.query(primary).await?;

@@ -30,11 +30,7 @@ const FORMULA: &str = "=HYPERLINK(\"https://evil.example\") Ärger";
 async fn the_log_equals_the_ledger() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).tenant("globex").administered();
     let setup = setup.configured(|it| it.delivery.providers = vec![limited("gmail", 100_000)]);
-    let mut cluster = setup
-        .with_postgres()
-        .saying_anything()
-        .start_with(1)
-        .await?;
+    let mut cluster = setup.with_postgres().saying_anything().start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
@@ -237,10 +233,7 @@ async fn tenants_see_only_their_own(
 /// `Messages.Get` answers as before, and a bounce that comes later has the details of its message.
 async fn the_log_outlasts_redis(cluster: &mut Cluster, api: &Api) -> anyhow::Result<()> {
     const LATE: &str = "greylist+control-1@gmail.example";
-    let of_recipient = SearchRequest {
-        recipient: LATE.into(),
-        ..SearchRequest::default()
-    };
+    let of_recipient = SearchRequest { recipient: LATE.into(), ..SearchRequest::default() };
     let found = search(api, of_recipient.clone()).await?.remove(0);
     let history = async || {
         let jobs = api.get(&found.message_id).await?.jobs.into_iter();
@@ -263,10 +256,7 @@ async fn the_log_outlasts_redis(cluster: &mut Cluster, api: &Api) -> anyhow::Res
     let kinds = Vec::from_iter(job.events.iter().map(|event| event.kind()));
     assert_eq!(kinds[..2], [EventKind::Accepted, EventKind::Deferred]);
     assert!(kinds.ends_with(&[EventKind::Delivered, EventKind::Bounced]));
-    assert_eq!(
-        search(api, of_recipient).await?[0].state(),
-        JobState::Bounced
-    );
+    assert_eq!(search(api, of_recipient).await?[0].state(), JobState::Bounced);
     let counts = total(api, StatisticsRequest::default()).await?;
     assert_eq!(counts.bounced_late, 1);
     assert_eq!(counts.delivered + counts.bounced, counts.recipients);

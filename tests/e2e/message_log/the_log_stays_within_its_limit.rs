@@ -28,9 +28,7 @@ const SUMS_ARE_EXACT: &str = "
 #[tokio::test]
 async fn the_log_stays_within_its_limit() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).tenant("globex").administered();
-    let setup = setup
-        .with_postgres()
-        .allowing("event left out of the message log");
+    let setup = setup.with_postgres().allowing("event left out of the message log");
     let setup = setup.allowing("content of a message not kept");
     let setup = setup.configured(|config| config.message_log.max_bytes = LIMIT.to_string());
     let mut cluster = setup.start_with(1).await?;
@@ -44,9 +42,7 @@ async fn the_log_stays_within_its_limit() -> anyhow::Result<()> {
     publish(&stream, [&entries[..], &oldest].concat()).await?;
     start_events(&mut cluster, "events").await?;
     for (tenant, api) in [("acme", &acme), ("globex", &globex)] {
-        cluster
-            .administer(&format!("tenant content {tenant} on"))
-            .await?;
+        cluster.administer(&format!("tenant content {tenant} on")).await?;
         api.submit(letter_of(10_000, "ann@gmail.example")).await?;
     }
     until_true(cluster.postgres()?, "SELECT count(*) = 2 FROM content").await?;
@@ -96,9 +92,7 @@ async fn flood(stream: &jetstream::Context) -> anyhow::Result<()> {
         for number in (first..).take(WAITING) {
             let days = 5 - (number * 5 / JOBS).cast_signed();
             let mut one = job(&format!("{number:0400}"), days, 0);
-            one.accepted_at
-                .iter_mut()
-                .for_each(|at| at.seconds += number.cast_signed());
+            one.accepted_at.iter_mut().for_each(|at| at.seconds += number.cast_signed());
             delivered.push(later(&one, EventKind::Delivered, "1:delivered", 0));
             one.tags = (0..4).map(|name| (name.to_string(), noise(1000))).collect();
             accepted.push(one);
@@ -124,10 +118,8 @@ async fn check(cluster: &mut Cluster) -> anyhow::Result<()> {
     assert!((LIMIT / 2..LIMIT).contains(&size), "{size} bytes");
 
     let of_flood = |campaign: Option<&str>| StatisticsRequest {
-        until: ago(0, 0).map(|today| prost_types::Timestamp {
-            seconds: today.seconds - 3600,
-            ..today
-        }),
+        until: ago(0, 0)
+            .map(|today| prost_types::Timestamp { seconds: today.seconds - 3600, ..today }),
         campaign: campaign.map(String::from),
         ..StatisticsRequest::default()
     };
@@ -138,29 +130,19 @@ async fn check(cluster: &mut Cluster) -> anyhow::Result<()> {
 
     // All mail since the coverage's start is there, and none before it.
     let covered = coverage(&acme).await?;
-    let since = covered
-        .details_removed_until
-        .context("nothing was removed")?;
+    let since = covered.details_removed_until.context("nothing was removed")?;
     assert_eq!(covered.details_since, Some(since));
     assert!(covered.content_removed_until.is_some() && covered.counts_removed_until.is_none());
     let last_removed = (since.seconds % 86_400).cast_unsigned();
     let found = search(&acme, SearchRequest::default()).await?;
-    let found = found
-        .iter()
-        .filter_map(|it| it.campaign.parse::<u64>().ok());
-    assert_eq!(
-        Vec::from_iter(found),
-        Vec::from_iter((last_removed + 1..JOBS).rev())
-    );
+    let found = found.iter().filter_map(|it| it.campaign.parse::<u64>().ok());
+    assert_eq!(Vec::from_iter(found), Vec::from_iter((last_removed + 1..JOBS).rev()));
     let shown = verbs.run(&["log", "--limit", "1"]).await?;
     assert!(shown.err.contains("has removed the details"), "{shown:?}");
 
     assert_eq!(coverage(&globex).await?.details_removed_until, None);
     assert_eq!(search(&globex, SearchRequest::default()).await?.len(), 2);
-    assert_eq!(
-        database.query("SELECT tenant FROM content").await?,
-        "globex"
-    );
+    assert_eq!(database.query("SELECT tenant FROM content").await?, "globex");
     let entries = database.query("SELECT count(*) FROM audit WHERE method = 'Old'");
     assert_eq!(entries.await?, "3");
     Ok(())
@@ -196,10 +178,7 @@ async fn refused_input_stops_no_writer(
     let jobs = ["before", "refused", "after"].map(|name| of("globex", job(name, 0, 0)));
     let calls = ["Refused", "After"].map(|method| call("globex", false, method));
     publish(stream, [&jobs[..], &calls].concat()).await?;
-    let (refused, kept) = (
-        letter_of(30_000, "bob@gmail.example"),
-        letter("bob@gmail.example"),
-    );
+    let (refused, kept) = (letter_of(30_000, "bob@gmail.example"), letter("bob@gmail.example"));
     globex.submit(refused).await?;
     globex.submit(kept).await?;
     let written = "SELECT (SELECT count(*) FROM content) = 2 AND EXISTS (SELECT FROM audit WHERE method = 'After')

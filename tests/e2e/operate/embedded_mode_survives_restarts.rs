@@ -53,14 +53,7 @@ impl Machine {
         let before = starts(&lines());
         let file = File::options().create(true).append(true).open(&log)?;
         let mut child = Command::new("env")
-            .args([
-                signals,
-                PROGRAM,
-                "all",
-                "--embedded",
-                "--mailsim",
-                "--data-dir",
-            ])
+            .args([signals, PROGRAM, "all", "--embedded", "--mailsim", "--data-dir"])
             .arg(self.data())
             .env("POSTRIDER__HEALTH__LISTEN", "127.0.0.1:0")
             .env("POSTRIDER__INGEST__LISTEN", "127.0.0.1:0")
@@ -101,10 +94,7 @@ impl Machine {
             .args(args)
             .args(["--client-config=/dev/null", "-o", "json", "--server"])
             .arg(format!("http://{}", address.context("it listens nowhere")?))
-            .env(
-                "POSTRIDER_API_KEY",
-                std::fs::read_to_string(self.data().join("api-key"))?,
-            )
+            .env("POSTRIDER_API_KEY", std::fs::read_to_string(self.data().join("api-key"))?)
             .output()
             .await?;
         Ok(serde_json::from_slice(&ran.stdout).unwrap_or_default())
@@ -160,10 +150,7 @@ async fn a_kill_loses_and_duplicates_nothing() -> anyhow::Result<()> {
     assert_eq!(machine.send().await?["replayed"], true);
     first.kill().await?;
     // As a backup may restore it.
-    std::fs::set_permissions(
-        machine.data().join("api-key"),
-        Permissions::from_mode(0o644),
-    )?;
+    std::fs::set_permissions(machine.data().join("api-key"), Permissions::from_mode(0o644))?;
 
     let mut second = machine.start("--default-signal=HUP").await?;
     let again = machine.send().await?;
@@ -174,9 +161,7 @@ async fn a_kill_loses_and_duplicates_nothing() -> anyhow::Result<()> {
     kill_process(postgres, Signal::KILL)?;
     eventually("the message log is back", PATIENCE, async || {
         let found = machine.run(&["log"]).await?;
-        let is_new = machine
-            .pid("postgres/postgres.pid")
-            .is_ok_and(|pid| pid != postgres);
+        let is_new = machine.pid("postgres/postgres.pid").is_ok_and(|pid| pid != postgres);
         Ok((is_new && found["recipient"] == "ann@gmail.example").then_some(()))
     })
     .await?;
@@ -191,12 +176,9 @@ async fn a_kill_loses_and_duplicates_nothing() -> anyhow::Result<()> {
 /// Neither the servers nor the log reveal anything to other users.
 async fn keeps_neighbours_out(machine: &Machine) -> anyhow::Result<()> {
     let data = machine.data();
-    for (path, expected) in [
-        ("nats", 0o700),
-        ("redis", 0o700),
-        ("postgres/data", 0o700),
-        ("api-key", 0o600),
-    ] {
+    for (path, expected) in
+        [("nats", 0o700), ("redis", 0o700), ("postgres/data", 0o700), ("api-key", 0o600)]
+    {
         let mode = std::fs::metadata(data.join(path))?.permissions().mode();
         assert_eq!(mode & 0o777, expected, "{path}");
     }
@@ -210,19 +192,10 @@ async fn keeps_neighbours_out(machine: &Machine) -> anyhow::Result<()> {
     ensure!(said.contains("refuses the login"), "{said}");
     ensure!(!said.contains("trying again"), "{said}");
 
-    let (log, config) = (
-        machine.log()?,
-        std::fs::read_to_string(data.join("nats/nats.conf"))?,
-    );
-    let password = config
-        .split("password: \"")
-        .nth(1)
-        .and_then(|rest| rest.split('"').next());
+    let (log, config) = (machine.log()?, std::fs::read_to_string(data.join("nats/nats.conf"))?);
+    let password = config.split("password: \"").nth(1).and_then(|rest| rest.split('"').next());
     let key = std::fs::read_to_string(data.join("api-key"))?;
-    ensure!(
-        !log.contains(password.context("no password")?),
-        "the log has the password of NATS"
-    );
+    ensure!(!log.contains(password.context("no password")?), "the log has the password of NATS");
     ensure!(!log.contains(key.trim()), "the log has the API key");
     ensure!(!log.contains('\x1b'), "the log has colours, and is a file");
     Ok(())
@@ -243,10 +216,7 @@ async fn a_dead_server_is_restarted_up_to_a_limit() -> anyhow::Result<()> {
     assert_eq!(receipt["stores"][0]["state"], "pending", "{receipt}");
     let mut killed = machine.nats()?;
     kill_process(killed, Signal::KILL)?;
-    eventually("mail is accepted again", PATIENCE, async || {
-        Ok(machine.send().await.ok())
-    })
-    .await?;
+    eventually("mail is accepted again", PATIENCE, async || Ok(machine.send().await.ok())).await?;
     let ended = eventually("it gives up", PATIENCE, async || {
         // Its pid may just be being written.
         if let Ok(running) = machine.nats()
@@ -260,9 +230,6 @@ async fn a_dead_server_is_restarted_up_to_a_limit() -> anyhow::Result<()> {
     .await?;
     assert_eq!(ended.code(), Some(1));
     let log = machine.log()?;
-    ensure!(
-        log.contains("keeps exiting") && log.contains("nats.log"),
-        "{log}"
-    );
+    ensure!(log.contains("keeps exiting") && log.contains("nats.log"), "{log}");
     Ok(())
 }

@@ -19,14 +19,8 @@ use tokio::process::Command;
 use crate::PROGRAM;
 
 const PAGE: &str = include_str!("../../../docs/install.md");
-const SECRETS: [&str; 6] = [
-    "secret",
-    "admin-key",
-    "api-key",
-    "nats-password",
-    "redis-password",
-    "certificate.key",
-];
+const SECRETS: [&str; 6] =
+    ["secret", "admin-key", "api-key", "nats-password", "redis-password", "certificate.key"];
 
 /// The lines of the shell blocks under the numbered headings, by step.
 fn steps() -> Vec<Vec<&'static str>> {
@@ -82,20 +76,11 @@ impl Machine {
             ("POSTRIDER__DELIVERY__DIALABLE", "127.0.0.0/8".to_owned()),
             ("POSTRIDER__MAILSIM__DNS_LISTEN", dns.to_string()),
             ("POSTRIDER__MAILSIM__MX_PORT", mx.port().to_string()),
-            (
-                "POSTRIDER__MAILSIM__RETURNS_PORT",
-                feedback.port().to_string(),
-            ),
+            ("POSTRIDER__MAILSIM__RETURNS_PORT", feedback.port().to_string()),
             ("POSTRIDER__MAILSIM__ZONE_FILE", format!("{dir}/zone")),
             ("POSTRIDER__MAILSIM__LEDGER", format!("{dir}/ledger")),
         ]);
-        Ok(Self {
-            processes: Vec::new(),
-            root,
-            environment,
-            init_flags,
-            exports: String::new(),
-        })
+        Ok(Self { processes: Vec::new(), root, environment, init_flags, exports: String::new() })
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -122,10 +107,7 @@ impl Machine {
     /// Runs a command of the page, with any exit code.
     async fn attempt(&self, command: &str) -> anyhow::Result<Printed> {
         let line = without_sudo(&self.adapt(command))
-            .replace(
-                "postrider init",
-                &format!("postrider init {}", self.init_flags),
-            )
+            .replace("postrider init", &format!("postrider init {}", self.init_flags))
             .replace("postrider doctor", "postrider doctor --to gmail.example");
         let output = self.shell(&line).output().await?;
         Ok(Printed {
@@ -172,12 +154,8 @@ impl Machine {
     /// The value of `key` in a unit.
     fn setting(&self, unit: &str, key: &str) -> anyhow::Result<String> {
         let text = self.read(&format!("units/{unit}"))?;
-        let value = text
-            .lines()
-            .find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        Ok(value
-            .with_context(|| format!("{unit} has no {key}"))?
-            .to_owned())
+        let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        Ok(value.with_context(|| format!("{unit} has no {key}"))?.to_owned())
     }
 
     /// Replaces systemd: runs the `ExecStart` of the services that `unit` wants, and then its own.
@@ -198,9 +176,7 @@ impl Machine {
         let api = &self.environment["POSTRIDER__INGEST__LISTEN"];
         let health = &self.environment[HEALTH];
         let ready = eventually("Postrider is ready", PATIENCE, async || {
-            let is_ready = get(health, "/readyz")
-                .await
-                .is_ok_and(|(status, _)| status == 200);
+            let is_ready = get(health, "/readyz").await.is_ok_and(|(status, _)| status == 200);
             Ok((is_ready && TcpStream::connect(api).await.is_ok()).then_some(()))
         });
         let log = || self.read(&format!("{unit}.log")).unwrap_or_default();
@@ -215,10 +191,7 @@ impl Machine {
     }
 
     async fn start_simulator(&mut self) -> anyhow::Result<()> {
-        self.spawn(
-            "mailsim",
-            self.shell(&format!("{HEALTH}=127.0.0.1:0 exec postrider mailsim")),
-        )?;
+        self.spawn("mailsim", self.shell(&format!("{HEALTH}=127.0.0.1:0 exec postrider mailsim")))?;
         let dns = &self.environment["POSTRIDER__MAILSIM__DNS_LISTEN"];
         eventually("the simulator listens", PATIENCE, async || {
             Ok(TcpStream::connect(dns).await.ok().map(drop))
@@ -243,18 +216,13 @@ fn service_user() -> u32 {
 }
 
 fn without_sudo(command: &str) -> String {
-    command
-        .replace("sudo -u postrider ", "")
-        .replace("sudo ", "")
+    command.replace("sudo -u postrider ", "").replace("sudo ", "")
 }
 
 /// The rows of the table of DNS records in `text`, split into words.
 fn records_in(text: &str) -> Vec<Vec<&str>> {
-    let rows = text
-        .lines()
-        .map(|line| line.split_whitespace().collect::<Vec<_>>());
-    rows.filter(|row| matches!(row[..], ["A" | "MX" | "TXT", _, _, ..]))
-        .collect()
+    let rows = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    rows.filter(|row| matches!(row[..], ["A" | "MX" | "TXT", _, _, ..])).collect()
 }
 
 fn zone_of(printed: &str) -> String {
@@ -282,10 +250,7 @@ async fn five_steps_lead_to_a_signed_message_and_a_clean_doctor() -> anyhow::Res
     let (init, doctor) = (&outputs[0], &outputs[outputs.len() - 1]);
     assert_eq!(records_in(init), records_in(&machine.adapt(PAGE)));
     for command in [steps[2][0], steps[3][0], steps[3][1]] {
-        ensure!(
-            init.contains(&machine.adapt(command)),
-            "{command} is not in {init}"
-        );
+        ensure!(init.contains(&machine.adapt(command)), "{command} is not in {init}");
     }
     ensure!(
         doctor.contains("nats sync")
@@ -293,10 +258,7 @@ async fn five_steps_lead_to_a_signed_message_and_a_clean_doctor() -> anyhow::Res
             && doctor.contains("append-only"),
         "{doctor}"
     );
-    ensure!(
-        !doctor.lines().any(|line| line.starts_with("bad")),
-        "{doctor}"
-    );
+    ensure!(!doctor.lines().any(|line| line.starts_with("bad")), "{doctor}");
 
     let ledger = machine.file("ledger");
     let arrived = eventually("the message arrives", PATIENCE, async || {
@@ -305,11 +267,7 @@ async fn five_steps_lead_to_a_signed_message_and_a_clean_doctor() -> anyhow::Res
     let arrived = arrived.await?;
     let results = arrived.authentication.context("no content arrived")?;
     assert_eq!([results.dkim, results.spf, results.dmarc], ["pass"; 3]);
-    ensure!(
-        arrived.sender.ends_with("@bounces.shop.example"),
-        "{}",
-        arrived.sender
-    );
+    ensure!(arrived.sender.ends_with("@bounces.shop.example"), "{}", arrived.sender);
 
     let admin = "POSTRIDER_API_KEY=$(cat /etc/postrider/admin-key) postrider tenant add acme";
     machine.run(admin).await?;
@@ -342,29 +300,16 @@ async fn bounces_come_back(machine: &Machine) -> anyhow::Result<()> {
 async fn a_second_init_keeps_secrets_and_edits() -> anyhow::Result<()> {
     let machine = Machine::new().await?;
     let init = steps()[1][0];
-    let refused = machine
-        .attempt("postrider init --domain shop.example")
-        .await?;
+    let refused = machine.attempt("postrider init --domain shop.example").await?;
     assert_eq!(refused.code, Some(2));
-    ensure!(
-        refused.err.contains("missing --hostname, --ip"),
-        "{refused:?}"
-    );
+    ensure!(refused.err.contains("missing --hostname, --ip"), "{refused:?}");
     ensure!(!machine.file("etc").exists(), "a refused call wrote files");
 
     let printed = machine.run(init).await?;
     let secrets = machine.secrets()?;
-    ensure!(
-        !secrets.iter().any(|secret| printed.contains(secret.trim())),
-        "{printed}"
-    );
-    for name in SECRETS
-        .into_iter()
-        .chain(["postrider.toml", "nats.conf", "redis.conf"])
-    {
-        let mode = std::fs::metadata(machine.file("etc").join(name))?
-            .permissions()
-            .mode();
+    ensure!(!secrets.iter().any(|secret| printed.contains(secret.trim())), "{printed}");
+    for name in SECRETS.into_iter().chain(["postrider.toml", "nats.conf", "redis.conf"]) {
+        let mode = std::fs::metadata(machine.file("etc").join(name))?.permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
     }
     let again = machine.run(init).await?;
@@ -386,14 +331,8 @@ async fn a_second_init_keeps_secrets_and_edits() -> anyhow::Result<()> {
     // A new secret would make the stored DKIM keys unreadable.
     std::fs::remove_file(machine.file("etc/secret"))?;
     let refused = machine.attempt(&overwrite).await?;
-    ensure!(
-        refused.err.contains("restore it from your backup"),
-        "{refused:?}"
-    );
-    ensure!(
-        !machine.file("etc/secret").exists(),
-        "a new secret was written"
-    );
+    ensure!(refused.err.contains("restore it from your backup"), "{refused:?}");
+    ensure!(!machine.file("etc/secret").exists(), "a new secret was written");
     Ok(())
 }
 
@@ -408,16 +347,8 @@ async fn init_does_not_trust_what_it_finds() -> anyhow::Result<()> {
             2,
             "--data-dir: another user can write",
         ),
-        (
-            "rm -r data && echo a+b > etc/redis-password",
-            2,
-            "redis-password may have only",
-        ),
-        (
-            "rm etc/redis-password && echo restored > etc/secret",
-            0,
-            "every user can read",
-        ),
+        ("rm -r data && echo a+b > etc/redis-password", 2, "redis-password may have only"),
+        ("rm etc/redis-password && echo restored > etc/secret", 0, "every user can read"),
     ] {
         let printed = machine.attempt(&prepare(line)).await?;
         ensure!(
@@ -430,13 +361,8 @@ async fn init_does_not_trust_what_it_finds() -> anyhow::Result<()> {
     };
     assert_eq!(mode("victim")?, 0o755);
 
-    let printed = machine
-        .attempt(&prepare("rm -r etc data && umask 077"))
-        .await?;
-    ensure!(
-        printed.code == Some(0) && !printed.err.contains(" read "),
-        "{printed:?}"
-    );
+    let printed = machine.attempt(&prepare("rm -r etc data && umask 077")).await?;
+    ensure!(printed.code == Some(0) && !printed.err.contains(" read "), "{printed:?}");
     assert_eq!((mode("etc")?, mode("data")?), (0o755, 0o755));
     Ok(())
 }

@@ -29,13 +29,9 @@ async fn old_and_new_processes_log_a_mismatch() -> anyhow::Result<()> {
             let log = cluster.log(name)?;
             let mut told = log.lines().filter(|line| line.contains(MISMATCH));
             let is_right = |line: &str| {
-                [
-                    "nats.lanes",
-                    &format!("\"here\":\"{here}\""),
-                    &format!("\"there\":\"{there}\""),
-                ]
-                .iter()
-                .all(|part| line.contains(part))
+                ["nats.lanes", &format!("\"here\":\"{here}\""), &format!("\"there\":\"{there}\"")]
+                    .iter()
+                    .all(|part| line.contains(part))
             };
             let is_secret_told = log.contains("\"setting\":\"domains.secret\"");
             Ok((told.any(is_right) && is_secret_told).then_some(()))

@@ -25,9 +25,7 @@ const LEFT: [&str; 2] = ["*.*.*.*.yahoo_example", "*.*.*.*.yahoo_example.>"];
 async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
-    let send_at = Some(api::timestamp_to_wire(
-        SystemClock.now().checked_add(LATER)?,
-    ));
+    let send_at = Some(api::timestamp_to_wire(SystemClock.now().checked_add(LATER)?));
     let letters = |domain: &'static str| {
         (0..2 * MESSAGES).map(move |number| SubmitRequest {
             send_at: send_at.filter(|_| number >= MESSAGES),
@@ -41,25 +39,15 @@ async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {
 
     let all = count(&url, &[">"]).await?;
     let (removed, left) = (count(&url, &REMOVED).await?, count(&url, &LEFT).await?);
-    assert!(
-        removed > 1 && left > 1 && removed + left == all,
-        "{removed} and {left} of {all}"
-    );
+    assert!(removed > 1 && left > 1 && removed + left == all, "{removed} and {left} of {all}");
     remove(&url, &REMOVED).await?;
-    assert_eq!(
-        (count(&url, &REMOVED).await?, count(&url, &LEFT).await?),
-        (0, left)
-    );
+    assert_eq!((count(&url, &REMOVED).await?, count(&url, &LEFT).await?), (0, left));
 
     cluster.stack()?.start_worker("worker-1")?;
-    books
-        .read_until_ended(2 * MESSAGES, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(2 * MESSAGES, &mut api.events().await?, PATIENCE).await?;
     drained(&url).await?;
     let ledger = cluster.ledger()?;
-    let is_left = ledger
-        .iter()
-        .all(|entry| entry.recipient.ends_with("@yahoo.example"));
+    let is_left = ledger.iter().all(|entry| entry.recipient.ends_with("@yahoo.example"));
     assert!(is_left && ledger.len() == 2 * MESSAGES, "{ledger:#?}");
     cluster.finish().await
 }
@@ -92,10 +80,7 @@ async fn streams(url: &str) -> anyhow::Result<Vec<jetstream::stream::Stream>> {
     let context = jetstream::new(client);
     let mut streams = Vec::new();
     for name in broker::streams(url).await?.into_keys() {
-        if ["T-", "B-", "DT-", "DB-"]
-            .iter()
-            .any(|kind| name.starts_with(kind))
-        {
+        if ["T-", "B-", "DT-", "DB-"].iter().any(|kind| name.starts_with(kind)) {
             streams.push(context.get_stream(&name).await?);
         }
     }

@@ -18,24 +18,15 @@ const RUNNABLE: &str = "postrider_delivery_runnable ";
 
 #[tokio::test]
 async fn operators_see_what_limits_mail() -> anyhow::Result<()> {
-    let down = RawDownWindow {
-        from: "0s".into(),
-        until: "1h".into(),
-    };
+    let down = RawDownWindow { from: "0s".into(), until: "1h".into() };
     let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| {
         config.ingest.admin_key_sha256 = Some(key_sha256(ADMIN_KEY));
         config.delivery.providers = vec![limited("limited", 1)];
         config.delivery.retry_delays = vec!["30s".into()];
         config.mailsim.providers = vec![
             provider("limited"),
-            RawProvider {
-                policy: Policy::Defer,
-                ..provider("refusing")
-            },
-            RawProvider {
-                down: vec![down],
-                ..provider("down")
-            },
+            RawProvider { policy: Policy::Defer, ..provider("refusing") },
+            RawProvider { down: vec![down], ..provider("down") },
         ];
     });
     let cluster = setup.start_with(1).await?;
@@ -50,12 +41,7 @@ async fn operators_see_what_limits_mail() -> anyhow::Result<()> {
     // mail is sent meanwhile.
     for (name, limit, detail, waiting) in [
         ("limited", "rate", "1/s", 1..=MESSAGES),
-        (
-            "refusing",
-            "provider",
-            "451 4.3.0",
-            MESSAGES + 1..=MESSAGES + 1,
-        ),
+        ("refusing", "provider", "451 4.3.0", MESSAGES + 1..=MESSAGES + 1),
         ("down", "circuit_breaker", "refused", MESSAGES..=MESSAGES),
     ] {
         let cause = format!("{name} is limited by {limit}");
@@ -82,10 +68,8 @@ async fn operators_see_what_limits_mail() -> anyhow::Result<()> {
 async fn unpulled_mail_is_shown_separately() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.window = WINDOW;
-        config.mailsim.providers = vec![RawProvider {
-            latency: "300ms".into(),
-            ..provider("slow")
-        }];
+        config.mailsim.providers =
+            vec![RawProvider { latency: "300ms".into(), ..provider("slow") }];
     });
     let cluster = setup.start_with(1).await?;
     let letters = (0..10 * WINDOW).map(|number| bulk(&format!("customer{number}@slow.example")));
@@ -114,10 +98,7 @@ async fn a_tenant_sees_its_own_mail(globex: &Verbs) -> anyhow::Result<()> {
     }
     let refused = globex.run(&["top", "--tenant", "acme"]).await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");
-    assert!(
-        refused.err.contains("only for the tenant globex"),
-        "{refused:?}"
-    );
+    assert!(refused.err.contains("only for the tenant globex"), "{refused:?}");
     Ok(())
 }
 

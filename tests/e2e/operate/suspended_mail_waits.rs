@@ -35,8 +35,7 @@ async fn suspended_mail_waits() -> anyhow::Result<()> {
     cluster.stack()?.start_worker("worker-2")?;
     let api = cluster.api(0)?;
     let others = api.submit(letter("bob@yahoo.example")).await?;
-    api.has_event(&others.message_id, EventKind::Delivered)
-        .await?;
+    api.has_event(&others.message_id, EventKind::Delivered).await?;
     assert_eq!(cause(&admin, &message).await?, "suspended");
     expired_mail_names_its_suspension(&cluster).await?;
     assert_eq!(to_gmail(&cluster)?, sent);
@@ -54,19 +53,13 @@ async fn suspended_mail_waits() -> anyhow::Result<()> {
 
 async fn expired_mail_names_its_suspension(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(0)?;
-    let brief = SubmitRequest {
-        lifetime_seconds: 2,
-        ..letter("brief@gmail.example")
-    };
+    let brief = SubmitRequest { lifetime_seconds: 2, ..letter("brief@gmail.example") };
     let brief = api.submit(brief).await?.message_id;
     api.has_event(&brief, EventKind::Expired).await?;
     let expired = api.get(&brief).await?.jobs.remove(0).events.pop();
     let expired = expired.unwrap_or_default();
     let detail = "the lifetime ended while the administrator had suspended the message";
-    assert_eq!(
-        (&*expired.suspended_by, &*expired.detail),
-        ("administrator", detail)
-    );
+    assert_eq!((&*expired.suspended_by, &*expired.detail), ("administrator", detail));
     Ok(())
 }
 
@@ -83,15 +76,11 @@ async fn send_until_it_waits(cluster: &Cluster, admin: &Verbs) -> anyhow::Result
     let (api, mut number) = (cluster.api(0)?, 0);
     eventually("a message waits", PATIENCE, async || {
         number += 1;
-        let sent = api
-            .submit(letter(&format!("customer{number}@gmail.example")))
-            .await?;
+        let sent = api.submit(letter(&format!("customer{number}@gmail.example"))).await?;
         let id = sent.message_id;
         eventually("it is decided about", PATIENCE, async || {
             let cause = cause(admin, &id).await?;
-            Ok(["suspended", "ended"]
-                .contains(&cause.as_str())
-                .then_some(()))
+            Ok(["suspended", "ended"].contains(&cause.as_str()).then_some(()))
         })
         .await?;
         let known = api.get(&id).await?;
@@ -112,9 +101,7 @@ async fn a_campaign_is_cancelled(cluster: &Cluster, admin: &Verbs) -> anyhow::Re
         ..bulk(&format!("customer{number}@yahoo.example"))
     });
     submit_all(&api, letters, |sent| messages.push(sent.message_id)).await?;
-    let cancelled = admin
-        .run(&[&["cancel", "-o", "json"], &CAMPAIGN[..]].concat())
-        .await?;
+    let cancelled = admin.run(&[&["cancel", "-o", "json"], &CAMPAIGN[..]].concat()).await?;
     assert_eq!(cancelled.code, Some(0), "{cancelled:?}");
     let count = cancelled.json()?["cancelling"].as_u64().unwrap_or_default();
     assert!(count > 0 && count <= 2 * MESSAGES as u64, "{cancelled:?}");
@@ -124,9 +111,7 @@ async fn a_campaign_is_cancelled(cluster: &Cluster, admin: &Verbs) -> anyhow::Re
             let known = api.get(message).await.ok();
             let events = known.iter().flat_map(|known| &known.jobs[0].events);
             let ends = [EventKind::Cancelled, EventKind::Delivered];
-            let end = events
-                .map(|event| event.kind())
-                .find(|kind| ends.contains(kind));
+            let end = events.map(|event| event.kind()).find(|kind| ends.contains(kind));
             Ok(end.map(|end| end == EventKind::Cancelled))
         })
         .await?;
@@ -135,10 +120,7 @@ async fn a_campaign_is_cancelled(cluster: &Cluster, admin: &Verbs) -> anyhow::Re
     // Some may have been sent before the worker saw the suspension.
     assert!(delivered < MESSAGES, "{delivered} of {MESSAGES} were sent");
     let later = api
-        .submit(SubmitRequest {
-            campaign: "autumn".into(),
-            ..bulk("later@yahoo.example")
-        })
+        .submit(SubmitRequest { campaign: "autumn".into(), ..bulk("later@yahoo.example") })
         .await?;
     api.has_event(&later.message_id, EventKind::Delivered).await
 }
@@ -146,14 +128,9 @@ async fn a_campaign_is_cancelled(cluster: &Cluster, admin: &Verbs) -> anyhow::Re
 /// The tenant cannot end or shorten the administrator's suspension of its campaign. It can end its own.
 async fn the_tenant_is_bound(tenant: &Verbs, admin: &Verbs) -> anyhow::Result<()> {
     let before = admin.run(&["suspend", "list"]).await?.out;
-    for call in [
-        &["resume"][..],
-        &["suspend", "--for", "1s", "--reason", "go"],
-    ] {
+    for call in [&["resume"][..], &["suspend", "--for", "1s", "--reason", "go"]] {
         let refused = tenant.run(&[call, &CAMPAIGN].concat()).await?;
-        let is_told = refused
-            .err
-            .contains("the administrator has suspended this mail");
+        let is_told = refused.err.contains("the administrator has suspended this mail");
         assert!(refused.code == Some(2) && is_told, "{refused:?}");
     }
     let seen = tenant.run(&["suspend", "list"]).await?.out;
@@ -161,11 +138,7 @@ async fn the_tenant_is_bound(tenant: &Verbs, admin: &Verbs) -> anyhow::Result<()
 
     let own = ["--campaign", "right\u{202e}left"];
     suspend(tenant, &own).await?;
-    for command in [
-        &["top"][..],
-        &["suspend", "list"],
-        &["suspend", "list", "-o", "json"],
-    ] {
+    for command in [&["top"][..], &["suspend", "list"], &["suspend", "list", "-o", "json"]] {
         let shown = admin.run(command).await?.out;
         assert!(shown.contains(r"right\u202eleft"), "{shown}");
     }

@@ -13,20 +13,14 @@ async fn flags_beat_the_environment_which_beats_the_profile() -> anyhow::Result<
     let (home, address) = (cluster.file("home"), url.trim_start_matches("http://"));
     let directory = home.join(".config/postrider");
     std::fs::create_dir_all(&directory)?;
-    std::fs::write(
-        directory.join("key"),
-        format!("{}\n", cluster.verbs()?.key()),
-    )?;
+    std::fs::write(directory.join("key"), format!("{}\n", cluster.verbs()?.key()))?;
     let profiles = format!(
         "[profiles.default]\nserver = '{address}'\napi_key_file = 'key'\n\
          [profiles.down]\nserver = '127.0.0.1:1'\napi_key_file = '~/.config/postrider/key'\n"
     );
     std::fs::write(directory.join("client.toml"), profiles)?;
     let key_file = directory.join("key").display().to_string();
-    let (down, stranger) = (
-        ("POSTRIDER_SERVER", "127.0.0.1:1"),
-        ("POSTRIDER_API_KEY", "x"),
-    );
+    let (down, stranger) = (("POSTRIDER_SERVER", "127.0.0.1:1"), ("POSTRIDER_API_KEY", "x"));
     for (variable, flags, code) in [
         (None, &[][..], 0),
         (None, &["--profile", "down"], 75),
@@ -49,11 +43,7 @@ async fn flags_beat_the_environment_which_beats_the_profile() -> anyhow::Result<
         let mut command = Command::new(PROGRAM);
         command.env_clear().env("HOME", &home).envs(variable);
         let ended = command.arg("top").args(flags).output().await?;
-        assert_eq!(
-            ended.status.code(),
-            Some(code),
-            "{variable:?} {flags:?}: {ended:?}"
-        );
+        assert_eq!(ended.status.code(), Some(code), "{variable:?} {flags:?}: {ended:?}");
     }
     cluster.finish().await
 }
@@ -64,10 +54,7 @@ async fn results_and_errors_are_json_on_request() -> anyhow::Result<()> {
     let verbs = cluster.verbs()?;
     cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
     let counts = eventually("the message is counted", PATIENCE, async || {
-        let counts = verbs
-            .run(&["-o", "json", "verify", "--since", "1h"])
-            .await?
-            .json()?;
+        let counts = verbs.run(&["-o", "json", "verify", "--since", "1h"]).await?.json()?;
         Ok((counts["accepted"] == 1).then_some(counts))
     })
     .await?;

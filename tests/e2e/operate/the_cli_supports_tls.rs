@@ -43,15 +43,8 @@ async fn the_cli_reaches_an_api_behind_tls() -> anyhow::Result<()> {
     });
 
     let verbs = cluster.verbs()?;
-    let send = [
-        "send",
-        "--to",
-        "ann@gmail.example",
-        "--from",
-        "shop@example.com",
-        "--text",
-        "Thank you.",
-    ];
+    let send =
+        ["send", "--to", "ann@gmail.example", "--from", "shop@example.com", "--text", "Thank you."];
     let args = [&send[..], &["--server", &server]].concat();
     let stranger = verbs.run(&args).await?;
     assert_eq!(stranger.code, Some(75), "{stranger:?}");

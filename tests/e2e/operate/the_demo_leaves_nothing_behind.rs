@@ -46,10 +46,7 @@ async fn the_demo_survives_a_killed_worker() -> anyhow::Result<()> {
     let ended = demo(&dir.path().join("demo"), &args).output().await?;
     let out = String::from_utf8_lossy(&ended.stdout);
     let err = String::from_utf8_lossy(&ended.stderr);
-    ensure!(
-        ended.status.success() && out.contains("All records match"),
-        "{out}{err}"
-    );
+    ensure!(ended.status.success() && out.contains("All records match"), "{out}{err}");
     ensure!(out.contains("These statistics match"), "{out}{err}");
     ensure!(err.contains("killed with SIGKILL"), "{err}");
     ensure!(running_in(dir.path())? == 0, "something still runs");

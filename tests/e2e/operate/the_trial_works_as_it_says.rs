@@ -25,10 +25,7 @@ async fn start(dir: &Path) -> anyhow::Result<(Child, String)> {
         .env("POSTRIDER__MAILSIM__MX_PORT", "0")
         .env("POSTRIDER__MAILSIM__LEDGER", "ledger");
     // The build directory, and so the program, may be outside the checkout that has the servers.
-    symlink(
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools"),
-        dir.join(".tools"),
-    )?;
+    symlink(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools"), dir.join(".tools"))?;
     let mut trial = Child::start("trial", &mut command, &dir.join("log"))?;
     let printed = eventually("the trial runs", PATIENCE, async || {
         let printed = std::fs::read_to_string(dir.join("log"))?;
@@ -40,10 +37,7 @@ async fn start(dir: &Path) -> anyhow::Result<(Child, String)> {
 }
 
 async fn follow(dir: &Path, printed: &str) -> anyhow::Result<()> {
-    ensure!(
-        !printed.contains("INFO"),
-        "log lines bury the commands: {printed}"
-    );
+    ensure!(!printed.contains("INFO"), "log lines bury the commands: {printed}");
     ensure!(printed.contains("postrider-data/admin-key"), "{printed}");
     let lines = || printed.lines().map(str::trim);
     let exports: Vec<&str> = lines().filter(|line| line.starts_with("export ")).collect();
@@ -61,11 +55,7 @@ async fn follow(dir: &Path, printed: &str) -> anyhow::Result<()> {
         "postrider tenant add acme",
     ];
     let mut shell = Command::new("sh");
-    let ran = shell
-        .args(["-ec", &script.join("\n")])
-        .current_dir(dir)
-        .output()
-        .await?;
+    let ran = shell.args(["-ec", &script.join("\n")]).current_dir(dir).output().await?;
     ensure!(ran.status.success(), "{ran:?}");
 
     let entries = eventually("three messages arrive", PATIENCE, async || {
@@ -73,10 +63,7 @@ async fn follow(dir: &Path, printed: &str) -> anyhow::Result<()> {
     });
     let mut recipients = Vec::new();
     for entry in entries.await? {
-        let is_signed = entry
-            .authentication
-            .as_ref()
-            .is_some_and(|results| results.dkim == "pass");
+        let is_signed = entry.authentication.as_ref().is_some_and(|results| results.dkim == "pass");
         ensure!(entry.outcome == Outcome::Accepted && is_signed, "{entry:?}");
         recipients.push(entry.recipient);
     }

@@ -67,19 +67,13 @@ async fn plan(cluster: &Cluster, mails: usize, domains: usize) -> anyhow::Result
     let (mails, to) = (mails.to_string(), format!("d{{{domains}}}.gmail.example"));
     let load = ["load", "--class", "bulk", "--size", "1KiB"];
     let planned = ["--send-in", "24h", "--messages", &mails, "--to", &to];
-    let loaded = cluster
-        .verbs()?
-        .run(&[&load[..], &planned].concat())
-        .await?;
+    let loaded = cluster.verbs()?.run(&[&load[..], &planned].concat()).await?;
     assert_eq!(loaded.code, Some(0), "{loaded:?}");
     Ok(())
 }
 
 async fn top(api: &Api, by: Grouping) -> anyhow::Result<(TopResponse, Duration)> {
-    let request = TopRequest {
-        by: by.into(),
-        ..TopRequest::default()
-    };
+    let request = TopRequest { by: by.into(), ..TopRequest::default() };
     let began = Instant::now();
     let answer = api.operations().top(request).await?.into_inner();
     Ok((answer, began.elapsed()))

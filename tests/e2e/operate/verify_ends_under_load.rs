@@ -33,8 +33,7 @@ async fn verify_ends_under_load() -> anyhow::Result<()> {
     let verifying = tokio::time::timeout(PATIENCE, verbs.run(&args));
     let going_on = async {
         for number in 0.. {
-            api.submit(letter(&format!("later{number}@gmail.example")))
-                .await?;
+            api.submit(letter(&format!("later{number}@gmail.example"))).await?;
             tokio::time::sleep(GAP).await;
         }
         anyhow::Ok(())

@@ -28,44 +28,23 @@ const INGESTS: [&str; 3] = ["ingest", "ingest-2", "ingest-3"];
 const WAITING: &str = "postrider_queue_waiting";
 /// Each domain, and the labels of its mail.
 const KINDS: [(&str, &str); 4] = [
-    (
-        "limited.example",
-        r#"class="transactional",provider="limited",reason="rate""#,
-    ),
-    (
-        "refusing.example",
-        r#"class="bulk",provider="other",reason="deferred""#,
-    ),
-    (
-        "yahoo.example",
-        r#"class="bulk",provider="other",reason="scheduled""#,
-    ),
-    (
-        "gmail.example",
-        r#"class="bulk",provider="other",reason="suspended""#,
-    ),
+    ("limited.example", r#"class="transactional",provider="limited",reason="rate""#),
+    ("refusing.example", r#"class="bulk",provider="other",reason="deferred""#),
+    ("yahoo.example", r#"class="bulk",provider="other",reason="scheduled""#),
+    ("gmail.example", r#"class="bulk",provider="other",reason="suspended""#),
 ];
 const CAMPAIGN: [&str; 2] = ["--campaign", "spring"];
 
 #[tokio::test]
 async fn waiting_mail_is_counted() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .tenant("globex")
-        .administered()
-        .configured(|config| {
-            config.delivery.providers = vec![limited("limited", 1)];
-            // So that the mail behind the limit does not fit into the worker.
-            config.delivery.window = sized(100, config.delivery.window);
-            config.delivery.retry_delays = vec!["1h".into()];
-            let refusing = RawProvider {
-                policy: Policy::Defer,
-                ..provider("refusing")
-            };
-            config
-                .mailsim
-                .providers
-                .extend([provider("limited"), refusing]);
-        });
+    let setup = Setup::new(PROGRAM).tenant("globex").administered().configured(|config| {
+        config.delivery.providers = vec![limited("limited", 1)];
+        // So that the mail behind the limit does not fit into the worker.
+        config.delivery.window = sized(100, config.delivery.window);
+        config.delivery.retry_delays = vec!["1h".into()];
+        let refusing = RawProvider { policy: Policy::Defer, ..provider("refusing") };
+        config.mailsim.providers.extend([provider("limited"), refusing]);
+    });
     let mut cluster = setup.start_with(0).await?;
     let each = sized(RECIPIENTS, ALL_RECIPIENTS);
     suspend(&cluster, &CAMPAIGN).await?;
@@ -86,10 +65,7 @@ async fn waiting_mail_is_counted() -> anyhow::Result<()> {
     }
     eventually("mail behind the limit is postponed", PATIENCE, async || {
         let subjects = broker::subjects(cluster.nats_url()?).await?;
-        Ok(subjects
-            .iter()
-            .any(|subject| subject.starts_with("ds.t."))
-            .then_some(()))
+        Ok(subjects.iter().any(|subject| subject.starts_with("ds.t.")).then_some(()))
     })
     .await?;
     let mut last = Ok(());
@@ -115,9 +91,7 @@ async fn waiting_mail_is_counted() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "stores 600 MB: make proof"]
 async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .administered()
-        .configured(|config| config.nats.lanes = 1);
+    let setup = Setup::new(PROGRAM).administered().configured(|config| config.nats.lanes = 1);
     let cluster = setup.start_with(0).await?;
     let large = letter_of(200 << 10, "ann@gmail.example");
     for (domain, recipients) in [("gmail.example", 2000), ("yahoo.example", 1000)] {
@@ -126,18 +100,10 @@ async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
         }
     }
     let counted = top(&cluster, Grouping::Domain).await?;
-    let (total, gmail) = (
-        counted.total.clone().unwrap_or_default(),
-        row(&counted, "gmail.example"),
-    );
-    println!(
-        "{} of 3000 in all, {gmail} of 2000 to one domain",
-        total.waiting
-    );
-    assert!(
-        counted.estimated && total.waiting.abs_diff(3000) < 600,
-        "{counted:?}"
-    );
+    let (total, gmail) =
+        (counted.total.clone().unwrap_or_default(), row(&counted, "gmail.example"));
+    println!("{} of 3000 in all, {gmail} of 2000 to one domain", total.waiting);
+    assert!(counted.estimated && total.waiting.abs_diff(3000) < 600, "{counted:?}");
     assert!((1400.0..2600.0).contains(&gmail), "{counted:?}");
     let estimated = cluster.metric("ingest", "postrider_queue_waiting_estimated", &[]);
     assert_eq!(estimated.await?, Some(1.0));
@@ -149,20 +115,9 @@ async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
 /// Submits `each` recipients of every kind. The scheduled mail is of the second tenant.
 async fn submit(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
     let tomorrow = SystemClock.now() + Duration::from_secs(24 * 3600);
-    let scheduled = SubmitRequest {
-        send_at: Some(api::timestamp_to_wire(tomorrow)),
-        ..bulk("")
-    };
-    let campaign = SubmitRequest {
-        campaign: "spring".into(),
-        ..bulk("")
-    };
-    let mail = [
-        (0, letter("")),
-        (0, bulk("")),
-        (1, scheduled),
-        (0, campaign),
-    ];
+    let scheduled = SubmitRequest { send_at: Some(api::timestamp_to_wire(tomorrow)), ..bulk("") };
+    let campaign = SubmitRequest { campaign: "spring".into(), ..bulk("") };
+    let mail = [(0, letter("")), (0, bulk("")), (1, scheduled), (0, campaign)];
     for ((domain, _), (tenant, request)) in KINDS.iter().zip(mail) {
         submit_all(&cluster.api(tenant)?, to_many(&request, domain, each), drop).await?;
     }
@@ -172,16 +127,11 @@ async fn submit(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
 /// Messages of very different numbers of recipients, so that no average gives the count.
 fn to_many(request: &SubmitRequest, domain: &str, recipients: usize) -> Vec<SubmitRequest> {
     let mut addresses = (0..recipients).map(|number| format!("customer{number}@{domain}"));
-    let requests = [40, 1, 1, 7, 1]
-        .into_iter()
-        .cycle()
-        .map(|size| SubmitRequest {
-            recipients: addresses.by_ref().take(size).collect(),
-            ..request.clone()
-        });
-    requests
-        .take_while(|request| !request.recipients.is_empty())
-        .collect()
+    let requests = [40, 1, 1, 7, 1].into_iter().cycle().map(|size| SubmitRequest {
+        recipients: addresses.by_ref().take(size).collect(),
+        ..request.clone()
+    });
+    requests.take_while(|request| !request.recipients.is_empty()).collect()
 }
 
 /// Nothing moves yet, so the count is exact.
@@ -209,20 +159,10 @@ async fn compare(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
         let labels: Vec<&str> = labels.split(',').collect();
         let mut counts = vec![row(&counted, domain)];
         for ingest in INGESTS {
-            counts.push(
-                cluster
-                    .metric(ingest, WAITING, &labels)
-                    .await?
-                    .unwrap_or_default(),
-            );
+            counts.push(cluster.metric(ingest, WAITING, &labels).await?.unwrap_or_default());
         }
-        let agree = counts
-            .iter()
-            .all(|count| (count - truth).abs() <= truth * TOLERANCE);
-        ensure!(
-            agree && !counted.estimated,
-            "{domain}: {counts:?} for {truth}; {counted:?}"
-        );
+        let agree = counts.iter().all(|count| (count - truth).abs() <= truth * TOLERANCE);
+        ensure!(agree && !counted.estimated, "{domain}: {counts:?} for {truth}; {counted:?}");
     }
     // What PostriderMailIsStuck reads.
     let labels: Vec<&str> = KINDS[0].1.split(',').collect();
@@ -230,10 +170,7 @@ async fn compare(cluster: &Cluster, each: usize) -> anyhow::Result<()> {
     let age = Duration::from_secs_f64(age.await?.unwrap_or_default());
     let first_sent = ledger.iter().map(|entry| entry.time).min();
     let as_of = counted.as_of.as_ref().and_then(api::timestamp_from_wire);
-    ensure!(
-        as_of.map(|as_of| as_of - age) <= first_sent,
-        "the oldest is only {age:?} old"
-    );
+    ensure!(as_of.map(|as_of| as_of - age) <= first_sent, "the oldest is only {age:?} old");
     Ok(())
 }
 
@@ -245,17 +182,11 @@ async fn resuming_counts_the_same(cluster: &Cluster, each: usize) -> anyhow::Res
         ("refusing.example", "due", "still_suspended"),
     ] {
         suspend(cluster, &["--domain", domain]).await?;
-        let resumed = admin
-            .run(&["resume", "-o", "json", "--domain", domain])
-            .await?
-            .json()?;
+        let resumed = admin.run(&["resume", "-o", "json", "--domain", domain]).await?.json()?;
         let [counted, empty] =
             [counted, empty].map(|field| resumed[field].as_f64().unwrap_or(f64::NAN));
         let error = (counted - each as f64).abs().max(empty);
-        assert!(
-            !counted.is_nan() && error <= each as f64 * TOLERANCE,
-            "{resumed}"
-        );
+        assert!(!counted.is_nan() && error <= each as f64 * TOLERANCE, "{resumed}");
     }
     Ok(())
 }
@@ -271,16 +202,8 @@ async fn suspend(cluster: &Cluster, selection: &[&str]) -> anyhow::Result<()> {
 }
 
 async fn top(cluster: &Cluster, by: Grouping) -> anyhow::Result<TopResponse> {
-    let request = TopRequest {
-        by: by.into(),
-        ..TopRequest::default()
-    };
-    Ok(cluster
-        .admin()?
-        .operations()
-        .top(request)
-        .await?
-        .into_inner())
+    let request = TopRequest { by: by.into(), ..TopRequest::default() };
+    Ok(cluster.admin()?.operations().top(request).await?.into_inner())
 }
 
 /// The waiting mail in the row `name`.

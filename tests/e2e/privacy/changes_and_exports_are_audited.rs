@@ -17,25 +17,17 @@ const FAILURES: usize = 10;
 
 #[tokio::test]
 async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
-    let ann = RawAdminKey {
-        name: "ann".into(),
-        key_sha256: key_sha256(ANNS_KEY),
-    };
+    let ann = RawAdminKey { name: "ann".into(), key_sha256: key_sha256(ANNS_KEY) };
     let setup = setup().configured(|config| config.ingest.admin_keys = vec![ann]);
     let mut cluster = setup.start_with(0).await?;
     start_events(&mut cluster, "events").await?;
     let (url, receiver) = (cluster.url()?, Receiver::start().await?);
-    let key = create_key(
-        &cluster,
-        "shop --tenant acme --network 127.0.0.0/8 --network 192.0.2.0/24",
-    )
-    .await?;
+    let key =
+        create_key(&cluster, "shop --tenant acme --network 127.0.0.0/8 --network 192.0.2.0/24")
+            .await?;
     let (ann, shop) = (Http::new(&url, ANNS_KEY)?, Http::new(&url, &key)?);
     let whoami = cluster.verbs_with(&key)?.run(&["whoami"]).await?.out;
-    assert_eq!(
-        whoami,
-        "API key shop of tenant acme; scopes send,read; expires never\n"
-    );
+    assert_eq!(whoami, "API key shop of tenant acme; scopes send,read; expires never\n");
 
     let settings = json!({ "url": receiver.url("secret-path"), "kinds": ["audit"] });
     ann.call(
@@ -43,19 +35,14 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
         &json!({ "tenant": "acme", "name": "trail", "settings": settings }),
     )
     .await?;
-    ann.call(
-        "PUT /v1/tenants/globex/quotas",
-        &json!({ "quotas": { "messages_per_day": 9 } }),
-    )
-    .await?;
+    ann.call("PUT /v1/tenants/globex/quotas", &json!({ "quotas": { "messages_per_day": 9 } }))
+        .await?;
     cluster.api(0)?.submit(letter("bob@gmail.example")).await?;
     make_calls(&url, &ann, &shop).await?;
 
     let key_of_recipient = model::RecipientKey::of(&RECIPIENT.parse()?);
-    let all = wait_for(&ann, "/v1/audit", |it| {
-        it.to_string().contains("Suppressions.Import")
-    })
-    .await?;
+    let all =
+        wait_for(&ann, "/v1/audit", |it| it.to_string().contains("Suppressions.Import")).await?;
     let expected = [
         "acme/shop 127.0.0.1 192.0.2.7 Identity.LogIn OK".to_owned(),
         "acme/shop 127.0.0.1 203.0.113.7 Identity.LogIn UNAUTHENTICATED".to_owned(),
@@ -74,24 +61,12 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
         "acme/ann 127.0.0.1 Contents.GetContent NOT_FOUND id=0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f tenant=acme".to_owned(),
     ];
     assert_eq!(lines(&all, "ann")?, expected);
-    assert_eq!(
-        lines(&all, "admin")?.len(),
-        1,
-        "the single admin key has a name, too"
-    );
+    assert_eq!(lines(&all, "admin")?.len(), 1, "the single admin key has a name, too");
     assert!(!all.to_string().contains("Submission"));
-    assert_eq!(
-        all.to_string().matches("Identity.LogIn").count(),
-        2,
-        "a stranger has no entry"
-    );
+    assert_eq!(all.to_string().matches("Identity.LogIn").count(), 2, "a stranger has no entry");
     the_database_has_no_secret(&mut cluster, &key).await?;
     let hooks = receiver.receive("secret-path", 5).await?;
-    assert!(
-        hooks
-            .iter()
-            .all(|hook| hook.objects()[0]["data"]["audit"]["key_name"] == "shop")
-    );
+    assert!(hooks.iter().all(|hook| hook.objects()[0]["data"]["audit"]["key_name"] == "shop"));
 
     tenants_see_only_their_own(&cluster, &shop, &all).await?;
     a_flood_hides_nothing(&mut cluster, &shop).await?;
@@ -108,18 +83,10 @@ async fn make_calls(url: &str, ann: &Http, shop: &Http) -> anyhow::Result<()> {
         (shop, "DELETE /v1/keys/shop", "", 403),
         (shop, "GET /v1/domains", "", 200),
         (shop, &format!("GET /v1/log?recipient={RECIPIENT}"), "", 200),
-        (
-            ann,
-            "GET /v1/messages/0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f/content?tenant=acme",
-            "",
-            404,
-        ),
+        (ann, "GET /v1/messages/0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f/content?tenant=acme", "", 404),
     ] {
-        let answer = HttpAnswer::to(
-            http.request(route)?
-                .header("postrider-forwarded-for", person),
-        )
-        .await?;
+        let answer =
+            HttpAnswer::to(http.request(route)?.header("postrider-forwarded-for", person)).await?;
         assert_eq!(answer.status, status, "{route}: {}", answer.json);
     }
     let import =
@@ -139,14 +106,8 @@ async fn the_database_has_no_secret(cluster: &mut Cluster, key: &str) -> anyhow:
 
 /// The entries of one key as text, the oldest first.
 fn lines(page: &Value, key_name: &str) -> anyhow::Result<Vec<String>> {
-    let entries = page["entries"]
-        .as_array()
-        .context("no entries")?
-        .iter()
-        .rev();
-    let calls = entries
-        .map(|entry| &entry["audit"])
-        .filter(|call| call["key_name"] == key_name);
+    let entries = page["entries"].as_array().context("no entries")?.iter().rev();
+    let calls = entries.map(|entry| &entry["audit"]).filter(|call| call["key_name"] == key_name);
     let line = |call: &Value| {
         let mut words = vec![format!("{}/{key_name}", call["tenant"])];
         words.extend(
@@ -154,15 +115,10 @@ fn lines(page: &Value, key_name: &str) -> anyhow::Result<Vec<String>> {
                 .map(|field| call[field].to_string()),
         );
         let request = call["request"].as_object().into_iter().flatten();
-        let mut request: Vec<String> = request
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
+        let mut request: Vec<String> =
+            request.map(|(name, value)| format!("{name}={value}")).collect();
         request.sort();
-        [words, request]
-            .concat()
-            .join(" ")
-            .replace('"', "")
-            .replace("  ", " ")
+        [words, request].concat().join(" ").replace('"', "").replace("  ", " ")
     };
     Ok(calls.map(line).collect())
 }
@@ -180,22 +136,11 @@ async fn tenants_see_only_their_own(
         "GET /v1/audit?page_token={}",
         first["next_page_token"].as_str().context("no token")?
     );
-    assert_eq!(
-        shop.call(&next, &Value::Null).await?["entries"][0],
-        own["entries"][2]
-    );
-    for command in [
-        &["audit"][..],
-        &["events", "--kind", "audit", "--since", "1h"],
-    ] {
-        let (acme, globex) = (
-            cluster.verbs()?.run(command).await?,
-            cluster.verbs_of(1)?.run(command).await?,
-        );
-        assert!(
-            acme.out.contains("acme/shop") && !acme.out.contains("(admin)"),
-            "{acme:?}"
-        );
+    assert_eq!(shop.call(&next, &Value::Null).await?["entries"][0], own["entries"][2]);
+    for command in [&["audit"][..], &["events", "--kind", "audit", "--since", "1h"]] {
+        let (acme, globex) =
+            (cluster.verbs()?.run(command).await?, cluster.verbs_of(1)?.run(command).await?);
+        assert!(acme.out.contains("acme/shop") && !acme.out.contains("(admin)"), "{acme:?}");
         assert!(
             globex.code == Some(0)
                 && !globex.out.contains("acme")
@@ -204,10 +149,7 @@ async fn tenants_see_only_their_own(
         );
     }
     let followed = cluster.administer("events --kind audit --since 1h").await?;
-    assert!(
-        followed.contains("ann (admin)") && followed.contains("acme/shop"),
-        "{followed}"
-    );
+    assert!(followed.contains("ann (admin)") && followed.contains("acme/shop"), "{followed}");
     Ok(())
 }
 
@@ -219,35 +161,22 @@ async fn a_flood_hides_nothing(cluster: &mut Cluster, shop: &Http) -> anyhow::Re
     }
     for _ in 0..FAILURES {
         let failed = shop
-            .call(
-                "POST /v1/suspensions",
-                &json!({ "selection": { "tenant": "globex" } }),
-            )
+            .call("POST /v1/suspensions", &json!({ "selection": { "tenant": "globex" } }))
             .await;
         assert!(failed.is_err());
     }
-    shop.call(
-        "POST /v1/messages/cancel",
-        &json!({ "selection": { "campaign": "spring" } }),
-    )
-    .await?;
+    shop.call("POST /v1/messages/cancel", &json!({ "selection": { "campaign": "spring" } }))
+        .await?;
     cluster.take("ingest")?.stop(tests::PATIENCE).await?;
     cluster.stack()?.start_ingest().await?;
     let calls = |page: &Value| -> u64 {
         let entries = page["entries"].as_array().into_iter().flatten();
-        entries
-            .filter_map(|entry| Some(entry["audit"]["omitted"].as_u64()? + 1))
-            .sum()
+        entries.filter_map(|entry| Some(entry["audit"]["omitted"].as_u64()? + 1)).sum()
     };
     let path = "/v1/audit?method=Admin.RemoveDomain&page_size=500";
     let flood = wait_for(shop, path, |page| calls(page) == FLOOD).await?;
-    assert!(
-        lines(&flood, "shop")?.len() < FLOOD as usize,
-        "none was omitted"
-    );
-    let changes = shop
-        .call("GET /v1/audit?method=operations", &Value::Null)
-        .await?;
+    assert!(lines(&flood, "shop")?.len() < FLOOD as usize, "none was omitted");
+    let changes = shop.call("GET /v1/audit?method=operations", &Value::Null).await?;
     assert_eq!(
         lines(&changes, "shop")?.get(FAILURES..).unwrap_or_default(),
         ["acme/shop 127.0.0.1 Operations.CancelSelected OK selection.campaign=spring"]

@@ -65,15 +65,7 @@ async fn erased_data_stays_erased() -> anyhow::Result<()> {
     let refused = cluster.verbs()?.run(&["erase", ANN]).await?;
     assert!(refused.err.contains("scope erase"), "{refused:?}");
     let states = erase(&cluster, &key, &[&ANN.to_uppercase(), CAROL], 0).await?;
-    assert_eq!(
-        states[..4],
-        [
-            "log gone",
-            "content gone",
-            "timelines gone",
-            "suppressions gone"
-        ]
-    );
+    assert_eq!(states[..4], ["log gone", "content gone", "timelines gone", "suppressions gone"]);
     assert!(!dump_has(&cluster.postgres()?.dump().await?, ANN));
     assert_eq!(timelines(&mut cluster).await?, 2);
     let counted = wait_for(&acme, "/v1/statistics", |it| it["total"]["cancelled"] == 1).await?;
@@ -82,23 +74,14 @@ async fn erased_data_stays_erased() -> anyhow::Result<()> {
     cluster.postgres()?.kill().await?;
     let removing = cluster.administer("tenant remove shop --with-everything");
     let (states, _) = tokio::try_join!(erase(&cluster, &key, &[DAVE], 75), removing)?;
-    assert_eq!(
-        states[..3],
-        ["log pending", "content pending", "timelines gone"]
-    );
+    assert_eq!(states[..3], ["log pending", "content pending", "timelines gone"]);
     let shop = add_shop(&cluster).await?;
     send(&shop, BOB, None).await?;
     replay(&mut cluster, &shop).await?;
 
     nothing_has_the_erased(&mut cluster, &acme, &ids).await?;
-    assert_eq!(
-        get(&acme, "/v1/statistics").await?["total"],
-        counted["total"]
-    );
-    assert_eq!(
-        get(&shop, "/v1/statistics").await?["total"]["recipients"],
-        1
-    );
+    assert_eq!(get(&acme, "/v1/statistics").await?["total"], counted["total"]);
+    assert_eq!(get(&shop, "/v1/statistics").await?["total"]["recipients"], 1);
     assert!(get(&globex, "/v1/log").await?.to_string().contains(CAROL));
     assert_eq!(
         get(&globex, &format!("/v1/messages/{of_globex}")).await?["jobs"][0]["recipient"],
@@ -113,10 +96,7 @@ async fn erased_data_stays_erased() -> anyhow::Result<()> {
 /// Adds a tenant without sending domains. It sends from another domain than acme.
 async fn add_shop(cluster: &Cluster) -> anyhow::Result<Http> {
     cluster.administer("tenant add shop").await?;
-    Http::new(
-        &cluster.url()?,
-        &create_key(cluster, "first --tenant shop").await?,
-    )
+    Http::new(&cluster.url()?, &create_key(cluster, "first --tenant shop").await?)
 }
 
 /// Sends a message that has the address in every place where senders put it, and returns its id.
@@ -141,21 +121,12 @@ async fn erase(
     addresses: &[&str],
     exit_code: i32,
 ) -> anyhow::Result<Vec<String>> {
-    let printed = cluster
-        .verbs_with(key)?
-        .run(&[&["erase", "-o", "json"], addresses].concat())
-        .await?;
-    ensure!(
-        printed.code == Some(exit_code) && !printed.out.contains('@'),
-        "{printed:?}"
-    );
+    let printed =
+        cluster.verbs_with(key)?.run(&[&["erase", "-o", "json"], addresses].concat()).await?;
+    ensure!(printed.code == Some(exit_code) && !printed.out.contains('@'), "{printed:?}");
     let receipt = printed.json()?;
     let stores = receipt["stores"].as_array().context("no stores")?;
-    ensure!(
-        stores
-            .iter()
-            .all(|it| (it["state"] == "expires") == it["gone_by"].is_string())
-    );
+    ensure!(stores.iter().all(|it| (it["state"] == "expires") == it["gone_by"].is_string()));
     let state = |it: &Value| format!("{} {}", it["store"], it["state"]).replace('"', "");
     Ok(stores.iter().map(state).collect())
 }
@@ -190,18 +161,12 @@ async fn nothing_has_the_erased(
 ) -> anyhow::Result<()> {
     let dump = cluster.postgres()?.dump().await?;
     let answers = all_answers(cluster, acme, ids).await?;
-    assert!(
-        dump_has(&dump, BOB) && answers.iter().all(|it| it.contains(BOB)),
-        "{answers:#?}"
-    );
+    assert!(dump_has(&dump, BOB) && answers.iter().all(|it| it.contains(BOB)), "{answers:#?}");
     for erased in [ANN, DAVE, EVE] {
         assert!(!dump_has(&dump, erased), "the database has {erased}");
     }
     for erased in [ANN, CAROL, DAVE] {
-        assert!(
-            answers.iter().all(|it| !it.contains(erased)),
-            "{erased}: {answers:#?}"
-        );
+        assert!(answers.iter().all(|it| !it.contains(erased)), "{erased}: {answers:#?}");
     }
     Ok(())
 }
@@ -212,14 +177,8 @@ async fn all_answers(
     acme: &Http,
     ids: &[String],
 ) -> anyhow::Result<Vec<String>> {
-    cluster
-        .administer(&format!("suppression add {BOB} --tenant acme"))
-        .await?;
-    let mut answers = vec![
-        cluster
-            .administer("events --since 1h --tenant acme -o json")
-            .await?,
-    ];
+    cluster.administer(&format!("suppression add {BOB} --tenant acme")).await?;
+    let mut answers = vec![cluster.administer("events --since 1h --tenant acme -o json").await?];
     for path in ["/v1/log", "/v1/suppressions"] {
         answers.push(get(acme, path).await?.to_string());
     }
@@ -237,31 +196,22 @@ async fn all_answers(
         receiver.url("all")
     );
     cluster.administer(&add).await?;
-    cluster
-        .administer("webhook replay all --since 1h --tenant acme")
-        .await?;
+    cluster.administer("webhook replay all --since 1h --tenant acme").await?;
     let hooks = receiver.receive("all", ids.len() + 1).await?;
     answers.push(hooks.into_iter().map(|hook| hook.body).collect());
-    cluster
-        .administer("webhook remove all --tenant acme")
-        .await?;
+    cluster.administer("webhook remove all --tenant acme").await?;
     Ok(answers)
 }
 
 async fn only_suppressions_stop_new_mail(cluster: &Cluster, acme: &Http) -> anyhow::Result<()> {
     let id = send(acme, CAROL, None).await?;
-    wait_for(acme, &format!("/v1/messages/{id}"), |it| {
-        it["jobs"][0]["state"] == "delivered"
-    })
-    .await?;
+    wait_for(acme, &format!("/v1/messages/{id}"), |it| it["jobs"][0]["state"] == "delivered")
+        .await?;
     // The call may be refused. Ann gets neither this message nor her scheduled one.
     drop(send(acme, ANN, None).await);
     wait_for(acme, "/v1/statistics", |it| it["total"]["suppressed"] == 1).await?;
     let ledger = cluster.ledger()?;
-    assert_eq!(
-        ledger.iter().filter(|entry| entry.recipient == ANN).count(),
-        1
-    );
+    assert_eq!(ledger.iter().filter(|entry| entry.recipient == ANN).count(), 1);
     wait_for(acme, "/v1/log", |it| it.to_string().contains(CAROL)).await?;
     Ok(())
 }
@@ -275,12 +225,7 @@ async fn erasure_needs_no_database(cluster: &mut Cluster, key: &str) -> anyhow::
     let states = erase(cluster, key, &[BOB], 0).await?;
     assert_eq!(states[2], "timelines gone");
     assert_eq!(timelines(cluster).await?, before - 1);
-    let events = cluster
-        .administer("events --since 1h --tenant acme")
-        .await?;
-    assert!(
-        events.contains("(erased)") && !events.contains(BOB),
-        "{events}"
-    );
+    let events = cluster.administer("events --since 1h --tenant acme").await?;
+    assert!(events.contains("(erased)") && !events.contains(BOB), "{events}");
     Ok(())
 }

@@ -39,13 +39,8 @@ async fn a_deferred_job_is_retried() -> anyhow::Result<()> {
     let cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
     for recipient in RECIPIENTS {
-        let request = SubmitRequest {
-            lifetime_seconds: LIFETIME,
-            ..letter(recipient)
-        };
-        api.submit(request)
-            .await
-            .with_context(|| format!("submit to {recipient}"))?;
+        let request = SubmitRequest { lifetime_seconds: LIFETIME, ..letter(recipient) };
+        api.submit(request).await.with_context(|| format!("submit to {recipient}"))?;
     }
     let mut events = api.events().await?;
     let mut timelines = BTreeMap::<String, Vec<Event>>::new();
@@ -56,14 +51,8 @@ async fn a_deferred_job_is_retried() -> anyhow::Result<()> {
             .with_context(|| format!("wait for {open} ends"))?
             .context("the watch ended")??;
         check_next_attempt(&event)?;
-        open -= usize::from(!matches!(
-            event.kind(),
-            EventKind::Accepted | EventKind::Deferred
-        ));
-        timelines
-            .entry(event.recipient.clone())
-            .or_default()
-            .push(event);
+        open -= usize::from(!matches!(event.kind(), EventKind::Accepted | EventKind::Deferred));
+        timelines.entry(event.recipient.clone()).or_default().push(event);
     }
     expect![[r#"
         success@gmail.example: 0 accepted, 1 delivered 250 2.0.0
@@ -119,17 +108,9 @@ async fn status_shows_the_next_attempt() -> anyhow::Result<()> {
         Ok(job.filter(|job| job.state() == JobState::Deferred))
     })
     .await?;
-    let next = job
-        .next_attempt_at
-        .as_ref()
-        .and_then(api::timestamp_from_wire);
-    let tried = job.events[1]
-        .occurred_at
-        .as_ref()
-        .and_then(api::timestamp_from_wire);
-    let pause = next
-        .context("no next attempt")?
-        .duration_since(tried.context("no time")?);
+    let next = job.next_attempt_at.as_ref().and_then(api::timestamp_from_wire);
+    let tried = job.events[1].occurred_at.as_ref().and_then(api::timestamp_from_wire);
+    let pause = next.context("no next attempt")?.duration_since(tried.context("no time")?);
     assert!(
         (SignedDuration::from_mins(48)..=SignedDuration::from_mins(72)).contains(&pause),
         "{pause}"
@@ -139,21 +120,13 @@ async fn status_shows_the_next_attempt() -> anyhow::Result<()> {
 
 /// An event of a deferral says when the next attempt is due, and no other does.
 fn check_next_attempt(event: &Event) -> anyhow::Result<()> {
-    let next = event
-        .next_attempt_at
-        .as_ref()
-        .and_then(api::timestamp_from_wire);
+    let next = event.next_attempt_at.as_ref().and_then(api::timestamp_from_wire);
     if event.kind() != EventKind::Deferred {
         assert_eq!(next, None, "{event:?}");
         return Ok(());
     }
-    let occurred = event
-        .occurred_at
-        .as_ref()
-        .and_then(api::timestamp_from_wire);
-    let pause = next
-        .context("no next attempt")?
-        .duration_since(occurred.context("no time")?);
+    let occurred = event.occurred_at.as_ref().and_then(api::timestamp_from_wire);
+    let pause = next.context("no next attempt")?.duration_since(occurred.context("no time")?);
     assert!(NEXT_ATTEMPT.contains(&pause), "{pause}: {event:?}");
     Ok(())
 }
@@ -171,10 +144,8 @@ fn show(timelines: &BTreeMap<String, Vec<Event>>) -> String {
 }
 
 fn show_event(event: &Event) -> String {
-    let mut words = vec![
-        event.attempt.to_string(),
-        short(event.kind().as_str_name(), "EVENT_KIND_"),
-    ];
+    let mut words =
+        vec![event.attempt.to_string(), short(event.kind().as_str_name(), "EVENT_KIND_")];
     if event.bounce_class() != BounceClass::Unspecified {
         words.push(short(event.bounce_class().as_str_name(), "BOUNCE_CLASS_"));
     }

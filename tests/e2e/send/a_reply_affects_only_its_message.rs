@@ -20,9 +20,8 @@ use crate::PROGRAM;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-const COMMANDS: [&str; 9] = [
-    "greeting", "ehlo", "starttls", "mail", "rcpt", "data", "dot", "rset", "quit",
-];
+const COMMANDS: [&str; 9] =
+    ["greeting", "ehlo", "starttls", "mail", "rcpt", "data", "dot", "rset", "quit"];
 
 /// The replies from the SMTP client's own tests.
 const REPLIES: &str = include_str!("../../../crates/smtp/src/client/tests/replies.txt");
@@ -39,12 +38,8 @@ struct Case {
 }
 
 fn cases() -> Vec<Case> {
-    let said = REPLIES
-        .lines()
-        .flat_map(|reply| WAYS.map(|way| format!("{way}{reply}")));
-    let all: Vec<String> = said
-        .chain(["hang".into(), "cut".into(), "cut 3".into()])
-        .collect();
+    let said = REPLIES.lines().flat_map(|reply| WAYS.map(|way| format!("{way}{reply}")));
+    let all: Vec<String> = said.chain(["hang".into(), "cut".into(), "cut 3".into()]).collect();
     let of = |(at, command): (usize, &'static str)| {
         let case = move |(number, what): (usize, &String)| Case {
             command,
@@ -59,11 +54,7 @@ fn cases() -> Vec<Case> {
 impl Case {
     fn provider(&self) -> RawProvider {
         RawProvider {
-            tls: if self.command == "starttls" {
-                Tls::Offered
-            } else {
-                Tls::Off
-            },
+            tls: if self.command == "starttls" { Tls::Offered } else { Tls::Off },
             manners: vec![format!("{} first 1: {}", self.command, self.what)],
             ..provider(&self.name)
         }
@@ -71,24 +62,16 @@ impl Case {
 
     /// Three messages, one of which meets the fault. RSET is sent only after a refusal.
     fn letters(&self) -> Vec<SubmitRequest> {
-        let first = if self.command == "rset" {
-            "bounce"
-        } else {
-            "a"
-        };
+        let first = if self.command == "rset" { "bounce" } else { "a" };
         let names = [first, "b", "c"];
-        names
-            .map(|name| letter(&format!("{name}@{}.example", self.name)))
-            .into()
+        names.map(|name| letter(&format!("{name}@{}.example", self.name))).into()
     }
 
     /// The results of the first attempts, except deliveries and the usual refusal of `bounce@`. An
     /// attempt that ended in DNS never met the server: a busy machine drops some of the queries.
     fn incidents(&self, events: &[Event]) -> Vec<String> {
         let domain = format!("@{}.example", self.name);
-        let own = events
-            .iter()
-            .filter(|event| event.recipient.ends_with(&domain));
+        let own = events.iter().filter(|event| event.recipient.ends_with(&domain));
         let (in_dns, met): (Vec<&Event>, Vec<&Event>) =
             own.partition(|event| event.bounce_class() == BounceClass::Dns);
         let first = met.into_iter().filter(|event| {
@@ -205,10 +188,7 @@ async fn a_reply_affects_only_its_message() -> anyhow::Result<()> {
         let distinct: BTreeSet<&String> = met.iter().collect();
         let what = format!("{}: {}: {incidents:?}", case.command, case.what);
         ensure!(distinct.len() <= 1, "several things happened to {what}");
-        ensure!(
-            case.is_of_the_session() || met.len() <= 1,
-            "too many met {what}"
-        );
+        ensure!(case.is_of_the_session() || met.len() <= 1, "too many met {what}");
         ensure!(
             behind.len() <= 1 && behind.iter().all(|incident| incident == "deferred timeout"),
             "more than silence behind {what}"
@@ -219,19 +199,11 @@ async fn a_reply_affects_only_its_message() -> anyhow::Result<()> {
         }
         let outcome = met.first().cloned();
         let outcome = outcome.unwrap_or_else(|| "delivered".into());
-        let at = COMMANDS
-            .iter()
-            .position(|command| *command == case.command)
-            .unwrap();
+        let at = COMMANDS.iter().position(|command| *command == case.command).unwrap();
         let by_outcome = outcomes.entry((at, case.command)).or_default();
         by_outcome.entry(outcome).or_default().push(&case.what);
     }
-    let count = |wanted| {
-        sessions
-            .iter()
-            .filter(|session| **session == wanted)
-            .count()
-    };
+    let count = |wanted| sessions.iter().filter(|session| **session == wanted).count();
     let (again, idle) = (count(Session::UsedAgain), count(Session::LeftIdle));
     ensure!(
         again > idle,
@@ -247,9 +219,7 @@ async fn everything(api: &tests::Api, count: usize) -> anyhow::Result<Vec<Event>
     let mut all = Vec::new();
     let (mut seen, mut ended) = (BTreeSet::new(), BTreeSet::new());
     while ended.len() < count {
-        let next = timeout(TIMEOUT, watch.next())
-            .await
-            .context("nothing more happens")?;
+        let next = timeout(TIMEOUT, watch.next()).await.context("nothing more happens")?;
         let event = next.context("the server ended the watch")??;
         // On a busy machine some are recorded twice, under the same id.
         if !seen.insert(event.id.clone()) {
@@ -270,18 +240,13 @@ async fn everything(api: &tests::Api, count: usize) -> anyhow::Result<Vec<Event>
 /// A message is in its mailbox if and only if its outcome says so, and at most `most` times.
 fn check_end(recipient: &str, end: EventKind, most: usize, ledger: &[Entry]) {
     let own = ledger.iter().filter(|entry| entry.recipient == recipient);
-    let accepted = own
-        .filter(|entry| entry.outcome == Outcome::Accepted)
-        .count();
+    let accepted = own.filter(|entry| entry.outcome == Outcome::Accepted).count();
     let expected = match end {
         EventKind::Delivered => 1..=most,
         EventKind::Bounced => 0..=0,
         other => panic!("{recipient}: {other:?}"),
     };
-    assert!(
-        expected.contains(&accepted),
-        "{recipient} {end:?}, accepted {accepted} times"
-    );
+    assert!(expected.contains(&accepted), "{recipient} {end:?}, accepted {accepted} times");
 }
 
 /// The fate of the session in which `case` happened.
@@ -301,35 +266,25 @@ fn session_of(case: &Case, ledger: &[Entry], record: &Path) -> anyhow::Result<Se
     let mut sessions = BTreeSet::new();
     for file in std::fs::read_dir(record)? {
         let name = file?.file_name().to_string_lossy().into_owned();
-        let session = name
-            .strip_prefix(&prefix)
-            .and_then(|rest| rest.strip_suffix(".in"));
+        let session = name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(".in"));
         sessions.extend(session.map(str::to_owned));
     }
     // Session names sort by time, and a one-time fault happens in the first.
     let first = sessions.first().context("no session")?;
     let there = ledger.iter().filter(|entry| entry.session == *first);
-    let accepted = there
-        .filter(|entry| entry.outcome == Outcome::Accepted)
-        .count();
+    let accepted = there.filter(|entry| entry.outcome == Outcome::Accepted).count();
     if case.ends_the_session() {
         // A message that was acknowledged before the server closed was accepted in that session.
         let is_taken = case.command == "dot" && (case.is_granted() || case.is_doubtful());
         let taken = usize::from(is_taken);
-        ensure!(
-            accepted <= taken,
-            "{accepted} messages were taken in a session that was over"
-        );
+        ensure!(accepted <= taken, "{accepted} messages were taken in a session that was over");
         return Ok(Session::Over);
     }
     if accepted >= 2 {
         return Ok(Session::UsedAgain);
     }
     let said = std::fs::read(record.join(format!("{prefix}{first}.in")))?;
-    ensure!(
-        said.ends_with(b"QUIT\r\n"),
-        "a session that was fine was given up"
-    );
+    ensure!(said.ends_with(b"QUIT\r\n"), "a session that was fine was given up");
     Ok(Session::LeftIdle)
 }
 
@@ -346,10 +301,7 @@ fn table(outcomes: BTreeMap<(usize, &str), BTreeMap<String, Vec<&str>>>) -> Stri
                 let texts = whats.iter().filter(of_way).map(|what| short(what));
                 let texts: Vec<String> = texts.collect();
                 if !texts.is_empty() {
-                    table.push_str(&format!(
-                        "{command} {outcome} <- {way}{}\n",
-                        texts.join(" ")
-                    ));
+                    table.push_str(&format!("{command} {outcome} <- {way}{}\n", texts.join(" ")));
                 }
             }
         }
@@ -359,11 +311,7 @@ fn table(outcomes: BTreeMap<(usize, &str), BTreeMap<String, Vec<&str>>>) -> Stri
 
 fn short(what: &str) -> String {
     match WAYS.iter().find_map(|way| what.strip_prefix(way)) {
-        Some(reply) => reply
-            .split(" said")
-            .next()
-            .unwrap_or_default()
-            .replace("\\r\\n", "/"),
+        Some(reply) => reply.split(" said").next().unwrap_or_default().replace("\\r\\n", "/"),
         None => what.into(),
     }
 }

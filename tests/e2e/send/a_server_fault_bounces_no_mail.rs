@@ -22,25 +22,14 @@ async fn a_server_fault_bounces_no_mail() -> anyhow::Result<()> {
                 // The disk of its preferred exchanger is full.
                 RawProvider {
                     mx_hosts: vec!["mx1.full.example".into(), "mx2.full.example".into()],
-                    ..odd_provider(
-                        "full",
-                        Tls::Off,
-                        "mail first 1: say 452 4.3.1 system storage",
-                    )
+                    ..odd_provider("full", Tls::Off, "mail first 1: say 452 4.3.1 system storage")
                 },
                 // It accepts three messages per connection, and does not announce that limit.
                 RawProvider {
-                    limits: RawSessionLimits {
-                        mail: Some(3),
-                        ..RawSessionLimits::default()
-                    },
+                    limits: RawSessionLimits { mail: Some(3), ..RawSessionLimits::default() },
                     ..odd_provider("three", Tls::Off, "ehlo: say 250-mx\\r\\n250 PIPELINING")
                 },
-                odd_provider(
-                    "strict",
-                    Tls::Off,
-                    "rcpt: say 504 5.5.2 Helo command rejected",
-                ),
+                odd_provider("strict", Tls::Off, "rcpt: say 504 5.5.2 Helo command rejected"),
             ];
         })
         .allowing(WARNING);

@@ -49,10 +49,8 @@ async fn a_deferral_is_stored_during_its_session() -> anyhow::Result<()> {
     };
     let before = deferred()?;
     ensure!(before < DEFERRED, "all were deferred before");
-    eventually("all are deferred", PATIENCE, async || {
-        Ok((deferred()? == DEFERRED).then_some(()))
-    })
-    .await?;
+    eventually("all are deferred", PATIENCE, async || Ok((deferred()? == DEFERRED).then_some(())))
+        .await?;
     cluster.stack()?.nats()[0].child().signal(Signal::CONT)?;
     cluster.finish().await
 }
@@ -101,17 +99,13 @@ async fn a_job_that_is_put_back_is_next() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.limits.connections = 1;
         config.delivery.limits.rate = "5/s".into();
-        config.mailsim.providers = vec![odd_provider(
-            "single",
-            Tls::Off,
-            "mail each 2: close 421 4.3.2 one is enough",
-        )];
+        config.mailsim.providers =
+            vec![odd_provider("single", Tls::Off, "mail each 2: close 421 4.3.2 one is enough")];
     });
     let cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
     for number in 0..MESSAGES {
-        api.submit(letter(&format!("m{number}@single.example")))
-            .await?;
+        api.submit(letter(&format!("m{number}@single.example"))).await?;
     }
     let order = eventually("all have come", PATIENCE, async || {
         let ledger = cluster.ledger()?;

@@ -11,58 +11,18 @@ use crate::PROGRAM;
 /// undelivered, with the event's verdict on the certificate.
 const PROVIDERS: [(&str, Tls, &str, &str); 16] = [
     ("good", Tls::Verified, "", "encrypted and verified"),
-    (
-        "selfsigned",
-        Tls::Offered,
-        "",
-        "encrypted: the certificate's issuer is not trusted",
-    ),
-    (
-        "expired",
-        Tls::Expired,
-        "",
-        "encrypted: the certificate has expired or is not valid yet",
-    ),
-    (
-        "wrongname",
-        Tls::WrongName,
-        "",
-        "encrypted: the certificate is not for this host",
-    ),
+    ("selfsigned", Tls::Offered, "", "encrypted: the certificate's issuer is not trusted"),
+    ("expired", Tls::Expired, "", "encrypted: the certificate has expired or is not valid yet"),
+    ("wrongname", Tls::WrongName, "", "encrypted: the certificate is not for this host"),
     ("none", Tls::Off, "", "clear"),
-    (
-        "stripped",
-        Tls::Offered,
-        "ehlo: raw 250-mx\\r\\n250 XXXXXXXA\\r\\n",
-        "clear",
-    ),
+    ("stripped", Tls::Offered, "ehlo: raw 250-mx\\r\\n250 XXXXXXXA\\r\\n", "clear"),
     ("closes", Tls::Offered, "starttls: cut", "clear"),
     ("cut", Tls::Offered, "tls: cut", "clear"),
     ("hangs", Tls::Offered, "tls: hang", "clear"),
-    (
-        "garbage",
-        Tls::Offered,
-        "tls: raw \\x16\\x03\\xff garbage",
-        "clear",
-    ),
-    (
-        "refused",
-        Tls::Offered,
-        "starttls: say 454 4.7.0 not now",
-        "clear",
-    ),
-    (
-        "leaves",
-        Tls::Offered,
-        "starttls: close 454 4.7.0 not now",
-        "clear",
-    ),
-    (
-        "busy",
-        Tls::Offered,
-        "starttls: close 421 4.7.0 not now",
-        "clear",
-    ),
+    ("garbage", Tls::Offered, "tls: raw \\x16\\x03\\xff garbage", "clear"),
+    ("refused", Tls::Offered, "starttls: say 454 4.7.0 not now", "clear"),
+    ("leaves", Tls::Offered, "starttls: close 454 4.7.0 not now", "clear"),
+    ("busy", Tls::Offered, "starttls: close 421 4.7.0 not now", "clear"),
     ("silent", Tls::Offered, "starttls: hang", "clear"),
     // It requires the TLS that it has just refused. That is no reason to bounce the message.
     (
@@ -72,12 +32,7 @@ const PROVIDERS: [(&str, Tls, &str, &str); 16] = [
         "deferred",
     ),
     // If this were read as the answer to EHLO under TLS, every message would be too large.
-    (
-        "injected",
-        Tls::Offered,
-        "starttls: also 250-mx\\r\\n250 SIZE 1",
-        "deferred",
-    ),
+    ("injected", Tls::Offered, "starttls: also 250-mx\\r\\n250 SIZE 1", "deferred"),
 ];
 
 #[tokio::test]

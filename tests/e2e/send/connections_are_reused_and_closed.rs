@@ -35,11 +35,7 @@ async fn connections_close_when_used_up_or_idle() -> anyhow::Result<()> {
         *sessions.entry(entry.session).or_default() += 1;
     }
     // On a busy machine a connection may close earlier, because its slot was not renewed in time.
-    assert_eq!(
-        sessions.values().max(),
-        Some(&PER_CONNECTION),
-        "{sessions:?}"
-    );
+    assert_eq!(sessions.values().max(), Some(&PER_CONNECTION), "{sessions:?}");
     let (last, _) = sessions.last_key_value().unwrap();
     assert!(!has_quit(record.path(), last)?, "it was not kept");
     eventually("the last connection is closed", PATIENCE, async || {

@@ -47,10 +47,7 @@ async fn is_quarantined(message: SubmitRequest, packing: Packing) -> anyhow::Res
         }
     };
     assert_eq!(ended.kind(), EventKind::Quarantined, "{ended:?}");
-    assert_eq!(
-        ended.detail,
-        "the stored message does not match its checksum"
-    );
+    assert_eq!(ended.detail, "the stored message does not match its checksum");
     assert!(cluster.ledger()?.is_empty());
     cluster.finish().await
 }
@@ -107,9 +104,7 @@ async fn spoil(url: &str) -> anyhow::Result<Packing> {
     let payload = api::encode_job(&job).into();
     let publisher = queue.publisher();
     // Under another id, because the stream remembers this job's.
-    publisher
-        .ready(&lane, class, &domain, JobId::fresh(), payload)
-        .await?;
+    publisher.ready(&lane, class, &domain, JobId::fresh(), payload).await?;
     lease.settle();
     Ok(job.packing)
 }

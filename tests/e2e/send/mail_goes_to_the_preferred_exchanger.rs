@@ -24,10 +24,8 @@ async fn mail_goes_to_the_preferred_exchanger() -> anyhow::Result<()> {
     });
     let mut cluster = setup.start_with(1).await?;
     std::fs::write(cluster.stack()?.zone_file(), ZONE)?;
-    let expected = [
-        ("ann@one.example", "mx1.pair.example"),
-        ("bob@two.example", "mx2.pair.example"),
-    ];
+    let expected =
+        [("ann@one.example", "mx1.pair.example"), ("bob@two.example", "mx2.pair.example")];
     let letters = expected.iter().map(|(to, _)| letter(to)).collect();
     let first = first_attempts(&cluster.api(0)?, letters, PATIENCE).await?;
     for (recipient, host) in expected {

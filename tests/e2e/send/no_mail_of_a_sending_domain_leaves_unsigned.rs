@@ -38,27 +38,16 @@ async fn no_mail_of_a_sending_domain_leaves_unsigned() -> anyhow::Result<()> {
             ..provider("sevenbit")
         });
     });
-    let setup = setup
-        .allowing(AT_START)
-        .allowing(WHEN_DUE)
-        .allowing(DIFFERS);
+    let setup = setup.allowing(AT_START).allowing(WHEN_DUE).allowing(DIFFERS);
     let mut cluster = setup.start_with(1).await?;
-    let both = [
-        "domain",
-        "add",
-        "acme.example",
-        "--dkim-algorithms",
-        "rsa,ed25519",
-    ];
+    let both = ["domain", "add", "acme.example", "--dkim-algorithms", "rsa,ed25519"];
     assert_eq!(cluster.verbs()?.run(&both).await?.code, Some(0));
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let (verbs, api) = (cluster.verbs()?, cluster.api(0)?);
     deliver_odd(&api).await?;
     all_are_believed(&cluster, ODD).await?;
 
-    let rotated = verbs
-        .run(&["domain", "rotate-dkim", "acme.example", "-o", "zone"])
-        .await?;
+    let rotated = verbs.run(&["domain", "rotate-dkim", "acme.example", "-o", "zone"]).await?;
     assert_eq!(rotated.code, Some(0), "{rotated:?}");
     submit(&api, "before", 50).await?;
     let zone = cluster.stack()?.zone_file();
@@ -82,12 +71,7 @@ async fn no_mail_of_a_sending_domain_leaves_unsigned() -> anyhow::Result<()> {
 
     // A worker with another secret sends nothing, and says why.
     cluster.stack()?.take("worker-1")?.stop(PATIENCE).await?;
-    let secret = cluster
-        .stack()?
-        .reconfigure(|_| {})?
-        .domains
-        .secret_file
-        .clone();
+    let secret = cluster.stack()?.reconfigure(|_| {})?.domains.secret_file.clone();
     let other = cluster.file("other-secret");
     std::fs::write(&other, "ab".repeat(32))?;
     let other = other.to_string_lossy().into_owned();
@@ -142,10 +126,9 @@ async fn damage_keys(
     let mut missing = intact.clone();
     missing.keys.clear();
     let (api, mut revision) = (cluster.api(0)?, record.revision);
-    for (domain, recipient) in [
-        (damaged, "damaged@gmail.example"),
-        (missing, "missing@gmail.example"),
-    ] {
+    for (domain, recipient) in
+        [(damaged, "damaged@gmail.example"), (missing, "missing@gmail.example")]
+    {
         let bytes = api::encode_domain(&domain);
         revision = directory.put(&key, bytes, Some(revision)).await?;
         // The worker may see the change a moment later.
@@ -170,9 +153,7 @@ async fn has_event(api: &Api, id: &str, words: &str) -> anyhow::Result<bool> {
             return Ok(None);
         };
         let events = found.jobs.into_iter().flat_map(|job| job.events);
-        let events: Vec<_> = events
-            .filter(|event| event.kind() != EventKind::Accepted)
-            .collect();
+        let events: Vec<_> = events.filter(|event| event.kind() != EventKind::Accepted).collect();
         Ok((!events.is_empty()).then_some(events))
     })
     .await?;

@@ -75,11 +75,7 @@ async fn internal_addresses_are_never_dialled() -> anyhow::Result<()> {
 #[tokio::test]
 async fn only_the_public_address_is_dialled() -> anyhow::Result<()> {
     // Nobody listens at the public one.
-    let both = [
-        "127.0.1.50 127.9.9.9",
-        "127.9.9.9 127.0.1.50",
-        "127.0.1.50 ::ffff:127.9.9.9",
-    ];
+    let both = ["127.0.1.50 127.9.9.9", "127.9.9.9 127.0.1.50", "127.0.1.50 ::ffff:127.9.9.9"];
     let (cluster, record) = world(both.map(|answer| vec![answer])).await?;
     let deferred = deferrals(&cluster, both.len()).await?;
     assert_eq!(deferred.len(), both.len(), "{deferred:?}");
@@ -117,10 +113,7 @@ async fn world<const N: usize>(
         config.mailsim.record = Some(record.path().to_owned());
         config.mailsim.providers = vec![
             provider("outside"),
-            RawProvider {
-                address: Some(INSIDE.into()),
-                ..provider("inside")
-            },
+            RawProvider { address: Some(INSIDE.into()), ..provider("inside") },
         ];
         for (number, answers) in answers.into_iter().enumerate() {
             config.mailsim.providers.push(RawProvider {
@@ -152,10 +145,7 @@ async fn deferrals(cluster: &Cluster, count: usize) -> anyhow::Result<BTreeMap<S
                 deferred.entry(event.recipient).or_insert(event.detail);
             }
             EventKind::Delivered => {
-                ensure!(
-                    event.recipient == "ann@outside.example",
-                    "reached: {event:?}"
-                );
+                ensure!(event.recipient == "ann@outside.example", "reached: {event:?}");
                 is_delivered = true;
             }
             // The internal listener refuses mail for these domains.
@@ -172,13 +162,7 @@ fn assert_nobody_was_reached(record: &tempfile::TempDir) -> anyhow::Result<()> {
     for file in std::fs::read_dir(record.path())? {
         names.push(file?.file_name().to_string_lossy().into_owned());
     }
-    assert!(
-        names.iter().any(|name| name.starts_with("outside-")),
-        "{names:?}"
-    );
-    assert!(
-        names.iter().all(|name| name.starts_with("outside-")),
-        "{names:?}"
-    );
+    assert!(names.iter().any(|name| name.starts_with("outside-")), "{names:?}");
+    assert!(names.iter().all(|name| name.starts_with("outside-")), "{names:?}");
     Ok(())
 }

@@ -44,11 +44,7 @@ async fn arrive(chunking: RawChunking) -> anyhow::Result<()> {
     }
     let count = requests.len();
     let ended = deliver_all(&cluster.api(0)?, requests, TIMEOUT).await?;
-    ensure!(
-        ended
-            .values()
-            .all(|kind| kind.as_str_name() == "EVENT_KIND_DELIVERED")
-    );
+    ensure!(ended.values().all(|kind| kind.as_str_name() == "EVENT_KIND_DELIVERED"));
     let ledger = cluster.ledger()?;
     assert_eq!(ledger.len(), count, "decisions on {count} recipients");
     for entry in ledger {

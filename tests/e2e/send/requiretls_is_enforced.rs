@@ -12,12 +12,7 @@ use crate::PROGRAM;
 /// Each provider's name, certificate and faults, and the expected result for REQUIRETLS mail.
 const PROVIDERS: [(&str, Tls, &str, &str); 6] = [
     ("promises", Tls::Verified, "", "delivered"),
-    (
-        "silent",
-        Tls::Verified,
-        "",
-        "bounced: 550 5.7.30 REQUIRETLS: the peer does not offer it",
-    ),
+    ("silent", Tls::Verified, "", "bounced: 550 5.7.30 REQUIRETLS: the peer does not offer it"),
     (
         "selfsigned",
         Tls::Offered,
@@ -50,10 +45,8 @@ async fn requiretls_mail_is_sent_securely_or_bounces() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         let authority = dir.path().join("authority.pem");
         config.delivery.trusted_roots = vec![authority.clone()];
-        config.delivery.domains = vec![RawDomain {
-            name: "operators.example".into(),
-            tls: RawTls::Required,
-        }];
+        config.delivery.domains =
+            vec![RawDomain { name: "operators.example".into(), tls: RawTls::Required }];
         config.mailsim.authority = Some(authority);
         let odd = |(name, tls, manners, _)| odd_provider(name, tls, manners);
         config.mailsim.providers = PROVIDERS.map(odd).into();
@@ -75,18 +68,9 @@ async fn requiretls_mail_is_sent_securely_or_bounces() -> anyhow::Result<()> {
     expected.extend([
         (letter("whoever@promises.example"), "delivered"),
         (letter("whoever@silent.example"), "delivered"),
-        (
-            requiring(careless("careless@promises.example")),
-            "delivered",
-        ),
-        (
-            requiring(careless("careless@silent.example")),
-            "bounced: 550 5.7.30 ",
-        ),
-        (
-            careless("careless@operators.example"),
-            "deferred: TLS is required: ",
-        ),
+        (requiring(careless("careless@promises.example")), "delivered"),
+        (requiring(careless("careless@silent.example")), "bounced: 550 5.7.30 "),
+        (careless("careless@operators.example"), "deferred: TLS is required: "),
     ]);
     let requests = expected.iter().map(|(request, _)| request.clone());
     let first = first_attempts(&cluster.api(0)?, requests.collect(), PATIENCE).await?;
@@ -107,10 +91,7 @@ async fn requiretls_mail_is_sent_securely_or_bounces() -> anyhow::Result<()> {
 }
 
 fn requiring(request: SubmitRequest) -> SubmitRequest {
-    SubmitRequest {
-        require_tls: true,
-        ..request
-    }
+    SubmitRequest { require_tls: true, ..request }
 }
 
 /// A message whose sender prefers delivery to TLS (RFC 8689 section 5).
@@ -126,10 +107,7 @@ fn shown(event: &Event) -> String {
         EventKind::Bounced => {
             assert_eq!(event.bounce_class(), BounceClass::Tls, "{event:?}");
             let reply = event.reply.clone().unwrap_or_default();
-            format!(
-                "bounced: {} {} {}",
-                reply.code, reply.enhanced_code, reply.text
-            )
+            format!("bounced: {} {} {}", reply.code, reply.enhanced_code, reply.text)
         }
         EventKind::Deferred => {
             let why = event.detail.split_once("]: ").unwrap_or_default().1;

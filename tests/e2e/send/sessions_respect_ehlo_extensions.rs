@@ -18,11 +18,7 @@ use crate::PROGRAM;
 
 #[tokio::test]
 async fn sessions_respect_announced_limits() -> anyhow::Result<()> {
-    let limits = |mail, rcpt_domain| RawSessionLimits {
-        mail,
-        rcpt: Some(1),
-        rcpt_domain,
-    };
+    let limits = |mail, rcpt_domain| RawSessionLimits { mail, rcpt: Some(1), rcpt_domain };
     let providers = [
         ("few", limits(Some(2), None)),
         ("narrow", limits(None, Some(2))),
@@ -30,10 +26,7 @@ async fn sessions_respect_announced_limits() -> anyhow::Result<()> {
     ];
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.delivery.limits.connections = 2;
-        let limited = |(name, limits)| RawProvider {
-            limits,
-            ..provider(name)
-        };
+        let limited = |(name, limits)| RawProvider { limits, ..provider(name) };
         config.mailsim.providers = providers.map(limited).into();
     });
     let cluster = setup.start_with(1).await?;
@@ -49,11 +42,7 @@ async fn sessions_respect_announced_limits() -> anyhow::Result<()> {
     assert!(ended.values().all(|kind| *kind == EventKind::Delivered));
     let ledger = cluster.ledger()?;
     // Nothing was deferred, so no limit was exceeded.
-    assert!(
-        ledger
-            .iter()
-            .all(|entry| entry.outcome == Outcome::Accepted)
-    );
+    assert!(ledger.iter().all(|entry| entry.outcome == Outcome::Accepted));
     assert_eq!(ledger.len(), count);
     let mut sessions: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
     for entry in ledger {
@@ -61,22 +50,14 @@ async fn sessions_respect_announced_limits() -> anyhow::Result<()> {
         session.push(entry.recipient);
     }
     for ((provider, session), recipients) in sessions {
-        let (_, limits) = providers
-            .iter()
-            .find(|(name, _)| *name == provider)
-            .context("a provider")?;
+        let (_, limits) =
+            providers.iter().find(|(name, _)| *name == provider).context("a provider")?;
         let domain = |recipient: &String| recipient.split('@').nth(1).map(str::to_owned);
         let domains: BTreeSet<_> = recipients.iter().filter_map(domain).collect();
         let within =
             |limit: Option<u32>, number: usize| limit.is_none_or(|limit| number <= limit as usize);
-        assert!(
-            within(limits.mail, recipients.len()),
-            "{provider} {session}: {recipients:?}"
-        );
-        assert!(
-            within(limits.rcpt_domain, domains.len()),
-            "{provider} {session}: {recipients:?}"
-        );
+        assert!(within(limits.mail, recipients.len()), "{provider} {session}: {recipients:?}");
+        assert!(within(limits.rcpt_domain, domains.len()), "{provider} {session}: {recipients:?}");
     }
     cluster.finish().await
 }
@@ -88,10 +69,7 @@ async fn enhanced_codes_are_optional() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).configured(|config| {
         config.mailsim.providers = vec![
             provider("enhanced"),
-            RawProvider {
-                extensions: Some(vec!["PIPELINING".into()]),
-                ..provider("plain")
-            },
+            RawProvider { extensions: Some(vec!["PIPELINING".into()]), ..provider("plain") },
         ];
     });
     let cluster = setup.start_with(1).await?;
@@ -101,16 +79,10 @@ async fn enhanced_codes_are_optional() -> anyhow::Result<()> {
     let mut events = api.events().await?;
     let mut said = BTreeMap::new();
     while said.len() < 2 {
-        let next = timeout(PATIENCE, events.next())
-            .await
-            .context("nothing more happens")?;
+        let next = timeout(PATIENCE, events.next()).await.context("nothing more happens")?;
         let event = next.context("the server ended the watch")??;
         if event.kind() == EventKind::Bounced {
-            assert_eq!(
-                event.bounce_class(),
-                BounceClass::InvalidRecipient,
-                "{event:?}"
-            );
+            assert_eq!(event.bounce_class(), BounceClass::InvalidRecipient, "{event:?}");
             let reply = event.reply.context("a reply")?;
             said.insert(event.recipient, (reply.code, reply.enhanced_code));
         }
@@ -139,14 +111,8 @@ async fn bdat_is_used_where_offered() -> anyhow::Result<()> {
         }];
         config.mailsim.record = Some(record.path().to_owned());
         config.mailsim.providers = vec![
-            RawProvider {
-                tls: Tls::Off,
-                ..provider("offered")
-            },
-            RawProvider {
-                tls: Tls::Off,
-                ..provider("never")
-            },
+            RawProvider { tls: Tls::Off, ..provider("offered") },
+            RawProvider { tls: Tls::Off, ..provider("never") },
             RawProvider {
                 tls: Tls::Off,
                 extensions: Some(vec!["PIPELINING".into()]),
@@ -166,29 +132,17 @@ async fn bdat_is_used_where_offered() -> anyhow::Result<()> {
         ("resets", "HELO", "DATA"),
     ];
     let cluster = setup.start_with(1).await?;
-    let letters = expected
-        .map(|(name, ..)| letter(&format!("ann@{name}.example")))
-        .into();
+    let letters = expected.map(|(name, ..)| letter(&format!("ann@{name}.example"))).into();
     let ended = deliver_all(&cluster.api(0)?, letters, PATIENCE).await?;
-    assert!(
-        ended.values().all(|kind| *kind == EventKind::Delivered),
-        "{ended:?}"
-    );
+    assert!(ended.values().all(|kind| *kind == EventKind::Delivered), "{ended:?}");
     let ledger = cluster.ledger()?;
     for (name, hello, framing) in expected {
-        let own: Vec<_> = ledger
-            .iter()
-            .filter(|entry| entry.provider == name)
-            .collect();
+        let own: Vec<_> = ledger.iter().filter(|entry| entry.provider == name).collect();
         assert_eq!(own.len(), 1, "{name}: {own:?}");
         let file = record.path().join(format!("{name}-{}.in", own[0].session));
         let said = String::from_utf8(std::fs::read(file)?)?;
         let lines: Vec<&str> = said.lines().collect();
-        let is_said = |word: &str| {
-            lines
-                .iter()
-                .any(|line| line.split(' ').next() == Some(word))
-        };
+        let is_said = |word: &str| lines.iter().any(|line| line.split(' ').next() == Some(word));
         assert!(is_said(hello) && is_said(framing), "{name}: {said}");
         assert_eq!(is_said("BDAT"), framing == "BDAT", "{name}: {said}");
     }

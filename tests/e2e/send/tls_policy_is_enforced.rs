@@ -34,12 +34,7 @@ const PROVIDERS: [(&str, Tls, &str, &str); 9] = [
         "",
         "TLS is required: the peer's certificate does not verify: the certificate is not for this host",
     ),
-    (
-        "none",
-        Tls::Off,
-        "",
-        "TLS is required: the peer does not offer STARTTLS",
-    ),
+    ("none", Tls::Off, "", "TLS is required: the peer does not offer STARTTLS"),
     (
         "stripped",
         Tls::Verified,
@@ -52,18 +47,8 @@ const PROVIDERS: [(&str, Tls, &str, &str); 9] = [
         "starttls: say 454 4.7.0 not now",
         "TLS is required: the peer refused STARTTLS: 454 4.7.0 not now",
     ),
-    (
-        "cut",
-        Tls::Verified,
-        "tls: cut",
-        "TLS is required: the TLS handshake failed",
-    ),
-    (
-        "hangsup",
-        Tls::Verified,
-        "ehlo: cut",
-        "connection closed by the peer at EHLO",
-    ),
+    ("cut", Tls::Verified, "tls: cut", "TLS is required: the TLS handshake failed"),
+    ("hangsup", Tls::Verified, "ehlo: cut", "connection closed by the peer at EHLO"),
 ];
 
 #[tokio::test]
@@ -74,9 +59,8 @@ async fn mail_is_sent_over_verified_tls_or_waits() -> anyhow::Result<()> {
     let cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
     let not_offered = "TLS is required: the peer does not offer STARTTLS";
-    let mut expected: BTreeMap<String, &str> = PROVIDERS
-        .map(|(name, _, _, expected)| (format!("ann@{name}.example"), expected))
-        .into();
+    let mut expected: BTreeMap<String, &str> =
+        PROVIDERS.map(|(name, _, _, expected)| (format!("ann@{name}.example"), expected)).into();
     expected.insert("ann@a.below.mixed.example".into(), not_offered);
     expected.insert("ann@mixed.example".into(), "clear");
     expected.insert("ann@byprovider.example".into(), not_offered);
@@ -93,18 +77,11 @@ async fn mail_is_sent_over_verified_tls_or_waits() -> anyhow::Result<()> {
 /// TLS is required for all but `mixed.example` itself.
 fn world(config: &mut RawConfig, dir: &Path, record: &Path) {
     let authority = dir.join("authority.pem");
-    let required = |name: &str| RawDomain {
-        name: name.into(),
-        tls: RawTls::Required,
-    };
+    let required = |name: &str| RawDomain { name: name.into(), tls: RawTls::Required };
     config.delivery.trusted_roots = vec![authority.clone()];
-    config.delivery.domains = PROVIDERS
-        .map(|(name, ..)| required(&format!("{name}.example")))
-        .into();
-    config
-        .delivery
-        .domains
-        .push(required(".below.mixed.example"));
+    config.delivery.domains =
+        PROVIDERS.map(|(name, ..)| required(&format!("{name}.example"))).into();
+    config.delivery.domains.push(required(".below.mixed.example"));
     config.delivery.providers = vec![Known {
         name: "strict".into(),
         mx: vec!["mx1.byprovider.example".into()],
@@ -116,10 +93,7 @@ fn world(config: &mut RawConfig, dir: &Path, record: &Path) {
     let odd = |(name, tls, manners, _)| odd_provider(name, tls, manners);
     config.mailsim.providers = PROVIDERS.map(odd).into();
     for name in ["mixed", "byprovider"] {
-        config
-            .mailsim
-            .providers
-            .push(odd_provider(name, Tls::Off, ""));
+        config.mailsim.providers.push(odd_provider(name, Tls::Off, ""));
     }
 }
 
@@ -127,18 +101,11 @@ fn world(config: &mut RawConfig, dir: &Path, record: &Path) {
 fn assert_nothing_left_in_the_clear(record: &Path) -> anyhow::Result<()> {
     for file in std::fs::read_dir(record)? {
         let path = file?.path();
-        let name = path
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if name.ends_with(".in") && !name.starts_with("mixed-") {
             let bytes = std::fs::read(&path)?;
             let said = String::from_utf8_lossy(&bytes);
-            assert!(
-                !said.contains("MAIL FROM") && !said.contains("HELO"),
-                "{name}: {said}"
-            );
+            assert!(!said.contains("MAIL FROM") && !said.contains("HELO"), "{name}: {said}");
         }
     }
     Ok(())

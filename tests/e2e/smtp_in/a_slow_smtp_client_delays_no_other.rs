@@ -51,14 +51,8 @@ async fn a_slow_smtp_client_delays_no_other() -> anyhow::Result<()> {
     println!(
         "ingest takes {before:.0} MiB, and {memory:.0} with {ALL} idle sessions; others waited {waited:.3} s, and {usual:.3} before"
     );
-    ensure!(
-        memory < MEMORY,
-        "{ALL} idle sessions would take {memory:.0} MiB"
-    );
-    ensure!(
-        waited < usual + DELAY,
-        "others waited {waited:.3} s, and {usual:.3} s before"
-    );
+    ensure!(memory < MEMORY, "{ALL} idle sessions would take {memory:.0} MiB");
+    ensure!(waited < usual + DELAY, "others waited {waited:.3} s, and {usual:.3} s before");
     drop(idle);
     cluster.finish().await
 }
@@ -92,10 +86,7 @@ async fn be_slow(cluster: &Cluster) -> anyhow::Result<()> {
     message.grant("RCPT TO:<slow@gmail.example>\r\n").await?;
     message.grant("DATA\r\n").await?;
     // The start of a 16 KiB handshake record.
-    for octet in b"\x16\x03\x01\x40\x00\x01"
-        .iter()
-        .chain(std::iter::repeat(&b'x'))
-    {
+    for octet in b"\x16\x03\x01\x40\x00\x01".iter().chain(std::iter::repeat(&b'x')) {
         let octet = std::slice::from_ref(octet);
         // It may last for half a minute.
         let _ = handshake.write_all(octet).await;

@@ -21,10 +21,11 @@ async fn devices_submit_by_smtp() -> anyhow::Result<()> {
         .taking_smtp(&[ListenerTls::Starttls])
         .configured(|config| {
             for (network, tenant) in [("127.0.0.1", "acme"), ("127.0.0.9", "printers")] {
-                config.ingest.smtp.networks.push(RawNetwork {
-                    network: network.into(),
-                    tenant: tenant.into(),
-                });
+                config
+                    .ingest
+                    .smtp
+                    .networks
+                    .push(RawNetwork { network: network.into(), tenant: tenant.into() });
             }
         });
     let cluster = setup.start_with(1).await?;
@@ -60,9 +61,7 @@ async fn sloppy_commands_work(cluster: &Cluster) -> anyhow::Result<[String; 2]> 
         client.grant(recipient).await?;
         client.grant("data\n").await?;
         let said = client.grant(MESSAGE).await?;
-        let id = said
-            .trim_end()
-            .trim_start_matches("250 2.0.0 Ok: queued as ");
+        let id = said.trim_end().trim_start_matches("250 2.0.0 Ok: queued as ");
         cluster.api(0)?.get(id).await?;
     }
     Ok(["raid", "camera"].map(|name| format!("{name}@gmail.example")))
@@ -85,15 +84,9 @@ async fn refusals_are_logged(cluster: &Cluster) -> anyhow::Result<()> {
     client.ask("MAIL FROM:<shop@acme.example>\r\n").await?;
     cluster.logged("ingest", "authentication required").await?;
     let log = cluster.log("ingest")?;
-    let lines: Vec<&str> = log
-        .lines()
-        .filter(|line| line.contains("127.0.0.3"))
-        .collect();
-    let has = |words: [&str; 2]| {
-        lines
-            .iter()
-            .any(|line| words.iter().all(|word| line.contains(word)))
-    };
+    let lines: Vec<&str> = log.lines().filter(|line| line.contains("127.0.0.3")).collect();
+    let has =
+        |words: [&str; 2]| lines.iter().any(|line| words.iter().all(|word| line.contains(word)));
     ensure!(has(["orders@acme.example", "the user is wrong"]), "{log}");
     ensure!(has(["client refused", "530 5.7.0"]), "{log}");
     ensure!(!log.contains(key), "{log}");
@@ -115,9 +108,7 @@ async fn quotas_defer_and_slow_down(cluster: &Cluster) -> anyhow::Result<Vec<Str
     .await?;
 
     let mut accepted: Vec<String> = (0..12).map(|n| format!("fast{n}@gmail.example")).collect();
-    let burst = accepted
-        .iter()
-        .map(async |to| device(cluster).await?.submit(to).await);
+    let burst = accepted.iter().map(async |to| device(cluster).await?.submit(to).await);
     try_join_all(burst).await?;
 
     let mut client = device(cluster).await?;

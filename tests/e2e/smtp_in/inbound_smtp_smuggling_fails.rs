@@ -36,14 +36,13 @@ async fn inbound_smuggling_by_bdat_fails() -> anyhow::Result<()> {
 }
 
 async fn no_string_smuggles(way: Way) -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .taking_smtp(&[ListenerTls::None])
-        .configured(|config| {
-            config.ingest.smtp.networks.push(RawNetwork {
-                network: "127.0.0.1".into(),
-                tenant: "acme".into(),
-            });
-        });
+    let setup = Setup::new(PROGRAM).taking_smtp(&[ListenerTls::None]).configured(|config| {
+        config
+            .ingest
+            .smtp
+            .networks
+            .push(RawNetwork { network: "127.0.0.1".into(), tenant: "acme".into() });
+    });
     let cluster = setup.start_with(1).await?;
     let strings = line_ends_and_dots(sized(LENGTH, PROOF_LENGTH)).enumerate();
     let sending = strings.map(|(id, string)| submit_string(&cluster, way, id, string));
@@ -87,10 +86,7 @@ async fn submit_string(
         }
         Way::Bdat => {
             let command = format!("BDAT {} LAST\r\n", content.len());
-            (
-                client.ask([command.as_bytes(), &content].concat()).await?,
-                content,
-            )
+            (client.ask([command.as_bytes(), &content].concat()).await?, content)
         }
     };
     // A server that had read part of it as commands would send more replies first.

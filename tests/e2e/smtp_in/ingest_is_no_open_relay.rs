@@ -45,9 +45,7 @@ const CONCURRENCY: usize = 25;
 async fn ingest_is_no_open_relay() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).taking_smtp(&[ListenerTls::Starttls, ListenerTls::None]);
     let cluster = setup.start_with(0).await?;
-    let forms = SENDERS
-        .iter()
-        .flat_map(|from| RECIPIENTS.map(|to| (*from, to)));
+    let forms = SENDERS.iter().flat_map(|from| RECIPIENTS.map(|to| (*from, to)));
     let tries = forms.map(|(from, to)| relay(&cluster, from, to));
     let tries = stream::iter(tries).buffer_unordered(CONCURRENCY);
     let tried: Vec<()> = tries.try_collect().await?;

@@ -41,9 +41,7 @@ async fn password_guessing_delays_no_valid_login() -> anyhow::Result<()> {
     let guessers = (0..sized(GUESSES, MORE)).map(|_| cluster.dialogue(OFFICE));
     let guessers = stream::iter(guessers).buffer_unordered(CONCURRENCY);
     let mut guessers: Vec<_> = guessers.try_collect().await?;
-    let guesses = guessers
-        .iter_mut()
-        .map(|guesser| guesser.log_in("acme", WRONG));
+    let guesses = guessers.iter_mut().map(|guesser| guesser.log_in("acme", WRONG));
     let mut took = tokio::select! {
         took = log_in(&cluster) => took?,
         replies = join_all(guesses) => bail!("nobody who guessed had to wait: {:?}", replies.last()),

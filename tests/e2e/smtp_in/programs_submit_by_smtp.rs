@@ -121,11 +121,7 @@ async fn programs_submit_by_smtp() -> anyhow::Result<()> {
     let mut expected = submitted_by_lettre(&cluster).await?;
     expected.extend(submitted_by_smtplib(&cluster).await?);
     arrive(&cluster, &expected).await?;
-    assert_eq!(
-        cluster.ledger()?.len(),
-        expected.len(),
-        "nothing else arrived"
-    );
+    assert_eq!(cluster.ledger()?.len(), expected.len(), "nothing else arrived");
     a_revoked_key_sends_nothing(&cluster).await?;
     cluster.finish().await
 }
@@ -217,10 +213,7 @@ async fn smtp_mail_survives_a_killed_queue() -> anyhow::Result<()> {
 
 /// Lets clients send until `strike` ends ingest, restarts it, and waits for every message that got
 /// a 250.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "clients go on while ingest is killed"
-)]
+#[allow(clippy::disallowed_methods, reason = "clients go on while ingest is killed")]
 async fn survives(
     mut cluster: Cluster,
     strike: impl AsyncFnOnce(&mut Cluster) -> anyhow::Result<()>,

@@ -38,16 +38,10 @@ async fn sloppy_mail_is_delivered() -> anyhow::Result<()> {
         for way in ways {
             let answer = submit(&cluster, &session, way).await?;
             let refusal = answer.err().context(recipient(&session, way))?;
-            ensure!(
-                refusal.contains("From field"),
-                "{}: {refusal}",
-                session.name
-            );
+            ensure!(refusal.contains("From field"), "{}: {refusal}", session.name);
         }
     }
-    let by_all_ways = contents
-        .iter()
-        .flat_map(|session| ways.map(|way| (session, way)));
+    let by_all_ways = contents.iter().flat_map(|session| ways.map(|way| (session, way)));
     let by_data = commands.iter().map(|session| (session, Way::Data));
     let sent: Vec<(&Session, Way)> = by_all_ways.chain(by_data).collect();
     for (session, way) in &sent {
@@ -73,13 +67,7 @@ async fn sloppy_reports_are_read(cluster: &mut Cluster) -> anyhow::Result<()> {
     let mut delivered = cluster.ledger()?;
     delivered.retain(|entry| entry.sender.ends_with("@bounces.acme.example"));
     let line_ends = ["\n", "\r", "\r\r\n", "\0\r\n"];
-    for (
-        line_end,
-        Entry {
-            sender, recipient, ..
-        },
-    ) in line_ends.iter().zip(delivered)
-    {
+    for (line_end, Entry { sender, recipient, .. }) in line_ends.iter().zip(delivered) {
         let report = format!(
             "Content-Type: multipart/report; report-type=delivery-status; boundary=x\n\n--x\n\
              Content-Type: message/delivery-status\n\nReporting-MTA: dns; mx.gmail.example\n\n\
@@ -88,15 +76,10 @@ async fn sloppy_reports_are_read(cluster: &mut Cluster) -> anyhow::Result<()> {
         client.grant("MAIL FROM:<>\r\n").await?;
         client.grant(format!("RCPT TO:<{sender}>\r\n")).await?;
         client.grant("DATA\r\n").await?;
-        client
-            .grant(stuffed(report.replace('\n', line_end).as_bytes()))
-            .await?;
+        client.grant(stuffed(report.replace('\n', line_end).as_bytes())).await?;
     }
     let events = cluster.api(0)?.reported(line_ends.len()).await?;
-    ensure!(
-        events.iter().all(|event| event.is_dead_address),
-        "{events:?}"
-    );
+    ensure!(events.iter().all(|event| event.is_dead_address), "{events:?}");
     Ok(())
 }
 
@@ -115,11 +98,8 @@ async fn postfix_delivers_the_same_sessions() -> anyhow::Result<()> {
     let relay = format!("relayhost = [127.0.1.1]:{port}\nappend_dot_mydomain = yes\n");
     let postfix = Postfix::start(directory.path(), &relay).await?;
     let server = SocketAddr::from(([127, 0, 0, 1], postfix.port));
-    let tables = [
-        sloppy_sessions::contents(),
-        sloppy_sessions::commands(),
-        sloppy_sessions::refused(),
-    ];
+    let tables =
+        [sloppy_sessions::contents(), sloppy_sessions::commands(), sloppy_sessions::refused()];
     let sessions: Vec<&Session> = tables.iter().flatten().collect();
     for session in &sessions {
         let reply = converse(server, session, Way::Data).await?;
@@ -131,11 +111,8 @@ async fn postfix_delivers_the_same_sessions() -> anyhow::Result<()> {
         let words = |text: &str| text.split_whitespace().collect::<String>();
         !read(content).is_ok_and(|(.., text)| words(&text) == words(&session.text))
     };
-    let different: Vec<&str> = sessions
-        .into_iter()
-        .filter(differs)
-        .map(|session| session.name)
-        .collect();
+    let different: Vec<&str> =
+        sessions.into_iter().filter(differs).map(|session| session.name).collect();
     // Postfix passes a NUL on, which the receiver refuses. It breaks a long line inside a UTF-8
     // character, and takes a byte order mark for text.
     assert_eq!(different, ["nul-in-text", "long-8bit", "byte-order-mark"]);
@@ -148,10 +125,11 @@ async fn cluster(records: &Path) -> anyhow::Result<Cluster> {
     let setup = Setup::new(PROGRAM).taking_smtp(&[ListenerTls::None]);
     let setup = setup.configured(|config| {
         config.mailsim.record = Some(records.to_owned());
-        config.ingest.smtp.networks.push(RawNetwork {
-            network: "127.0.0.1".into(),
-            tenant: "acme".into(),
-        });
+        config
+            .ingest
+            .smtp
+            .networks
+            .push(RawNetwork { network: "127.0.0.1".into(), tenant: "acme".into() });
     });
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
@@ -174,9 +152,7 @@ async fn submit(
             ..raw(&recipient(session, way), session.content.clone())
         };
         let answer = cluster.api(0)?.submit(request).await;
-        return Ok(answer
-            .map(drop)
-            .map_err(|status| status.message().to_owned()));
+        return Ok(answer.map(drop).map_err(|status| status.message().to_owned()));
     }
     let reply = converse(cluster.smtp_by(ListenerTls::None)?, session, way).await?;
     Ok(reply.starts_with("250 ").then_some(()).ok_or(reply))
@@ -233,10 +209,7 @@ async fn arrivals(
         contents.insert(digest, content);
     }
     let with_content = |entry: Entry| {
-        let content = entry
-            .sha256
-            .as_ref()
-            .and_then(|digest| contents.get(digest));
+        let content = entry.sha256.as_ref().and_then(|digest| contents.get(digest));
         let content = content.cloned().unwrap_or_default();
         (entry.recipient.clone(), (entry, content))
     };
@@ -245,11 +218,7 @@ async fn arrivals(
 
 fn check_signatures(entry: &Entry) -> anyhow::Result<()> {
     ensure!(entry.outcome == Outcome::Accepted, "{entry:?}");
-    let signatures = &entry
-        .authentication
-        .as_ref()
-        .context("no results")?
-        .signatures;
+    let signatures = &entry.authentication.as_ref().context("no results")?.signatures;
     let are_valid = signatures.values().all(|result| result == "pass");
     ensure!(are_valid && !signatures.is_empty(), "{signatures:?}");
     Ok(())
@@ -261,9 +230,7 @@ fn check_content(session: &Session, content: &[u8]) -> anyhow::Result<()> {
     let longest = content.split(|byte| *byte == b'\n').map(<[u8]>::len).max();
     ensure!(longest <= Some(999), "a line is too long");
     let content_text = String::from_utf8_lossy(content).to_ascii_lowercase();
-    let (header, _) = content_text
-        .split_once("\r\n\r\n")
-        .context("no empty line")?;
+    let (header, _) = content_text.split_once("\r\n\r\n").context("no empty line")?;
     let mut names = Vec::new();
     for line in header.lines().filter(|line| !line.starts_with([' ', '\t'])) {
         let (name, _) = line.split_once(':').context("a line is not a field")?;
@@ -271,10 +238,7 @@ fn check_content(session: &Session, content: &[u8]) -> anyhow::Result<()> {
         names.push(name);
     }
     let count = |name| names.iter().filter(|found| **found == name).count();
-    ensure!(
-        ["from", "date", "message-id"].map(count) == [1; 3],
-        "{names:?}"
-    );
+    ensure!(["from", "date", "message-id"].map(count) == [1; 3], "{names:?}");
     ensure!(count("to") <= 1 && count("subject") <= 1, "{names:?}");
     let (from, subject, text) = read(content)?;
     ensure!(from == [SENDER], "From: {from:?}");
@@ -285,16 +249,10 @@ fn check_content(session: &Session, content: &[u8]) -> anyhow::Result<()> {
 
 /// The From addresses, the subject and the text of the last part, as a mail program reads them.
 fn read(content: &[u8]) -> anyhow::Result<(Vec<String>, String, String)> {
-    let message = MessageParser::new()
-        .parse(content)
-        .context("not a message")?;
+    let message = MessageParser::new().parse(content).context("not a message")?;
     let from = message.from().into_iter().flat_map(|from| from.iter());
     let from = from.map(|mailbox| mailbox.address().unwrap_or_default().to_owned());
-    let text = message
-        .parts
-        .last()
-        .map(|part| part.contents())
-        .unwrap_or_default();
+    let text = message.parts.last().map(|part| part.contents()).unwrap_or_default();
     Ok((
         from.collect(),
         message.subject().unwrap_or_default().to_owned(),

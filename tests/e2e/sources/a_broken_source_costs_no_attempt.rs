@@ -12,11 +12,7 @@ const DOWN: &str = "source does not work, skipping it";
 
 #[tokio::test]
 async fn mail_uses_the_sources_that_work() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM)
-        .administered()
-        .allowing(DOWN)
-        .start_with(0)
-        .await?;
+    let mut cluster = Setup::new(PROGRAM).administered().allowing(DOWN).start_with(0).await?;
     for command in [
         "source set missing --address 192.0.2.1",
         "source set closed --proxy 127.0.0.1:1",
@@ -29,19 +25,12 @@ async fn mail_uses_the_sources_that_work() -> anyhow::Result<()> {
         cluster.administer(command).await?;
     }
     let workers = ["worker-1", "worker-2"];
-    workers
-        .iter()
-        .try_for_each(|worker| cluster.stack()?.start_worker(worker))?;
+    workers.iter().try_for_each(|worker| cluster.stack()?.start_worker(worker))?;
     cluster.shared_out(&workers, PATIENCE).await?;
     let submitted = SystemClock.now();
     let mail = vec![letter("ann@gmail.example"), bulk("late@gmail.example")];
     let first = first_attempts(&cluster.api(0)?, mail, PATIENCE).await?;
-    assert!(
-        first
-            .values()
-            .all(|event| event.kind() == EventKind::Delivered),
-        "{first:?}"
-    );
+    assert!(first.values().all(|event| event.kind() == EventKind::Delivered), "{first:?}");
     for entry in cluster.ledger()? {
         assert_eq!(entry.client, "127.0.9.1".parse().ok());
         let waited = entry.time.duration_since(submitted);
@@ -52,29 +41,17 @@ async fn mail_uses_the_sources_that_work() -> anyhow::Result<()> {
     }
     // Only one worker had mail for it.
     for worker in workers {
-        cluster
-            .logged(worker, "the proxy 127.0.0.1:1 is not reachable")
-            .await?;
+        cluster.logged(worker, "the proxy 127.0.0.1:1 is not reachable").await?;
     }
     cluster.finish().await
 }
 
 #[tokio::test]
 async fn mail_waits_while_its_pool_is_down() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM)
-        .administered()
-        .allowing(DOWN)
-        .start_with(0)
-        .await?;
-    cluster
-        .administer("source set missing --address 192.0.2.1")
-        .await?;
-    cluster
-        .administer("source set good --address 127.0.9.1")
-        .await?;
-    cluster
-        .administer("pool add-rule missing --sender-domain acme.example")
-        .await?;
+    let mut cluster = Setup::new(PROGRAM).administered().allowing(DOWN).start_with(0).await?;
+    cluster.administer("source set missing --address 192.0.2.1").await?;
+    cluster.administer("source set good --address 127.0.9.1").await?;
+    cluster.administer("pool add-rule missing --sender-domain acme.example").await?;
     let api = cluster.api(0)?;
     // The rule matches the domain in From, whatever the envelope has.
     let with_lifetime = |to, lifetime_seconds| SubmitRequest {
@@ -86,20 +63,15 @@ async fn mail_waits_while_its_pool_is_down() -> anyhow::Result<()> {
     cluster.stack()?.start_worker("worker")?;
     eventually("top names the source", PATIENCE, async || {
         let top = cluster.administer("top").await?;
-        Ok(top
-            .contains("missing: 192.0.2.1 is not an address")
-            .then_some(()))
+        Ok(top.contains("missing: 192.0.2.1 is not an address").then_some(()))
     })
     .await?;
     let brief = api.submit(with_lifetime("bob@gmail.example", 2)).await?;
     api.has_event(&brief.message_id, EventKind::Expired).await?;
     assert_eq!(cluster.ledger()?, []);
 
-    cluster
-        .administer("pool add-rule good --sender-domain acme.example")
-        .await?;
-    api.has_event(&waiting.message_id, EventKind::Delivered)
-        .await?;
+    cluster.administer("pool add-rule good --sender-domain acme.example").await?;
+    api.has_event(&waiting.message_id, EventKind::Delivered).await?;
     let clients: Vec<_> = cluster.ledger()?.iter().map(|entry| entry.client).collect();
     assert_eq!(clients, ["127.0.9.1".parse().ok()]);
     cluster.finish().await

@@ -15,10 +15,7 @@ use crate::PROGRAM;
 const DOWN: &str = "source does not work, skipping it";
 
 async fn cluster() -> anyhow::Result<Cluster> {
-    let setup = Setup::new(PROGRAM)
-        .administered()
-        .tenant("globex")
-        .allowing(DOWN);
+    let setup = Setup::new(PROGRAM).administered().tenant("globex").allowing(DOWN);
     let setup = setup.taking_smtp(&[ListenerTls::Starttls, ListenerTls::Implicit]);
     setup.start_with(0).await
 }
@@ -33,20 +30,14 @@ fn start_trusting_worker(cluster: &mut Cluster) -> anyhow::Result<()> {
 async fn set_relay(cluster: &Cluster, arguments: &str, password: &str) -> anyhow::Result<()> {
     let file = cluster.file("relay-password");
     std::fs::write(&file, format!("{password}\n"))?;
-    let command = format!(
-        "relay set {arguments} --username globex --password-file {}",
-        file.display()
-    );
+    let command =
+        format!("relay set {arguments} --username globex --password-file {}", file.display());
     cluster.administer(&command).await.map(drop)
 }
 
 async fn shows(cluster: &Cluster, command: &str, text: &str) -> anyhow::Result<()> {
     eventually(&format!("{command} shows {text}"), PATIENCE, async || {
-        Ok(cluster
-            .administer(command)
-            .await?
-            .contains(text)
-            .then_some(()))
+        Ok(cluster.administer(command).await?.contains(text).then_some(()))
     })
     .await
 }
@@ -54,18 +45,10 @@ async fn shows(cluster: &Cluster, command: &str, text: &str) -> anyhow::Result<(
 #[tokio::test]
 async fn rules_choose_relays_and_a_relay_returns_by_itself() -> anyhow::Result<()> {
     let mut cluster = cluster().await?;
-    let (key, implicit) = (
-        cluster.key(1)?.to_owned(),
-        cluster.smtp_by(ListenerTls::Implicit)?,
-    );
+    let (key, implicit) = (cluster.key(1)?.to_owned(), cluster.smtp_by(ListenerTls::Implicit)?);
     let network = Relay::before(&cluster.smtp()?.to_string()).await?;
     network.cut();
-    set_relay(
-        &cluster,
-        &format!("main {} --tenant acme", network.address()),
-        &key,
-    )
-    .await?;
+    set_relay(&cluster, &format!("main {} --tenant acme", network.address()), &key).await?;
     let narrower =
         format!("other {implicit} --tls implicit --tenant acme --provider mx1.slow.example");
     set_relay(&cluster, &narrower, &key).await?;
@@ -80,10 +63,7 @@ async fn rules_choose_relays_and_a_relay_returns_by_itself() -> anyhow::Result<(
     let api = cluster.api(0)?;
     let (first, ()) = tokio::try_join!(first_attempts(&api, mail, PATIENCE), mending)?;
     for (recipient, source) in [("ann@gmail.example", "main"), ("bob@slow.example", "other")] {
-        let (event, hop) = (
-            &first[recipient],
-            first[recipient].hop.clone().unwrap_or_default(),
-        );
+        let (event, hop) = (&first[recipient], first[recipient].hop.clone().unwrap_or_default());
         assert_eq!(
             (event.kind(), &*hop.source, &*hop.provider),
             (EventKind::Delivered, source, "127.0.0.1")
@@ -100,10 +80,7 @@ async fn rules_choose_relays_and_a_relay_returns_by_itself() -> anyhow::Result<(
 #[tokio::test]
 async fn a_refused_login_is_named_and_bounces_nothing() -> anyhow::Result<()> {
     let mut cluster = cluster().await?;
-    let (relay, wrong) = (
-        format!("main {} --tenant acme", cluster.smtp()?),
-        "not-the-password",
-    );
+    let (relay, wrong) = (format!("main {} --tenant acme", cluster.smtp()?), "not-the-password");
     set_relay(&cluster, &relay, wrong).await?;
     let doctor = async |cluster: &mut Cluster| {
         let config = cluster.stack()?.config_file().display().to_string();
@@ -111,10 +88,7 @@ async fn a_refused_login_is_named_and_bounces_nothing() -> anyhow::Result<()> {
         anyhow::Ok(cluster.verbs()?.run(&args).await?.out)
     };
     let untrusted = doctor(&mut cluster).await?;
-    assert!(
-        untrusted.contains("certificate does not verify"),
-        "{untrusted}"
-    );
+    assert!(untrusted.contains("certificate does not verify"), "{untrusted}");
     assert!(
         !cluster.log("ingest")?.contains("client not logged in"),
         "the password was sent to a stranger"
@@ -135,27 +109,12 @@ async fn a_refused_login_is_named_and_bounces_nothing() -> anyhow::Result<()> {
     assert_eq!(first["ann@gmail.example"].kind(), EventKind::Delivered);
 
     let client = async_nats::connect(cluster.nats_url()?).await?;
-    let directory = async_nats::jetstream::new(client)
-        .get_key_value("directory")
-        .await?;
-    let stored = directory
-        .get("sources")
-        .await?
-        .unwrap_or_default()
-        .escape_ascii()
-        .to_string();
+    let directory = async_nats::jetstream::new(client).get_key_value("directory").await?;
+    let stored = directory.get("sources").await?.unwrap_or_default().escape_ascii().to_string();
     assert!(stored.contains("globex"), "{stored}");
     let listed = cluster.administer("source list -o json").await?;
-    for text in [
-        stored,
-        listed,
-        cluster.log("worker")?,
-        cluster.log("ingest")?,
-    ] {
-        assert!(
-            !text.contains(wrong) && !text.contains(cluster.key(1)?),
-            "{text}"
-        );
+    for text in [stored, listed, cluster.log("worker")?, cluster.log("ingest")?] {
+        assert!(!text.contains(wrong) && !text.contains(cluster.key(1)?), "{text}");
     }
     cluster.finish().await
 }

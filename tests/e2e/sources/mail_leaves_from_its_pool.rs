@@ -38,16 +38,10 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
             .await?;
     }
     cluster.administer("pool set default s1 s2 s3").await?;
-    cluster
-        .administer("pool set campaigns s4=3 s5=2 s6=1")
-        .await?;
-    cluster
-        .administer("pool add-rule campaigns --class bulk")
-        .await?;
+    cluster.administer("pool set campaigns s4=3 s5=2 s6=1").await?;
+    cluster.administer("pool add-rule campaigns --class bulk").await?;
     let (workers, begun) = (["worker-1", "worker-2", "worker-3"], SystemClock.now());
-    workers
-        .iter()
-        .try_for_each(|worker| cluster.stack()?.start_worker(worker))?;
+    workers.iter().try_for_each(|worker| cluster.stack()?.start_worker(worker))?;
     cluster.shared_out(&workers, PATIENCE).await?;
 
     let count = sized(1200, 20_000);
@@ -58,24 +52,14 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
             _ => bulk(&format!("campaign{n}@{domain}.example")),
         }
     });
-    deliver_all(
-        &cluster.api(0)?,
-        mail.collect(),
-        patience(Duration::from_secs(400)),
-    )
-    .await?;
+    deliver_all(&cluster.api(0)?, mail.collect(), patience(Duration::from_secs(400))).await?;
 
     let ledger = cluster.ledger()?;
     assert!(ledger.len() >= count, "{}", ledger.len());
     for (n, expected) in (1..).zip([33.3, 33.3, 33.3, 50.0, 33.3, 16.7]) {
-        let (address, kind) = (
-            format!("127.0.9.{n}").parse().ok(),
-            if n <= 3 { "receipt" } else { "campaign" },
-        );
-        let own: Vec<&Entry> = ledger
-            .iter()
-            .filter(|entry| entry.client == address)
-            .collect();
+        let (address, kind) =
+            (format!("127.0.9.{n}").parse().ok(), if n <= 3 { "receipt" } else { "campaign" });
+        let own: Vec<&Entry> = ledger.iter().filter(|entry| entry.client == address).collect();
         let ehlo_name = format!("s{n}.acme.example");
         let is_wrong =
             |entry: &&&Entry| !entry.recipient.starts_with(kind) || entry.ehlo_name != ehlo_name;
@@ -95,12 +79,7 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
             assert!(f64::from(sent) <= allowed, "s{n}: {sent} by {}", entry.time);
         }
     }
-    assert_eq!(
-        ledger
-            .iter()
-            .find(|entry| !entry.ehlo_name.ends_with(".acme.example")),
-        None
-    );
+    assert_eq!(ledger.iter().find(|entry| !entry.ehlo_name.ends_with(".acme.example")), None);
     cluster.finish().await
 }
 
@@ -108,22 +87,11 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
 fn most_at_once(entries: &[&Entry]) -> usize {
     let mut sessions: BTreeMap<&str, (Timestamp, Timestamp)> = BTreeMap::new();
     for entry in entries {
-        sessions
-            .entry(&entry.session)
-            .or_insert((entry.time, entry.time))
-            .1 = entry.time;
+        sessions.entry(&entry.session).or_insert((entry.time, entry.time)).1 = entry.time;
     }
-    let open_at = |at| {
-        sessions
-            .values()
-            .filter(|(first, last)| (*first..=*last).contains(&at))
-            .count()
-    };
-    sessions
-        .values()
-        .map(|(first, _)| open_at(*first))
-        .max()
-        .unwrap_or_default()
+    let open_at =
+        |at| sessions.values().filter(|(first, last)| (*first..=*last).contains(&at)).count();
+    sessions.values().map(|(first, _)| open_at(*first)).max().unwrap_or_default()
 }
 
 /// Both pools have bulk mail in one lane, and the first needs five minutes for the messages ahead of the second's.
@@ -136,38 +104,23 @@ async fn a_pool_at_its_limit_delays_no_other_in_a_providers_own_lane() -> anyhow
     });
     let setup = setup.allowing("source does not work, skipping it");
     let cluster = setup.start_with(1).await?;
-    cluster
-        .administer("source set other --address 127.0.9.1")
-        .await?;
-    cluster
-        .administer("pool set other other --allow-tenant acme")
-        .await?;
+    cluster.administer("source set other --address 127.0.9.1").await?;
+    cluster.administer("pool set other other --allow-tenant acme").await?;
     let api = cluster.api(0)?;
     let backlog = (0..300).map(|n| bulk(&format!("backlog{n}@gmail.example")));
     submit_all(&api, backlog, |_| ()).await?;
     let pool = "other".to_owned();
-    api.submit(SubmitRequest {
-        pool,
-        ..bulk("ann@gmail.example")
-    })
-    .await?;
+    api.submit(SubmitRequest { pool, ..bulk("ann@gmail.example") }).await?;
     let ahead = eventually("the other pool's message arrives", PATIENCE, async || {
         let ledger = cluster.ledger()?;
-        Ok(ledger
-            .iter()
-            .position(|entry| entry.client == "127.0.9.1".parse().ok()))
+        Ok(ledger.iter().position(|entry| entry.client == "127.0.9.1".parse().ok()))
     });
     assert!(ahead.await? < 200);
 
     // `why` names what holds back a message's own pool, although more mail waits in the other.
-    cluster
-        .administer("source set other --address 192.0.2.1")
-        .await?;
+    cluster.administer("source set other --address 192.0.2.1").await?;
     eventually("why names the source", PATIENCE, async || {
-        let request = SubmitRequest {
-            pool: "other".to_owned(),
-            ..bulk("bob@gmail.example")
-        };
+        let request = SubmitRequest { pool: "other".to_owned(), ..bulk("bob@gmail.example") };
         let id = api.submit(request).await?.message_id;
         let why = cluster.verbs()?.run(&["why", &id]).await?.out;
         Ok(why.contains("Those of its pool are down").then_some(()))

@@ -23,28 +23,19 @@ sources = [
 #[tokio::test]
 async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).administered().tenant("globex");
-    let cluster = setup
-        .taking_smtp(&[ListenerTls::Starttls])
-        .start_with(1)
-        .await?;
+    let cluster = setup.taking_smtp(&[ListenerTls::Starttls]).start_with(1).await?;
     let apply = async |text: &str, password: &str| {
         std::fs::write(cluster.file("all.toml"), text)?;
         std::fs::write(cluster.file("password"), password)?;
         cluster
-            .administer(&format!(
-                "apply --prune --file {}",
-                cluster.file("all.toml").display()
-            ))
+            .administer(&format!("apply --prune --file {}", cluster.file("all.toml").display()))
             .await
     };
     let added = "+ source mta-1\n+ source ses\n~ limits of smtp.example.com: rate 14/s\n+ pool news\n~ pool rules:\n    news: tenant initech, class bulk\n+ tenant initech\n";
     assert_eq!(apply(FILE, "first").await?, added);
     assert_eq!(apply(FILE, "first").await?, "nothing to change\n");
     assert_eq!(apply(FILE, "second").await?, "~ source ses\n");
-    assert_eq!(
-        apply("tenants = [{ name = 'initech' }]", "").await?,
-        "nothing to change\n"
-    );
+    assert_eq!(apply("tenants = [{ name = 'initech' }]", "").await?, "nothing to change\n");
 
     cluster.administer("limit remove smtp.example.com").await?;
 
@@ -53,10 +44,7 @@ async fn pools_are_applied_checked_and_named() -> anyhow::Result<()> {
 
     cluster.administer("tenant remove initech").await?;
     let pools = cluster.administer("pool list").await?;
-    assert!(
-        pools.contains("acme") && !pools.contains("initech"),
-        "{pools}"
-    );
+    assert!(pools.contains("acme") && !pools.contains("initech"), "{pools}");
     assert_eq!(
         apply("pools = []\nsources = []", "").await?,
         "- pool news\n- source mta-1\n- source ses\n"
@@ -76,9 +64,7 @@ async fn the_most_rules_fit_one_call(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.administer("pool remove-rule 2000").await?;
 
     let tenant = Http::new(&cluster.url()?, cluster.key(0)?)?;
-    let request = tenant
-        .request("POST /v1/suppressions")?
-        .body(" ".repeat(65 << 10));
+    let request = tenant.request("POST /v1/suppressions")?.body(" ".repeat(65 << 10));
     let refused = HttpAnswer::to(request).await?.json.to_string();
     assert!(
         refused.contains("fewer or shorter values") && !refused.contains("attachments"),
@@ -89,73 +75,35 @@ async fn the_most_rules_fit_one_call(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn conflicts_are_refused(cluster: &Cluster) -> anyhow::Result<()> {
     for (command, expected) in [
-        (
-            "source remove mta-1",
-            "the pool news needs a source named mta-1",
-        ),
-        (
-            "pool remove news",
-            "rule 1 needs a pool or source named news",
-        ),
-        (
-            "pool add-rule ses --tenant initech --position 1",
-            "rule 2 can never match",
-        ),
-        (
-            "pool add-rule ses --provider gmial",
-            "there is no provider gmial",
-        ),
-        (
-            "relay set ses evil.example:465 --username ann",
-            "password: is missing",
-        ),
+        ("source remove mta-1", "the pool news needs a source named mta-1"),
+        ("pool remove news", "rule 1 needs a pool or source named news"),
+        ("pool add-rule ses --tenant initech --position 1", "rule 2 can never match"),
+        ("pool add-rule ses --provider gmial", "there is no provider gmial"),
+        ("relay set ses evil.example:465 --username ann", "password: is missing"),
         (
             "relay set ses smtp.example.com:25 --username ann --tls opportunistic",
             "needs verified TLS",
         ),
         // The login stays if the command does not name one.
-        (
-            "relay set ses smtp.example.com:465 --tls opportunistic",
-            "needs verified TLS",
-        ),
+        ("relay set ses smtp.example.com:465 --tls opportunistic", "needs verified TLS"),
     ] {
         let refused = format!("{:?}", cluster.administer(command).await.err());
         assert!(refused.contains(expected), "{command}: {refused}");
     }
-    assert!(
-        cluster
-            .verbs()?
-            .run(&["source", "list"])
-            .await?
-            .err
-            .contains("needs an admin key")
-    );
+    assert!(cluster.verbs()?.run(&["source", "list"]).await?.err.contains("needs an admin key"));
     Ok(())
 }
 
 async fn messages_name_the_pool(cluster: &Cluster) -> anyhow::Result<()> {
-    let send = [
-        "send",
-        "--from=a@acme.example",
-        "--to=ann@gmail.example",
-        "--text=Hi",
-        "--pool=news",
-    ];
+    let send =
+        ["send", "--from=a@acme.example", "--to=ann@gmail.example", "--text=Hi", "--pool=news"];
     let refused = cluster.verbs_of(1)?.run(&send).await?;
-    assert!(
-        refused.err.contains("pool: the tenant globex may not use"),
-        "{refused:?}"
-    );
+    assert!(refused.err.contains("pool: the tenant globex may not use"), "{refused:?}");
     assert_eq!(cluster.verbs()?.run(&send).await?.code, Some(0));
     let mut smtp = cluster.dialogue(Ipv4Addr::LOCALHOST).await?;
     smtp.log_in("acme", cluster.key(0)?).await?;
     let message = "From: a@acme.example\r\nX-Postrider-Pool: news\r\n\r\nHi\r\n.";
-    for line in [
-        "MAIL FROM:<a@acme.example>",
-        "RCPT TO:<bob@gmail.example>",
-        "DATA",
-        message,
-    ] {
+    for line in ["MAIL FROM:<a@acme.example>", "RCPT TO:<bob@gmail.example>", "DATA", message] {
         smtp.grant(format!("{line}\r\n")).await?;
     }
     drop(smtp);
@@ -163,11 +111,6 @@ async fn messages_name_the_pool(cluster: &Cluster) -> anyhow::Result<()> {
         Ok(Some(cluster.ledger()?).filter(|all| all.len() == 2))
     })
     .await?;
-    assert!(
-        ledger
-            .iter()
-            .all(|entry| entry.client == "127.0.9.1".parse().ok()),
-        "{ledger:?}"
-    );
+    assert!(ledger.iter().all(|entry| entry.client == "127.0.9.1".parse().ok()), "{ledger:?}");
     Ok(())
 }

@@ -75,10 +75,7 @@ async fn a_backlog_costs_little() -> anyhow::Result<()> {
     }
     println!("waiting: {early:.2} CPU s a minute at first, {late:.2} at last");
     ensure!(peak < MEMORY, "the worker took {peak:.0} MiB");
-    ensure!(
-        late <= early.max(CPU_TOLERANCE) * 1.25,
-        "waiting costs more and more"
-    );
+    ensure!(late <= early.max(CPU_TOLERANCE) * 1.25, "waiting costs more and more");
     ensure!(
         behind >= empty * RATE_KEPT,
         "others have {:.0} % of an empty queue's rate",
@@ -96,10 +93,7 @@ fn stopped_provider(how: &str) -> anyhow::Result<RawProvider> {
         "hang" => stopped.manners = vec!["connect: hang".into()],
         "421" => stopped.manners = vec!["greeting: close 421 4.3.2 come back later".into()],
         "refuse" => {
-            stopped.down = vec![RawDownWindow {
-                from: "0s".into(),
-                until: "1000h".into(),
-            }];
+            stopped.down = vec![RawDownWindow { from: "0s".into(), until: "1000h".into() }];
         }
         other => bail!("POSTRIDER_BACKLOG_PROVIDER is {other:?}; use hang, refuse or 421"),
     }
@@ -112,9 +106,7 @@ fn world(stopped: RawProvider, backlog: usize) -> RawConfig {
     let mut config = RawConfig::default();
     config.nats.ready_bytes = ByteSize(room(backlog)).to_string();
     config.delivery.ehlo_name = "mail.postrider.example".into();
-    config.mailsim.providers = (0..4)
-        .map(|number| provider(&format!("p{number}")))
-        .collect();
+    config.mailsim.providers = (0..4).map(|number| provider(&format!("p{number}"))).collect();
     config.mailsim.providers.push(stopped);
     config
 }
@@ -135,10 +127,7 @@ async fn rate(cluster: &Cluster) -> anyhow::Result<f64> {
         format!("{name} {:.3}", (used - before) * 1000.0 / MESSAGES as f64)
     });
     let used: Vec<String> = used.collect();
-    println!(
-        "  {rate:.0} messages/s to others, CPU s per 1000: {}",
-        used.join(" ")
-    );
+    println!("  {rate:.0} messages/s to others, CPU s per 1000: {}", used.join(" "));
     Ok(rate)
 }
 
@@ -164,14 +153,9 @@ struct Watch {
 impl Watch {
     fn new(cluster: &Cluster) -> anyhow::Result<Self> {
         let processes = cluster.processes()?.into_iter();
-        let processes = processes
-            .map(|(name, pid)| (name.to_owned(), pid))
-            .collect();
-        let mut watch = Self {
-            processes,
-            began: Instant::now(),
-            last: (Instant::now(), BTreeMap::new()),
-        };
+        let processes = processes.map(|(name, pid)| (name.to_owned(), pid)).collect();
+        let mut watch =
+            Self { processes, began: Instant::now(), last: (Instant::now(), BTreeMap::new()) };
         watch.last.1 = watch.used()?;
         Ok(watch)
     }
@@ -259,15 +243,7 @@ impl Watch {
 /// Submits the backlog in its own process.
 fn load(cluster: &Cluster, messages: usize) -> anyhow::Result<Child> {
     let count = messages.to_string();
-    let load = [
-        "load",
-        "--class",
-        "bulk",
-        "--messages",
-        &count,
-        "--to",
-        "stopped.example",
-    ];
+    let load = ["load", "--class", "bulk", "--messages", &count, "--to", "stopped.example"];
     let mut command = cluster.verbs()?.command(&load);
     command.stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().context("start the load")

@@ -24,19 +24,11 @@ async fn own_lanes_spread_mail_over_all_workers() -> anyhow::Result<()> {
     let recipient = |number| format!("customer{number}@gmail.example");
     let urgent = (0..FEW).map(|number| letter(&recipient(number)));
     let campaign = (FEW..2 * FEW).map(|number| bulk(&recipient(number)));
-    submit_all(&api, urgent.chain(campaign), |answer| {
-        books.accepted(answer)
-    })
-    .await?;
+    submit_all(&api, urgent.chain(campaign), |answer| books.accepted(answer)).await?;
     let waiting = jobs(cluster.nats_url()?).await?;
     assert_eq!(waiting.values().sum::<u64>() as usize, 2 * FEW);
     let streams: Vec<&str> = waiting.keys().map(String::as_str).collect();
-    let own = [
-        "B-default-gmail-0",
-        "B-default-gmail-1",
-        "T-default-gmail-0",
-        "T-default-gmail-1",
-    ];
+    let own = ["B-default-gmail-0", "B-default-gmail-1", "T-default-gmail-0", "T-default-gmail-1"];
     assert_eq!(streams, own, "{waiting:?}");
 
     let workers = ["worker-1", "worker-2"];
@@ -49,9 +41,7 @@ async fn own_lanes_spread_mail_over_all_workers() -> anyhow::Result<()> {
         let own = lanes.iter().filter(|lane| lane.starts_with("gmail-"));
         assert_eq!(own.count(), 1, "{worker} has {lanes:?}");
     }
-    books
-        .read_until_ended(2 * FEW, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(2 * FEW, &mut api.events().await?, PATIENCE).await?;
     drained(cluster.nats_url()?).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
@@ -76,19 +66,13 @@ async fn deferred_mail_waits_in_own_lanes() -> anyhow::Result<()> {
     }
     let waiting = jobs(cluster.nats_url()?).await?;
     let streams: Vec<&str> = waiting.keys().map(String::as_str).collect();
-    assert_eq!(
-        streams,
-        ["DT-default-gmail-0", "DT-default-gmail-1"],
-        "{waiting:?}"
-    );
+    assert_eq!(streams, ["DT-default-gmail-0", "DT-default-gmail-1"], "{waiting:?}");
 
     for sent in sent {
         api.cancel_new(&sent.message_id).await?;
         books.accepted(sent);
     }
-    books
-        .read_until_ended(FEW, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(FEW, &mut api.events().await?, PATIENCE).await?;
     drained(cluster.nats_url()?).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
@@ -128,13 +112,10 @@ async fn adding_own_lanes_keeps_queued_mail() -> anyhow::Result<()> {
 
     let (api, mut books) = (cluster.api(0)?, Books::default());
     api.cancel_new(&planned.message_id).await?;
-    api.has_event(&planned.message_id, EventKind::Cancelled)
-        .await?;
+    api.has_event(&planned.message_id, EventKind::Cancelled).await?;
     sent.push(planned);
     sent.into_iter().for_each(|sent| books.accepted(sent));
-    books
-        .read_until_ended(FEW + 1, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(FEW + 1, &mut api.events().await?, PATIENCE).await?;
     drained(cluster.nats_url()?).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
@@ -145,11 +126,9 @@ async fn adding_own_lanes_keeps_queued_mail() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn own_lanes_with_mail_cannot_be_removed() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .allowing("error: prepare the queue")
-        .configured(|config| {
-            config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 1)];
-        });
+    let setup = Setup::new(PROGRAM).allowing("error: prepare the queue").configured(|config| {
+        config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 1)];
+    });
     let mut cluster = setup.start_with(0).await?;
     cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
     cluster.take("ingest")?.stop(PATIENCE).await?;
@@ -167,8 +146,5 @@ async fn own_lanes_with_mail_cannot_be_removed() -> anyhow::Result<()> {
 /// A message scheduled for long after the test.
 fn far_ahead(to: &str) -> anyhow::Result<SubmitRequest> {
     let send_at = SystemClock.now().checked_add(FAR_AHEAD)?;
-    Ok(SubmitRequest {
-        send_at: Some(api::timestamp_to_wire(send_at)),
-        ..letter(to)
-    })
+    Ok(SubmitRequest { send_at: Some(api::timestamp_to_wire(send_at)), ..letter(to) })
 }

@@ -25,10 +25,7 @@ async fn a_delivered_message_leaves_little() -> anyhow::Result<()> {
     let (api, redis) = (cluster.api(0)?, cluster.stack()?.redis().url.clone());
     let nats = cluster.nats_url()?;
     // Compression begins three seconds after ingest's first heartbeat.
-    let heartbeats = async_nats::connect(nats)
-        .await?
-        .subscribe("ingests")
-        .await?;
+    let heartbeats = async_nats::connect(nats).await?.subscribe("ingests").await?;
     timeout(PATIENCE, heartbeats.take(4).count()).await?;
     // On a busy machine, a round may have too few events in each batch.
     let mut sent = 0;

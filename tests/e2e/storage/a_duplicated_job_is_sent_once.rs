@@ -138,10 +138,7 @@ async fn waits_for_the_send_lock(
     let mut events = api.events().await?;
     books.read_until_ended(1, &mut events, PATIENCE).await?;
     let after = locked_at.elapsed();
-    ensure!(
-        after >= OTHER_LOCK_TTL,
-        "sent after {after:?}, while another had it"
-    );
+    ensure!(after >= OTHER_LOCK_TTL, "sent after {after:?}, while another had it");
     assert_eq!(cluster.ledger()?.len(), 1);
     cluster.finish().await
 }
@@ -199,10 +196,7 @@ impl PulledJob {
         ensure!(payload.as_ref() == Some(&self.payload), "it does not wait");
         let own = format!("{job}");
         let subjects = broker::subjects(&self.url).await?;
-        ensure!(
-            !subjects.iter().any(|subject| subject.ends_with(&own)),
-            "it waits alone"
-        );
+        ensure!(!subjects.iter().any(|subject| subject.ends_with(&own)), "it waits alone");
         Ok(())
     }
 
@@ -251,10 +245,7 @@ async fn an_ended_job_is_not_sent_again() -> anyhow::Result<()> {
     books.read_until_ended(1, &mut events, PATIENCE).await?;
     tokio::time::sleep(WARM_UP).await;
     // A fresh id simulates a stream that does not know the job's id.
-    queue
-        .publisher()
-        .ready_again(&lane, CLASS, &domain, JobId::fresh(), payload)
-        .await?;
+    queue.publisher().ready_again(&lane, CLASS, &domain, JobId::fresh(), payload).await?;
     drained(&url).await?;
     assert_eq!(cluster.ledger()?.len(), 1);
     cluster.finish().await
@@ -283,9 +274,7 @@ async fn a_job_in_two_lanes_is_sent_once() -> anyhow::Result<()> {
     tokio::time::sleep(WARM_UP).await;
     let (publisher, domain) = (queue.publisher(), "gmail.example".parse::<Domain>()?);
     let own = queue.lanes().lane(&domain, JobId::fresh());
-    let overflow = queue
-        .lanes()
-        .overflow(&api::decode_job(payloads[0].clone())?.tenant);
+    let overflow = queue.lanes().overflow(&api::decode_job(payloads[0].clone())?.tenant);
     let stored = payloads.iter().map(|payload| async {
         let (first, again) = (payload.clone(), payload.clone());
         tokio::try_join!(
@@ -295,9 +284,7 @@ async fn a_job_in_two_lanes_is_sent_once() -> anyhow::Result<()> {
     });
     try_join_all(stored).await?;
     let mut events = cluster.api(0)?.events().await?;
-    books
-        .read_until_ended(REPEATED, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(REPEATED, &mut events, PATIENCE).await?;
     drained(&url).await?;
     let sent = cluster.ledger()?.len();
     assert_eq!(sent, REPEATED, "{} were sent twice", sent - REPEATED);
@@ -319,11 +306,7 @@ async fn a_job_waits_after_losing_its_send_lock() -> anyhow::Result<()> {
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();
-    let mailboxes = [
-        "slow@gmail.example",
-        "slow@gmail.example",
-        "ann@gmail.example",
-    ];
+    let mailboxes = ["slow@gmail.example", "slow@gmail.example", "ann@gmail.example"];
     for mailbox in mailboxes {
         books.accepted(api.submit(letter(mailbox)).await?);
     }
@@ -338,9 +321,7 @@ async fn a_job_waits_after_losing_its_send_lock() -> anyhow::Result<()> {
     // The first job occupies the connection until the others have queued in this order.
     for payload in payloads {
         let publisher = queue.publisher();
-        publisher
-            .ready_again(lane, CLASS, &domain, JobId::fresh(), payload)
-            .await?;
+        publisher.ready_again(lane, CLASS, &domain, JobId::fresh(), payload).await?;
         eventually("the job is pulled", PATIENCE, async || {
             let left = broker::undelivered(&url, &["T-"]).await?;
             Ok((left == 0).then_some(()))
@@ -357,9 +338,7 @@ async fn a_job_waits_after_losing_its_send_lock() -> anyhow::Result<()> {
     })
     .await?;
     let mut events = api.events().await?;
-    books
-        .read_until_ended(mailboxes.len(), &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(mailboxes.len(), &mut events, PATIENCE).await?;
     ensure!(
         taken_over.elapsed() >= OTHER_LOCK_TTL,
         "sent after {:?}, while another had it",
@@ -372,10 +351,7 @@ async fn a_job_waits_after_losing_its_send_lock() -> anyhow::Result<()> {
 
 /// Connects to the queue of a cluster with one lane.
 async fn of_one_lane(url: &str) -> anyhow::Result<Queue> {
-    let settings = Settings {
-        hashed_lanes: 1,
-        ..broker::settings(url)
-    };
+    let settings = Settings { hashed_lanes: 1, ..broker::settings(url) };
     Ok(Queue::connect(settings).await?)
 }
 
@@ -414,10 +390,7 @@ async fn duplicate(url: &str) -> anyhow::Result<()> {
     let (lane, domain, job) = the_job(&queue).await?;
     for _ in 1..DUPLICATES {
         let (id, payload) = (JobId::fresh(), job.payload.clone());
-        queue
-            .publisher()
-            .ready(&lane, CLASS, &domain, id, payload)
-            .await?;
+        queue.publisher().ready(&lane, CLASS, &domain, id, payload).await?;
     }
     job.lease.release().await;
     Ok(())

@@ -40,11 +40,7 @@ impl Worker {
         let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
         // The leases are not renewed, which is unnecessary for so short a time.
         let (leases, _) = queue.job_leases();
-        Ok(Self {
-            queue,
-            leases,
-            lane,
-        })
+        Ok(Self { queue, leases, lane })
     }
 
     /// A worker with jobs in progress, whose leases are not in doubt.
@@ -61,9 +57,7 @@ impl Worker {
         let publisher = self.queue.publisher();
         for number in 0..count {
             let payload = Bytes::from(number.to_string());
-            publisher
-                .ready(&self.lane, CLASS, &domain, JobId::fresh(), payload)
-                .await?;
+            publisher.ready(&self.lane, CLASS, &domain, JobId::fresh(), payload).await?;
         }
         Ok(())
     }
@@ -92,10 +86,8 @@ async fn a_killed_server_puts_leases_in_doubt() -> anyhow::Result<()> {
     // A worker that was connected earlier could mistake its reconnection for a later restart, and
     // doubt its leases.
     let second = Worker::connect(&url).await?;
-    let theirs = eventually("another has jobs", PATIENCE, async || {
-        Ok(second.pull().await.ok())
-    })
-    .await?;
+    let theirs =
+        eventually("another has jobs", PATIENCE, async || Ok(second.pull().await.ok())).await?;
     let given: BTreeSet<&Bytes> = theirs.iter().map(|(payload, _)| payload).collect();
     ensure!(
         ours.iter().all(|(payload, _)| given.contains(payload)),
@@ -153,10 +145,7 @@ async fn leases_survive_a_broken_connection() -> anyhow::Result<()> {
             Ok((!worker.queue.is_connected()).then_some(()))
         })
         .await?;
-        ensure!(
-            ours.iter().all(|(_, lease)| lease.may_be_shared()),
-            "who knows?"
-        );
+        ensure!(ours.iter().all(|(_, lease)| lease.may_be_shared()), "who knows?");
         relay.mend();
         eventually("they are known to be ours", PATIENCE, async || {
             let are_shared = ours.iter().any(|(_, lease)| lease.may_be_shared());
@@ -225,9 +214,7 @@ async fn one_sends_it(
     let mut events = api.events().await?;
     let letters = (0..MESSAGES).map(|number| letter(&format!("customer{number}@gmail.example")));
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
-    books
-        .read_until_ended(MESSAGES / 10, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES / 10, &mut events, PATIENCE).await?;
     drop(events);
     kill(&mut cluster).await?;
     read_stubbornly(&mut books, MESSAGES, &api).await?;

@@ -10,9 +10,7 @@ const SERVICES: [&str; 2] = ["ingest", "delivery"];
 
 #[tokio::test]
 async fn lazy_sync_is_refused() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM)
-        .syncing_lazily()
-        .allowing("error: prepare the queue");
+    let setup = Setup::new(PROGRAM).syncing_lazily().allowing("error: prepare the queue");
     let mut cluster = setup.start().await?;
     for verb in SERVICES {
         cluster.start_service(&Service::new(verb, verb))?;
@@ -32,11 +30,7 @@ async fn allowed_lazy_sync_logs_a_warning() -> anyhow::Result<()> {
     let mut cluster = setup.start().await?;
     for verb in SERVICES {
         let environment = &[("POSTRIDER__NATS__SYNC", "allow-lazy")];
-        cluster.start_service(&Service {
-            name: verb,
-            verb,
-            environment,
-        })?;
+        cluster.start_service(&Service { name: verb, verb, environment })?;
     }
     cluster.logged("ingest", "ingest listening").await?;
     for verb in SERVICES {
@@ -44,9 +38,7 @@ async fn allowed_lazy_sync_logs_a_warning() -> anyhow::Result<()> {
     }
     let api = cluster.api(0)?;
     api.submit(letter("ann@gmail.example")).await?;
-    Books::default()
-        .read_until_ended(1, &mut api.events().await?, PATIENCE)
-        .await?;
+    Books::default().read_until_ended(1, &mut api.events().await?, PATIENCE).await?;
     cluster.finish().await
 }
 
@@ -56,11 +48,7 @@ async fn replicas_need_ordered_disks() -> anyhow::Result<()> {
     let mut cluster = setup.start().await?;
     for verb in SERVICES {
         let environment = &[("POSTRIDER__NATS__REPLICAS", "3")];
-        cluster.start_service(&Service {
-            name: verb,
-            verb,
-            environment,
-        })?;
+        cluster.start_service(&Service { name: verb, verb, environment })?;
         assert_eq!(cluster.ends(verb).await?, Some(1));
         let log = cluster.log(verb)?;
         for remedy in ["nodelalloc", "nats.ordered_disks = true", "2.14.6"] {

@@ -22,18 +22,14 @@ async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
         .configured(|config| config.nats.ack_wait = format!("{}s", ACK_WAIT.as_secs()));
     let cluster = setup.start_with(0).await?;
-    let queue = Queue::connect(Settings {
-        ack_wait: ACK_WAIT,
-        ..broker::settings(cluster.nats_url()?)
-    })
-    .await?;
+    let queue =
+        Queue::connect(Settings { ack_wait: ACK_WAIT, ..broker::settings(cluster.nats_url()?) })
+            .await?;
     let (class, domain) = (Class::Bulk, "gmail.example".parse::<Domain>()?);
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let payload = Bytes::from_static(b"a job");
     let publisher = queue.publisher();
-    publisher
-        .ready(&lane, class, &domain, JobId::fresh(), payload)
-        .await?;
+    publisher.ready(&lane, class, &domain, JobId::fresh(), payload).await?;
 
     // The lease is not renewed, as in a paused process.
     let (leases, _) = queue.job_leases();
@@ -47,10 +43,7 @@ async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
     let third = pull(&puller).await?;
     assert!(third.is_valid() && !lost.is_valid());
     drop(lost);
-    assert!(
-        third.is_valid(),
-        "dropping an expired lease ended a valid one"
-    );
+    assert!(third.is_valid(), "dropping an expired lease ended a valid one");
     third.settle();
     cluster.finish().await
 }
@@ -63,11 +56,7 @@ async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {
         .configured(|config| config.nats.ack_wait = format!("{}s", ack_wait.as_secs()));
     let cluster = setup.start_with(0).await?;
     let url = cluster.nats_url()?;
-    let queue = Queue::connect(Settings {
-        ack_wait,
-        ..broker::settings(url)
-    })
-    .await?;
+    let queue = Queue::connect(Settings { ack_wait, ..broker::settings(url) }).await?;
     let domain = "gmail.example".parse::<Domain>()?;
     let lane = queue.lanes().lane(&domain, JobId::fresh()).clone();
     let (leases, heartbeat) = queue.job_leases();

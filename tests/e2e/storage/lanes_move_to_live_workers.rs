@@ -26,19 +26,14 @@ async fn lanes_move_to_live_workers() -> anyhow::Result<()> {
     let after_death = killed.elapsed();
 
     cluster.stack()?.start_worker("worker-3")?;
-    cluster
-        .shared_out(&["worker-2", "worker-3"], PATIENCE)
-        .await?;
+    cluster.shared_out(&["worker-2", "worker-3"], PATIENCE).await?;
 
     cluster.take("worker-2")?.stop(PATIENCE).await?;
     let left = Instant::now();
     cluster.shared_out(&["worker-3"], PATIENCE).await?;
     let after_leaving = left.elapsed();
     // A worker that stops announces it. A dead one must time out.
-    assert!(
-        after_leaving < after_death,
-        "{after_leaving:?}, {after_death:?} after a death"
-    );
+    assert!(after_leaving < after_death, "{after_leaving:?}, {after_death:?} after a death");
     cluster.finish().await
 }
 
@@ -46,10 +41,7 @@ async fn lanes_move_to_live_workers() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_missing_stream_blocks_no_takeover() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).saying_anything();
-    let mut cluster = setup
-        .configured(|config| config.nats.lanes = 4)
-        .start_with(2)
-        .await?;
+    let mut cluster = setup.configured(|config| config.nats.lanes = 4).start_with(2).await?;
     broker::remove_stream(cluster.nats_url()?, "DB-default-h0").await?;
     cluster.kill("worker-1").await?;
     cluster.shared_out(&["worker-2"], PATIENCE).await?;

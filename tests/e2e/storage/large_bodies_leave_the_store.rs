@@ -50,9 +50,7 @@ async fn more_mail_than_the_store_holds_passes_through() -> anyhow::Result<()> {
         .await?;
     }
     let mut events = api.events().await?;
-    Books::default()
-        .read_until_ended(count, &mut events, PATIENCE)
-        .await?;
+    Books::default().read_until_ended(count, &mut events, PATIENCE).await?;
     assert_eq!(arrived(&cluster)?, vec![sha256(&content); count]);
     store_is_empty(&cluster).await?;
     cluster.finish().await
@@ -72,8 +70,7 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
         ..raw("", content.clone())
     };
     let sent = api.submit(request).await?;
-    api.has_event(&sent.message_id, EventKind::Delivered)
-        .await?;
+    api.has_event(&sent.message_id, EventKind::Delivered).await?;
     api.has_event(&sent.message_id, EventKind::Deferred).await?;
     cluster.take("ingest")?.stop(PATIENCE).await?;
     stop_worker_and_wipe_redis(&mut cluster, "worker-1").await?;
@@ -87,9 +84,7 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
     let schedule = publisher.pending_schedule(class, &to, job).await?;
     let duplicate = schedule.context("the job is not scheduled")?.payload;
     let now = SystemClock.now();
-    publisher
-        .hasten(class, &to, job, now, Instant::now())
-        .await?;
+    publisher.hasten(class, &to, job, now, Instant::now()).await?;
     cluster.stack()?.start_worker("worker-2")?;
     drained(cluster.nats_url()?).await?;
     assert_eq!(arrived(&cluster)?, vec![sha256(&content); 2]);
@@ -98,9 +93,7 @@ async fn a_deferred_recipient_gets_the_body_after_a_restart() -> anyhow::Result<
     // A duplicate finds neither the body nor a completion record in Redis.
     stop_worker_and_wipe_redis(&mut cluster, "worker-2").await?;
     let lane = queue.lanes().lane(&to, job);
-    publisher
-        .ready(lane, class, &to, JobId::fresh(), duplicate)
-        .await?;
+    publisher.ready(lane, class, &to, JobId::fresh(), duplicate).await?;
     cluster.stack()?.start_worker("worker-3")?;
     drained(cluster.nats_url()?).await?;
     assert_eq!(arrived(&cluster)?.len(), 2);
@@ -128,9 +121,7 @@ async fn a_tenant_cannot_fill_the_store() -> anyhow::Result<()> {
 
     let rival = cluster.api(1)?;
     let bounces = rival.submit(raw("bounce@gmail.example", content)).await?;
-    rival
-        .has_event(&bounces.message_id, EventKind::Bounced)
-        .await?;
+    rival.has_event(&bounces.message_id, EventKind::Bounced).await?;
     for answer in accepted {
         api.cancel_new(&answer?.message_id).await?;
     }
@@ -157,10 +148,8 @@ async fn bodies_without_jobs_are_removed() -> anyhow::Result<()> {
         }
     }
     let request = raw("ann@gmail.example", content.clone());
-    let refused = api.submit(SubmitRequest {
-        class: api::v1::Class::Bulk.into(),
-        ..request.clone()
-    });
+    let refused =
+        api.submit(SubmitRequest { class: api::v1::Class::Bulk.into(), ..request.clone() });
     assert_eq!(refused.await.unwrap_err().code(), Code::ResourceExhausted);
     store_is_empty(&cluster).await?;
 
@@ -198,10 +187,7 @@ fn setup(bytes: u64) -> Setup {
 }
 
 async fn connect(cluster: &Cluster) -> anyhow::Result<Queue> {
-    let settings = Settings {
-        hashed_lanes: 1,
-        ..broker::settings(cluster.nats_url()?)
-    };
+    let settings = Settings { hashed_lanes: 1, ..broker::settings(cluster.nats_url()?) };
     Ok(Queue::connect(settings).await?)
 }
 

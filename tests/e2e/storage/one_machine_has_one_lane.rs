@@ -16,10 +16,7 @@ async fn a_queue_that_all_has_created_keeps_one_lane() -> anyhow::Result<()> {
 #[tokio::test]
 async fn all_keeps_the_four_lanes_of_an_existing_queue() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start().await?;
-    assert_eq!(
-        lanes_of(&mut cluster, "delivery").await?,
-        "h0 h1 h2 h3 o0 o1"
-    );
+    assert_eq!(lanes_of(&mut cluster, "delivery").await?, "h0 h1 h2 h3 o0 o1");
     assert_eq!(lanes_of(&mut cluster, "all").await?, "h0 h1 h2 h3 o0 o1");
     cluster.finish().await
 }
@@ -27,9 +24,7 @@ async fn all_keeps_the_four_lanes_of_an_existing_queue() -> anyhow::Result<()> {
 /// Runs `verb` until it reads lanes, and returns these.
 async fn lanes_of(cluster: &mut Cluster, verb: &str) -> anyhow::Result<String> {
     cluster.start_service(&Service::new(verb, verb))?;
-    cluster
-        .logged(verb, "lanes assigned to this worker")
-        .await?;
+    cluster.logged(verb, "lanes assigned to this worker").await?;
     let mut lanes = cluster.leased(verb)?;
     cluster.take(verb)?.stop(tests::PATIENCE).await?;
     lanes.sort();

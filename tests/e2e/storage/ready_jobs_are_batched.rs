@@ -39,9 +39,7 @@ async fn concurrent_jobs_are_batched_and_sent_once() -> anyhow::Result<()> {
 
     cluster.stack()?.start_worker("worker-1")?;
     let mut events = cluster.api(0)?.events().await?;
-    books
-        .read_until_ended(MESSAGES, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut events, PATIENCE).await?;
     drained(&url).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
@@ -65,30 +63,19 @@ async fn jobs_of_a_kept_message_are_sent_once() -> anyhow::Result<()> {
     let mut books = submit(&cluster, letters).await?;
     let mut events = cluster.api(0)?.events().await?;
     cluster.stack()?.start_worker("worker-1")?;
-    books
-        .read_until_ended(MESSAGES / 4, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES / 4, &mut events, PATIENCE).await?;
 
     flush_all(&cluster.stack()?.redis().url).await?;
     tokio::time::sleep(RENEWAL).await;
-    assert!(
-        cluster.ledger()?.len() < MESSAGES,
-        "nothing is left to keep others"
-    );
+    assert!(cluster.ledger()?.len() < MESSAGES, "nothing is left to keep others");
     cluster.kill("worker-1").await?;
     cluster.stack()?.start_worker("worker-2")?;
-    books
-        .read_until_ended(MESSAGES, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut events, PATIENCE).await?;
     drained(cluster.nats_url()?).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     // The one that was being sent when its worker died.
-    assert!(
-        reconciled.duplicates.len() <= 1,
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.len() <= 1, "{:#?}", reconciled.duplicates);
     cluster.finish().await
 }
 
@@ -124,11 +111,7 @@ async fn a_job_released_twice_is_stored_twice() -> anyhow::Result<()> {
 
 /// Returns a puller whose next message is a batch of two jobs. Its job leases last `ACK_WAIT`.
 async fn before_a_batch(url: &str) -> anyhow::Result<Puller> {
-    let queue = Queue::connect(Settings {
-        ack_wait: ACK_WAIT,
-        ..broker::settings(url)
-    })
-    .await?;
+    let queue = Queue::connect(Settings { ack_wait: ACK_WAIT, ..broker::settings(url) }).await?;
     let (class, domain) = (Class::Transactional, "gmail.example".parse()?);
     let lane = queue.lanes().lane(&domain, JobId::fresh());
     let publisher = queue.publisher();
@@ -158,8 +141,7 @@ async fn batch(puller: &Puller) -> anyhow::Result<[Pulled; 2]> {
         bail!("no batch came");
     };
     let count = jobs.len();
-    jobs.try_into()
-        .map_err(|_| anyhow!("a batch of {count} jobs"))
+    jobs.try_into().map_err(|_| anyhow!("a batch of {count} jobs"))
 }
 
 async fn next(puller: &Puller) -> anyhow::Result<PulledMessage> {
@@ -175,9 +157,7 @@ async fn submit(
     cluster: &Cluster,
     letters: impl Iterator<Item = SubmitRequest>,
 ) -> anyhow::Result<Books> {
-    let request = SubmitBatchRequest {
-        messages: letters.collect(),
-    };
+    let request = SubmitBatchRequest { messages: letters.collect() };
     let answered = cluster.api(0)?.submission().submit_batch(request).await;
     let mut books = Books::default();
     for result in answered.context("submit a batch")?.into_inner().results {

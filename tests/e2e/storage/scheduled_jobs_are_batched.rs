@@ -64,9 +64,7 @@ async fn batched_jobs_are_sent_once_and_on_time() -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     let mut books = Books::default();
     sent.into_iter().for_each(|sent| books.accepted(sent));
-    books
-        .read_until_ended(MESSAGES, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut api.events().await?, PATIENCE).await?;
     drained(cluster.nats_url()?).await?;
     let ledger = cluster.ledger()?;
     for entry in &ledger {
@@ -96,14 +94,10 @@ async fn one_job_of_a_batch_can_be_cancelled() -> anyhow::Result<()> {
     })
     .await?;
     let mut events = api.events().await?;
-    books
-        .read_until_ended(1, &mut events, CANCEL_TIMEOUT)
-        .await?;
+    books.read_until_ended(1, &mut events, CANCEL_TIMEOUT).await?;
     assert!(SystemClock.now() < send_at, "it was cancelled in its time");
 
-    books
-        .read_until_ended(MESSAGES, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut events, PATIENCE).await?;
     drained(cluster.nats_url()?).await?;
     let ledger = cluster.ledger()?;
     assert_eq!(ledger.len(), MESSAGES - 1);
@@ -135,9 +129,7 @@ async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
         let found = found.map(|pending| pending.payload);
         assert_eq!(found.as_ref(), Some(payload), "{job}");
     }
-    let unknown = publisher
-        .pending_schedule(class, &domain, JobId::fresh())
-        .await?;
+    let unknown = publisher.pending_schedule(class, &domain, JobId::fresh()).await?;
     assert!(unknown.is_none(), "{unknown:?}");
 
     let (leases, _) = queue.job_leases();
@@ -172,10 +164,7 @@ async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
         }
     }
     assert_eq!(came.len(), MESSAGES);
-    assert!(
-        repeated > 1,
-        "a batch came twice, and {repeated} jobs say so"
-    );
+    assert!(repeated > 1, "a batch came twice, and {repeated} jobs say so");
     leases.flush().await;
     drained(&url).await?;
     cluster.finish().await
@@ -203,9 +192,7 @@ async fn one_of_a_thousand_batches_is_found() -> anyhow::Result<()> {
     let lists = shared(cluster.nats_url()?).await?;
     assert!(lists.len() > PAGE, "only {} lists", lists.len());
     for (job, _) in &given {
-        let found = publisher
-            .pending_schedule(Class::Bulk, &domain, *job)
-            .await?;
+        let found = publisher.pending_schedule(Class::Bulk, &domain, *job).await?;
         let found = found.map(|pending| pending.payload);
         assert_eq!(found, Some(Bytes::from(job.to_string())));
     }
@@ -325,14 +312,8 @@ async fn a_partial_batch_does_not_count_as_stored() -> anyhow::Result<()> {
     let (answers, standing) = tokio::join!(storing, making_room);
     let standing = standing?;
     broker::make_room(&url, 100).await?;
-    assert!(
-        (1..=TOGETHER / MAX_JOBS_PER_BATCH).contains(&standing),
-        "{standing} batches stand"
-    );
-    let stored = jobs
-        .iter()
-        .zip(answers)
-        .filter(|(_, answer)| answer.is_ok());
+    assert!((1..=TOGETHER / MAX_JOBS_PER_BATCH).contains(&standing), "{standing} batches stand");
+    let stored = jobs.iter().zip(answers).filter(|(_, answer)| answer.is_ok());
     let mut stored: Vec<String> = stored.map(|(job, _)| job.to_string()).collect();
     assert!(stored.len() > TOGETHER / 2, "{} are stored", stored.len());
 
@@ -392,10 +373,7 @@ async fn repeat_a_batch(url: &str) -> anyhow::Result<()> {
                 continue;
             };
             let is_due = message.subject.starts_with("dr.");
-            let Some(batch) = message
-                .headers
-                .get("Postrider-Scheduled-Batch")
-                .filter(|_| is_due)
+            let Some(batch) = message.headers.get("Postrider-Scheduled-Batch").filter(|_| is_due)
             else {
                 continue;
             };
@@ -415,9 +393,7 @@ async fn submit(cluster: &Cluster, at: Timestamp) -> anyhow::Result<Vec<SubmitRe
         send_at: Some(api::timestamp_to_wire(at)),
         ..letter(&format!("customer{number}@{DOMAIN}"))
     };
-    let request = SubmitBatchRequest {
-        messages: (0..MESSAGES).map(message).collect(),
-    };
+    let request = SubmitBatchRequest { messages: (0..MESSAGES).map(message).collect() };
     let answered = cluster.api(0)?.submission().submit_batch(request).await?;
     let results = answered.into_inner().results.into_iter();
     results

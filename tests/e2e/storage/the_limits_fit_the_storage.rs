@@ -13,19 +13,10 @@ async fn limits_above_half_of_the_storage_are_refused() -> anyhow::Result<()> {
         ("ingest-1", "ingest", "POSTRIDER__NATS__READY_BYTES"),
         ("worker-1", "delivery", "POSTRIDER__NATS__EVENT_BYTES"),
     ] {
-        cluster.start_service(&Service {
-            name,
-            verb,
-            environment: &[(key, "1024TiB")],
-        })?;
+        cluster.start_service(&Service { name, verb, environment: &[(key, "1024TiB")] })?;
         assert_eq!(cluster.ends(name).await?, Some(1));
         let log = cluster.log(name)?;
-        for part in [
-            "nats.ready_bytes",
-            "nats.event_bytes",
-            "max_file_store",
-            "1024TiB",
-        ] {
+        for part in ["nats.ready_bytes", "nats.event_bytes", "max_file_store", "1024TiB"] {
             assert!(log.contains(part), "{part:?} is missing in: {log}");
         }
     }

@@ -17,11 +17,7 @@ async fn services_start_together_on_an_empty_queue() -> anyhow::Result<()> {
         ("ingest-2", "ingest", &elsewhere),
         ("worker-2", "delivery", &[]),
     ] {
-        cluster.start_service(&Service {
-            name,
-            verb,
-            environment,
-        })?;
+        cluster.start_service(&Service { name, verb, environment })?;
     }
     for (name, up) in [
         ("ingest-1", "ingest listening"),
@@ -36,9 +32,7 @@ async fn services_start_together_on_an_empty_queue() -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     api.submit(letter("ann@gmail.example")).await?;
     other.submit(letter("bob@gmail.example")).await?;
-    Books::default()
-        .read_until_ended(2, &mut other.events().await?, PATIENCE)
-        .await?;
+    Books::default().read_until_ended(2, &mut other.events().await?, PATIENCE).await?;
     cluster.finish().await
 }
 
@@ -67,9 +61,7 @@ async fn changed_settings_reach_the_streams() -> anyhow::Result<()> {
         verb: "delivery",
         environment: &environment,
     })?;
-    Books::default()
-        .read_until_ended(1, &mut cluster.api(0)?.events().await?, PATIENCE)
-        .await?;
+    Books::default().read_until_ended(1, &mut cluster.api(0)?.events().await?, PATIENCE).await?;
     cluster.finish().await
 }
 
@@ -104,8 +96,7 @@ async fn a_lane_with_mail_cannot_be_removed() -> anyhow::Result<()> {
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     for number in 0..16 {
-        api.submit(letter(&format!("ann@d{number}.gmail.example")))
-            .await?;
+        api.submit(letter(&format!("ann@d{number}.gmail.example"))).await?;
     }
     cluster.take("ingest")?.stop(PATIENCE).await?;
     cluster.start_service(&Service {
@@ -115,26 +106,18 @@ async fn a_lane_with_mail_cannot_be_removed() -> anyhow::Result<()> {
     })?;
     assert_eq!(cluster.ends("worker-1").await?, Some(1));
     let log = cluster.log("worker-1")?;
-    assert!(
-        log.contains("stream T-default-h") && log.contains("use the former lanes"),
-        "{log}"
-    );
+    assert!(log.contains("stream T-default-h") && log.contains("use the former lanes"), "{log}");
     cluster.finish().await
 }
 
 /// Rounding to equal shares may lose one byte for each stream.
 fn assert_about(bytes: i64, wanted: i64) {
-    assert!(
-        (wanted - 64..=wanted).contains(&bytes),
-        "{bytes}, not {wanted}"
-    );
+    assert!((wanted - 64..=wanted).contains(&bytes), "{bytes}, not {wanted}");
 }
 
 /// The total size limit of all streams of ready jobs.
 async fn ready_bytes(url: &str) -> anyhow::Result<i64> {
     let streams = broker::streams(url).await?;
-    let ready = streams
-        .iter()
-        .filter(|(name, _)| name.starts_with("T-") || name.starts_with("B-"));
+    let ready = streams.iter().filter(|(name, _)| name.starts_with("T-") || name.starts_with("B-"));
     Ok(ready.map(|(_, info)| info.config.max_bytes).sum())
 }

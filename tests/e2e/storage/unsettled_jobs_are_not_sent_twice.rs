@@ -43,17 +43,11 @@ async fn unsettled_jobs_are_not_sent_twice() -> anyhow::Result<()> {
     println!("{unsettled} and more were delivered and not settled");
 
     cluster.stack()?.start_worker("worker-2")?;
-    books
-        .read_until_ended(MESSAGES, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut api.events().await?, PATIENCE).await?;
     drained(cluster.nats_url()?).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
-    assert!(
-        reconciled.duplicates.len() <= CONNECTIONS as usize,
-        "{:#?}",
-        reconciled.duplicates
-    );
+    assert!(reconciled.duplicates.len() <= CONNECTIONS as usize, "{:#?}", reconciled.duplicates);
     cluster.finish().await
 }
 

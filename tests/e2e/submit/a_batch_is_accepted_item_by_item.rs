@@ -40,9 +40,7 @@ async fn a_bad_item_is_refused_alone() -> anyhow::Result<()> {
         panic!("not the second alone: {refused:?}");
     };
     assert_names_the_recipient(error);
-    books
-        .read_until_ended(2, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(2, &mut api.events().await?, PATIENCE).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     assert_eq!(reconciled.endings, [("EVENT_KIND_DELIVERED", 2)].into());
@@ -55,10 +53,9 @@ async fn empty_and_oversized_batches_are_refused() -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     let full = vec![letter("ann@gmail.example"); 500];
     assert_eq!(submit_batch(&api, full).await?.len(), 500);
-    for (count, remedy) in [
-        (0, "give at least one message"),
-        (501, "more than 500 entries; split the call"),
-    ] {
+    for (count, remedy) in
+        [(0, "give at least one message"), (501, "more than 500 entries; split the call")]
+    {
         let batch = vec![letter("ann@gmail.example"); count];
         let refused = submit_batch(&api, batch).await;
         let refused = refused.err().with_context(|| format!("{count} messages"))?;
@@ -96,9 +93,7 @@ async fn a_bad_message_does_not_end_a_stream() -> anyhow::Result<()> {
         }
     }
     let good = (0..STREAMED).filter(|number| !is_faulty(*number)).count();
-    books
-        .read_until_ended(good, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(good, &mut api.events().await?, PATIENCE).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     assert_eq!(reconciled.duplicates.len(), 0);

@@ -28,16 +28,11 @@ async fn a_large_raw_message_arrives_unchanged() -> anyhow::Result<()> {
         })
         .await?;
     let occupied = broker::occupied(cluster.nats_url()?).await?;
-    assert!(
-        occupied.contains_key("OBJ_bodies"),
-        "not kept in the object store: {occupied:?}"
-    );
+    assert!(occupied.contains_key("OBJ_bodies"), "not kept in the object store: {occupied:?}");
     cluster.stack()?.start_worker("worker-1")?;
     let mut books = Books::default();
     books.accepted(sent);
-    books
-        .read_until_ended(2, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(2, &mut api.events().await?, PATIENCE).await?;
     let ledger = cluster.ledger()?;
     assert_eq!(ledger.len(), 2, "{ledger:?}");
     for entry in ledger {
@@ -62,17 +57,12 @@ async fn a_large_attachment_is_encoded_and_arrives() -> anyhow::Result<()> {
         content_id: String::new(),
     });
     api.submit(request).await?;
-    Books::default()
-        .read_until_ended(1, &mut api.events().await?, PATIENCE)
-        .await?;
+    Books::default().read_until_ended(1, &mut api.events().await?, PATIENCE).await?;
     let ledger = cluster.ledger()?;
     let entry = ledger.first().context("nothing arrived")?;
     // Base64 in lines of 76 characters, and a header section.
     let encoded = (SIZE * 4 / 3 * 78 / 76) as u64;
-    assert!(
-        (encoded..encoded + 4096).contains(&entry.size.unwrap_or(0)),
-        "{entry:?}"
-    );
+    assert!((encoded..encoded + 4096).contains(&entry.size.unwrap_or(0)), "{entry:?}");
     cluster.finish().await
 }
 
@@ -98,9 +88,7 @@ async fn a_deferred_body_is_stored_apart_and_removed() -> anyhow::Result<()> {
     .await?;
     assert!(job < 2048 && body > 10 << 10, "job {job}, body {body}");
 
-    Books::default()
-        .read_until_ended(1, &mut api.events().await?, PATIENCE)
-        .await?;
+    Books::default().read_until_ended(1, &mut api.events().await?, PATIENCE).await?;
     let taken = cluster.ledger()?.pop().context("nothing arrived")?;
     assert_eq!(taken.sha256, Some(sha256(&raw)));
     eventually("nothing is left behind", PATIENCE, async || {
@@ -151,15 +139,9 @@ pub(crate) fn message_of(size: usize) -> Vec<u8> {
         letters.chain("\r\n".chars()).collect()
     };
     let lines = (0..size / 70).map(|_| line());
-    header
-        .bytes()
-        .chain(lines.flat_map(String::into_bytes))
-        .collect()
+    header.bytes().chain(lines.flat_map(String::into_bytes)).collect()
 }
 
 pub(crate) fn sha256(content: &[u8]) -> String {
-    Sha256::digest(content)
-        .iter()
-        .map(|octet| format!("{octet:02x}"))
-        .collect()
+    Sha256::digest(content).iter().map(|octet| format!("{octet:02x}")).collect()
 }

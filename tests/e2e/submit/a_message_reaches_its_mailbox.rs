@@ -43,11 +43,7 @@ async fn a_message_in_parts_reaches_its_mailbox() -> anyhow::Result<()> {
     let message = sent["message_id"].as_str().context("no message id")?;
 
     let status = delivered(&verbs, message).await?;
-    for (job, recipient) in status["jobs"]
-        .as_array()
-        .context("no jobs")?
-        .iter()
-        .zip(["ann", "bob"])
+    for (job, recipient) in status["jobs"].as_array().context("no jobs")?.iter().zip(["ann", "bob"])
     {
         assert_eq!(job["recipient"], format!("{recipient}@gmail.example"));
         let kinds: Vec<&Value> = events(job).iter().map(|event| &event["kind"]).collect();
@@ -57,24 +53,14 @@ async fn a_message_in_parts_reaches_its_mailbox() -> anyhow::Result<()> {
         assert_eq!(delivered["tags"]["order"], "4711");
         assert_eq!(delivered["hop"]["mx_host"], "mx1.gmail.example");
         assert!(
-            delivered["hop"]["tls"]
-                .as_str()
-                .is_some_and(|tls| tls.starts_with("TLS")),
+            delivered["hop"]["tls"].as_str().is_some_and(|tls| tls.starts_with("TLS")),
             "{delivered}"
         );
     }
-    let job_ids: Vec<&Value> = status["jobs"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|job| &job["job_id"])
-        .collect();
-    let sent_ids: Vec<&Value> = sent["recipients"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|to| &to["job_id"])
-        .collect();
+    let job_ids: Vec<&Value> =
+        status["jobs"].as_array().into_iter().flatten().map(|job| &job["job_id"]).collect();
+    let sent_ids: Vec<&Value> =
+        sent["recipients"].as_array().into_iter().flatten().map(|to| &to["job_id"]).collect();
     assert_eq!(job_ids, sent_ids);
 
     let ledger = cluster.ledger()?;
@@ -82,10 +68,7 @@ async fn a_message_in_parts_reaches_its_mailbox() -> anyhow::Result<()> {
     for entry in &ledger {
         assert_eq!(entry.outcome, Outcome::Accepted);
         assert_eq!(entry.sender, "bounces@acme.example");
-        assert_eq!(
-            entry.message_id.as_deref(),
-            Some(&*format!("{message}@acme.example"))
-        );
+        assert_eq!(entry.message_id.as_deref(), Some(&*format!("{message}@acme.example")));
         assert!(entry.tls.is_some(), "{entry:?}");
         assert!(entry.size > Some(5000 * 4 / 3), "{entry:?}");
     }
@@ -102,26 +85,12 @@ async fn a_raw_message_arrives_unchanged() -> anyhow::Result<()> {
     std::fs::write(&file, raw).context("write the message")?;
     let verbs = cluster.verbs()?;
     let sent = verbs
-        .run(&[
-            "send",
-            "--raw",
-            &file.to_string_lossy(),
-            "--to",
-            "bob@gmail.example",
-            "-o",
-            "json",
-        ])
+        .run(&["send", "--raw", &file.to_string_lossy(), "--to", "bob@gmail.example", "-o", "json"])
         .await?
         .json()?;
-    delivered(
-        &verbs,
-        sent["message_id"].as_str().context("no message id")?,
-    )
-    .await?;
+    delivered(&verbs, sent["message_id"].as_str().context("no message id")?).await?;
     let ledger = cluster.ledger()?;
-    let [entry] = &ledger[..] else {
-        panic!("{ledger:?}")
-    };
+    let [entry] = &ledger[..] else { panic!("{ledger:?}") };
     assert_eq!(entry.sender, "ann@acme.example");
     assert_eq!(entry.message_id.as_deref(), Some("my.own@acme.example"));
     assert_eq!(entry.sha256, Some(sha256(raw.as_bytes())));
@@ -133,14 +102,7 @@ async fn watchers_receive_the_events() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let verbs = cluster.verbs()?;
     let mut watching = verbs
-        .command(&[
-            "events",
-            "--since",
-            "2020-01-01T00:00:00Z",
-            "--follow",
-            "-o",
-            "json",
-        ])
+        .command(&["events", "--since", "2020-01-01T00:00:00Z", "--follow", "-o", "json"])
         .spawn()
         .context("run events")?;
     let printed = watching.stdout.take().context("no standard output")?;
@@ -159,9 +121,8 @@ async fn watchers_receive_the_events() -> anyhow::Result<()> {
     let sent = verbs.run(&args).await?.json()?;
     let mut kinds = Vec::new();
     while kinds.len() < 2 {
-        let line = tokio::time::timeout(PATIENCE, lines.next_line())
-            .await
-            .context("wait for an event")?;
+        let line =
+            tokio::time::timeout(PATIENCE, lines.next_line()).await.context("wait for an event")?;
         let event: Value = serde_json::from_str(&line?.context("events ended")?)?;
         assert_eq!(event["message_id"], sent["message_id"]);
         kinds.push(event["kind"].clone());
@@ -211,8 +172,5 @@ fn events(job: &Value) -> &[Value] {
 }
 
 fn sha256(content: &[u8]) -> String {
-    Sha256::digest(content)
-        .iter()
-        .map(|octet| format!("{octet:02x}"))
-        .collect()
+    Sha256::digest(content).iter().map(|octet| format!("{octet:02x}")).collect()
 }

@@ -24,9 +24,7 @@ async fn a_message_to_many_takes_little_memory() -> anyhow::Result<()> {
     cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
     let idle = meter::resident_mib(*ingest)?;
     let to_many = |_| SubmitRequest {
-        recipients: (0..RECIPIENTS)
-            .map(|number| format!("ann@{number}.gmail.example"))
-            .collect(),
+        recipients: (0..RECIPIENTS).map(|number| format!("ann@{number}.gmail.example")).collect(),
         ..letter_of(SIZE, "ann@gmail.example")
     };
     let messages = (0..MESSAGES).map(to_many).collect();

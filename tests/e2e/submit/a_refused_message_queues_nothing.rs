@@ -21,28 +21,18 @@ async fn a_wrong_field_is_named_with_its_remedy() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let api = cluster.api(0)?;
     for faulty in in_the_envelope().into_iter().chain(in_the_content()) {
-        let Faulty {
-            request,
-            field,
-            remedy,
-        } = faulty;
+        let Faulty { request, field, remedy } = faulty;
         let refused = api.submit(request).await.expect_err(field);
         assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
         assert!(
             refused.message().contains(&format!("{field}: ")),
             "{field} is missing in {refused:?}"
         );
-        assert!(
-            refused.message().contains(remedy),
-            "{remedy:?} is missing in {refused:?}"
-        );
+        assert!(refused.message().contains(remedy), "{remedy:?} is missing in {refused:?}");
         assert_eq!(reason(&refused), "INVALID_FIELD");
         let details = refused.get_details_bad_request();
         let details = details.map_or_else(Vec::new, |details| details.field_violations);
-        let fields: Vec<&str> = details
-            .iter()
-            .map(|violation| violation.field.as_str())
-            .collect();
+        let fields: Vec<&str> = details.iter().map(|violation| violation.field.as_str()).collect();
         assert_eq!(fields, [field], "{refused:?}");
         assert!(details[0].description.contains(remedy), "{details:?}");
     }
@@ -56,33 +46,19 @@ async fn a_caller_without_a_valid_key_is_refused() -> anyhow::Result<()> {
     let stranger = cluster.anonymous()?;
     let bad = stranger.clone().with_key("not one of the keys")?;
     let cases = [
-        (
-            stranger,
-            "API_KEY_MISSING",
-            "send `authorization: Bearer <API key>`",
-        ),
-        (
-            bad,
-            "API_KEY_INVALID",
-            "create one with: postrider key create",
-        ),
+        (stranger, "API_KEY_MISSING", "send `authorization: Bearer <API key>`"),
+        (bad, "API_KEY_INVALID", "create one with: postrider key create"),
     ];
     for (caller, expected, remedy) in cases {
         let refusals = [
             caller.submit(letter("ann@gmail.example")).await.err(),
-            caller
-                .get("0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f")
-                .await
-                .err(),
+            caller.get("0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f").await.err(),
             caller.events().await.err(),
         ];
         for refused in refusals.map(|refused| refused.expect("a stranger got in")) {
             assert_eq!(refused.code(), Code::Unauthenticated, "{refused:?}");
             assert_eq!(reason(&refused), expected);
-            assert!(
-                refused.message().contains(remedy),
-                "{remedy:?} is missing in {refused:?}"
-            );
+            assert!(refused.message().contains(remedy), "{remedy:?} is missing in {refused:?}");
         }
     }
     assert_eq!(broker::occupied(cluster.nats_url()?).await?, [].into());
@@ -92,37 +68,18 @@ async fn a_caller_without_a_valid_key_is_refused() -> anyhow::Result<()> {
 #[tokio::test]
 async fn the_command_line_passes_the_refusal_on() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
-    let args = [
-        "send",
-        "--from",
-        "ann@acme.example",
-        "--to",
-        "bob",
-        "--text",
-        "hi",
-    ];
+    let args = ["send", "--from", "ann@acme.example", "--to", "bob", "--text", "hi"];
     let refused = cluster.verbs()?.run(&args).await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");
-    assert!(
-        refused.err.contains("recipients[0]: \"bob\" has no '@'"),
-        "{refused:?}"
-    );
+    assert!(refused.err.contains("recipients[0]: \"bob\" has no '@'"), "{refused:?}");
     assert_eq!(broker::occupied(cluster.nats_url()?).await?, [].into());
     cluster.finish().await
 }
 
 fn in_the_envelope() -> Vec<Faulty> {
     vec![
-        Faulty {
-            request: letter("bob"),
-            field: "recipients[0]",
-            remedy: "has no '@'",
-        },
-        Faulty {
-            request: letter("bob@"),
-            field: "recipients[0]",
-            remedy: "domain",
-        },
+        Faulty { request: letter("bob"), field: "recipients[0]", remedy: "has no '@'" },
+        Faulty { request: letter("bob@"), field: "recipients[0]", remedy: "domain" },
         Faulty {
             request: letter("bob@gmail.example>\r\nRCPT TO:<eve@gmail.example"),
             field: "recipients[0]",
@@ -142,10 +99,7 @@ fn in_the_envelope() -> Vec<Faulty> {
             remedy: "",
         },
         Faulty {
-            request: SubmitRequest {
-                class: 7,
-                ..letter("bob@gmail.example")
-            },
+            request: SubmitRequest { class: 7, ..letter("bob@gmail.example") },
             field: "class",
             remedy: "use CLASS_TRANSACTIONAL (1) or CLASS_BULK (2)",
         },
@@ -161,10 +115,9 @@ fn in_the_content() -> Vec<Faulty> {
         content_id: String::new(),
     });
     let mut injected = parts();
-    injected.headers.push(HeaderField {
-        name: "X-Order".into(),
-        value: "1\r\nBcc: eve@gmail.example".into(),
-    });
+    injected
+        .headers
+        .push(HeaderField { name: "X-Order".into(), value: "1\r\nBcc: eve@gmail.example".into() });
     vec![
         Faulty {
             request: of_parts(MessageParts {
@@ -185,10 +138,7 @@ fn in_the_content() -> Vec<Faulty> {
             remedy: "is not a media type such as \"application/pdf\"",
         },
         Faulty {
-            request: of_parts(MessageParts {
-                from: "Acme".into(),
-                ..parts()
-            }),
+            request: of_parts(MessageParts { from: "Acme".into(), ..parts() }),
             field: "parts.from",
             remedy: "write \"ann@example.com\" or \"Ann <ann@example.com>\"",
         },
@@ -197,16 +147,9 @@ fn in_the_content() -> Vec<Faulty> {
             field: "raw",
             remedy: "From",
         },
+        Faulty { request: of_raw(thirty_megabytes()), field: "raw", remedy: "25MiB" },
         Faulty {
-            request: of_raw(thirty_megabytes()),
-            field: "raw",
-            remedy: "25MiB",
-        },
-        Faulty {
-            request: of_parts(MessageParts {
-                text: "long line\n".repeat(3 << 20),
-                ..parts()
-            }),
+            request: of_parts(MessageParts { text: "long line\n".repeat(3 << 20), ..parts() }),
             field: "parts",
             remedy: "send a link instead of the attachment, or raise the limit",
         },
@@ -222,17 +165,11 @@ fn parts() -> MessageParts {
 }
 
 fn of_parts(parts: MessageParts) -> SubmitRequest {
-    SubmitRequest {
-        content: Some(Content::Parts(parts)),
-        ..letter("bob@gmail.example")
-    }
+    SubmitRequest { content: Some(Content::Parts(parts)), ..letter("bob@gmail.example") }
 }
 
 fn of_raw(raw: Vec<u8>) -> SubmitRequest {
-    SubmitRequest {
-        content: Some(Content::Raw(raw.into())),
-        ..letter("bob@gmail.example")
-    }
+    SubmitRequest { content: Some(Content::Raw(raw.into())), ..letter("bob@gmail.example") }
 }
 
 fn thirty_megabytes() -> Vec<u8> {
@@ -242,8 +179,5 @@ fn thirty_megabytes() -> Vec<u8> {
 }
 
 fn reason(status: &Status) -> String {
-    status
-        .get_details_error_info()
-        .map(|info| info.reason)
-        .unwrap_or_default()
+    status.get_details_error_info().map(|info| info.reason).unwrap_or_default()
 }

@@ -83,10 +83,7 @@ async fn the_first_use_of_a_key_in_a_call_wins() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let same_key = |recipient: &str, key: &str| {
-        let another = SubmitRequest {
-            campaign: "another".into(),
-            ..keyed(recipient, key)
-        };
+        let another = SubmitRequest { campaign: "another".into(), ..keyed(recipient, key) };
         vec![keyed(recipient, key), another, keyed(recipient, key)]
     };
 
@@ -135,12 +132,7 @@ async fn a_repeat_on_the_next_day_has_the_same_ids() -> anyhow::Result<()> {
     let yesterday = u32::try_from(days - 1)?.to_be_bytes();
     let redis = cluster.stack()?.redis().url.clone();
     // In front of the fingerprint.
-    overwrite(
-        &redis,
-        &format!("{{postrider}}:idem:acme:{KEY}"),
-        &yesterday,
-    )
-    .await?;
+    overwrite(&redis, &format!("{{postrider}}:idem:acme:{KEY}"), &yesterday).await?;
     let again = api.submit(keyed(RECIPIENT, KEY)).await?;
     assert!(again.replayed, "{again:?}");
     assert_ne!(ids(&again), ids(&today));
@@ -153,10 +145,7 @@ async fn a_repeat_on_the_next_day_has_the_same_ids() -> anyhow::Result<()> {
 async fn tenants_do_not_share_keys() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).tenant("globex").start_with(1).await?;
     let acme = cluster.api(0)?.submit(keyed(RECIPIENT, KEY)).await?;
-    let other = SubmitRequest {
-        campaign: "another".into(),
-        ..keyed(RECIPIENT, KEY)
-    };
+    let other = SubmitRequest { campaign: "another".into(), ..keyed(RECIPIENT, KEY) };
     let globex = cluster.api(1)?.submit(other).await?;
     assert_ne!(acme.message_id, globex.message_id);
     assert_ne!(acme.recipients[0].job_id, globex.recipients[0].job_id);
@@ -178,11 +167,7 @@ async fn arrived(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
 fn assert_first_decides(results: Vec<SubmitResult>) {
     let outcomes = results.into_iter().filter_map(|result| result.outcome);
     let outcomes: Vec<Answer> = outcomes.collect();
-    let [
-        Answer::Accepted(first),
-        Answer::Refused(other),
-        Answer::Accepted(again),
-    ] = &outcomes[..]
+    let [Answer::Accepted(first), Answer::Refused(other), Answer::Accepted(again)] = &outcomes[..]
     else {
         panic!("not the second alone is refused: {outcomes:?}");
     };
@@ -191,10 +176,7 @@ fn assert_first_decides(results: Vec<SubmitResult>) {
     assert_eq!(other.reason, "IDEMPOTENCY_KEY_REUSED");
     let (field, remedy) = ("idempotency_key: ", "use a new key");
     let detail = &other.detail;
-    assert!(
-        detail.starts_with(field) && detail.contains(remedy),
-        "{detail}"
-    );
+    assert!(detail.starts_with(field) && detail.contains(remedy), "{detail}");
 }
 
 fn ids(answer: &SubmitResponse) -> (&str, &str) {

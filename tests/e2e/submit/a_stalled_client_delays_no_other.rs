@@ -38,8 +38,7 @@ async fn a_stalled_client_delays_no_other() -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     let others = async {
         for number in 0..MESSAGES {
-            api.submit(letter(&format!("other{number}@gmail.example")))
-                .await?;
+            api.submit(letter(&format!("other{number}@gmail.example"))).await?;
         }
         anyhow::Ok(())
     };

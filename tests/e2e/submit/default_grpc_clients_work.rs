@@ -35,10 +35,7 @@ async fn default_grpc_clients_work() -> anyhow::Result<()> {
     }
     for key in ["", "receipt/4711"] {
         let sent = api
-            .submit(SubmitRequest {
-                idempotency_key: key.into(),
-                ..letter("ann@gmail.example")
-            })
+            .submit(SubmitRequest { idempotency_key: key.into(), ..letter("ann@gmail.example") })
             .await?;
         let found = api.get(&sent.message_id).await.context("get at once")?;
         assert_eq!(found.jobs.len(), 1);
@@ -46,10 +43,7 @@ async fn default_grpc_clients_work() -> anyhow::Result<()> {
         let id = sent.recipients[0].job_id.clone();
         let cancelled = api.messages().cancel(CancelRequest { id }).await;
         let cancelled = cancelled.context("cancel at once")?.into_inner();
-        assert_eq!(
-            cancelled.cancelling_job_ids,
-            [sent.recipients[0].job_id.clone()]
-        );
+        assert_eq!(cancelled.cancelling_job_ids, [sent.recipients[0].job_id.clone()]);
     }
     headers_end_a_refused_stream(&cluster).await?;
     reads_all_pages(&api).await?;
@@ -79,25 +73,16 @@ async fn headers_end_a_refused_stream(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn reads_all_pages(api: &Api) -> anyhow::Result<()> {
-    let tags: HashMap<String, String> = (0..16)
-        .map(|number| (format!("tag{number}"), "x".repeat(256)))
-        .collect();
+    let tags: HashMap<String, String> =
+        (0..16).map(|number| (format!("tag{number}"), "x".repeat(256))).collect();
     let recipients = (0..RECIPIENTS).map(|number| format!("customer{number}@gmail.example"));
-    let sent = api
-        .submit(SubmitRequest {
-            recipients: recipients.collect(),
-            tags,
-            ..letter("")
-        })
-        .await?;
+    let sent =
+        api.submit(SubmitRequest { recipients: recipients.collect(), tags, ..letter("") }).await?;
     tests::eventually("all are known", tests::PATIENCE, async || {
         let (mut jobs, mut page_token) = (0, String::new());
         loop {
-            let request = GetRequest {
-                id: sent.message_id.clone(),
-                page_token,
-                ..GetRequest::default()
-            };
+            let request =
+                GetRequest { id: sent.message_id.clone(), page_token, ..GetRequest::default() };
             let page = api.messages().get(request).await?.into_inner();
             jobs += page.jobs.len();
             page_token = page.next_page_token;
@@ -120,11 +105,7 @@ async fn lists_page_by_page(api: &Api) -> anyhow::Result<()> {
     }
     let mut page_token = String::new();
     for name in ["blog", "config-", "shop"] {
-        let request = ListKeysRequest {
-            page_token,
-            page_size: 1,
-            ..ListKeysRequest::default()
-        };
+        let request = ListKeysRequest { page_token, page_size: 1, ..ListKeysRequest::default() };
         let page = api.admin().list_keys(request).await?.into_inner();
         assert_eq!(page.keys.len(), 1, "{page:?}");
         assert!(page.keys[0].name.starts_with(name), "{page:?}");

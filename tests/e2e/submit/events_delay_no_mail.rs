@@ -16,9 +16,8 @@ async fn mail_is_accepted_when_storing_events_fails() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).saying_anything().start_with(0).await?;
     let api = cluster.api(0)?;
     broker::seal_stream(cluster.nats_url()?, "EVENTS").await?;
-    let many: Vec<String> = (0..RECIPIENTS)
-        .map(|number| format!("customer{number}@gmail.example"))
-        .collect();
+    let many: Vec<String> =
+        (0..RECIPIENTS).map(|number| format!("customer{number}@gmail.example")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     for _ in 0..MESSAGES {
         let answer = timeout(PATIENCE, api.submit(letter_to(&many))).await??;

@@ -19,22 +19,15 @@ async fn idempotent_calls_are_batched_and_sent_once() -> anyhow::Result<()> {
     let mut books = Books::default();
     submit(&cluster, 0..MESSAGES, &mut books).await?;
     let messages = broker::messages(&url, &["T-"]).await? as usize;
-    assert!(
-        messages < MESSAGES / 2,
-        "{messages} messages for {MESSAGES} jobs"
-    );
+    assert!(messages < MESSAGES / 2, "{messages} messages for {MESSAGES} jobs");
 
     cluster.stack()?.start_worker("worker-1")?;
     let mut events = cluster.api(0)?.events().await?;
-    books
-        .read_until_ended(MESSAGES, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES, &mut events, PATIENCE).await?;
     // Half of the calls are repeated, and only the worker remembers them.
     flush_all(&cluster.stack()?.redis().url).await?;
     submit(&cluster, MESSAGES / 2..MESSAGES * 3 / 2, &mut books).await?;
-    books
-        .read_until_ended(MESSAGES * 3 / 2, &mut events, PATIENCE)
-        .await?;
+    books.read_until_ended(MESSAGES * 3 / 2, &mut events, PATIENCE).await?;
     drained(&url).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
@@ -51,9 +44,7 @@ async fn submit(
         let to = format!("customer{number}@gmail.example");
         keyed(&to, &format!("key-{number}"))
     };
-    let request = SubmitBatchRequest {
-        messages: numbers.map(message).collect(),
-    };
+    let request = SubmitBatchRequest { messages: numbers.map(message).collect() };
     let answered = cluster.api(0)?.submission().submit_batch(request).await;
     for result in answered.context("submit a batch")?.into_inner().results {
         match result.outcome {

@@ -24,9 +24,7 @@ async fn scheduled_mail_is_sent_on_time() -> anyhow::Result<()> {
     let mut books = Books::default();
     books.accepted(api.submit(scheduled("ann@gmail.example", send_at)).await?);
     books.accepted(api.submit(letter("bob@gmail.example")).await?);
-    books
-        .read_until_ended(2, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(2, &mut api.events().await?, PATIENCE).await?;
     let ledger = cluster.ledger()?;
     let [bob, ann] = &ledger[..] else {
         panic!("not two copies: {ledger:?}");
@@ -67,9 +65,7 @@ async fn scheduled_mail_is_cancelled_at_once() -> anyhow::Result<()> {
         assert_eq!(answer.cancelling_job_ids, [job]);
         books.accepted(sent);
     }
-    books
-        .read_until_ended(SCHEDULED, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(SCHEDULED, &mut api.events().await?, PATIENCE).await?;
     assert_cancelled(&cluster, &books, SCHEDULED).await?;
     cluster.finish().await
 }
@@ -86,9 +82,7 @@ async fn deferred_mail_is_cancelled_at_once() -> anyhow::Result<()> {
     let job = sent.recipients[0].job_id.clone();
     books.accepted(sent);
     assert_eq!(api.cancel(&job).await?.cancelling_job_ids, [job]);
-    books
-        .read_until_ended(1, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(1, &mut api.events().await?, PATIENCE).await?;
     assert_cancelled(&cluster, &books, 1).await?;
     cluster.finish().await
 }
@@ -108,16 +102,11 @@ async fn mail_is_cancelled_without_redis() -> anyhow::Result<()> {
     for id in [&known.message_id, &by_job.recipients[0].job_id] {
         let refused = api.cancel(id).await.err().context("Redis did not forget")?;
         assert_eq!(refused.code(), Code::NotFound);
-        assert!(
-            refused.message().contains("will not be sent"),
-            "{refused:?}"
-        );
+        assert!(refused.message().contains("will not be sent"), "{refused:?}");
     }
     books.accepted(known);
     books.accepted(by_job);
-    books
-        .read_until_ended(2, &mut api.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(2, &mut api.events().await?, PATIENCE).await?;
     assert_cancelled(&cluster, &books, 2).await?;
     cluster.finish().await
 }
@@ -127,8 +116,7 @@ async fn ended_mail_is_not_cancelled() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(1).await?;
     let api = cluster.api(0)?;
     let sent = api.submit(letter("ann@gmail.example")).await?;
-    api.has_event(&sent.message_id, EventKind::Delivered)
-        .await?;
+    api.has_event(&sent.message_id, EventKind::Delivered).await?;
     let answer = api.cancel(&sent.message_id).await?;
     let ended = CancelResponse {
         cancelling_job_ids: vec![],
@@ -154,9 +142,7 @@ async fn another_tenant_cancels_nothing() -> anyhow::Result<()> {
     }
     let mut books = Books::default();
     books.accepted(sent);
-    books
-        .read_until_ended(1, &mut acme.events().await?, PATIENCE)
-        .await?;
+    books.read_until_ended(1, &mut acme.events().await?, PATIENCE).await?;
     let reconciled = books.reconcile(cluster.ledger()?);
     assert!(reconciled.faults.is_empty(), "{:#?}", reconciled.faults);
     assert_eq!(reconciled.endings, [("EVENT_KIND_DELIVERED", 1)].into());
@@ -173,10 +159,7 @@ async fn assert_cancelled(cluster: &Cluster, books: &Books, count: usize) -> any
 }
 
 fn scheduled(to: &str, send_at: Timestamp) -> SubmitRequest {
-    SubmitRequest {
-        send_at: Some(api::timestamp_to_wire(send_at)),
-        ..letter(to)
-    }
+    SubmitRequest { send_at: Some(api::timestamp_to_wire(send_at)), ..letter(to) }
 }
 
 fn after(pause: SignedDuration) -> anyhow::Result<Timestamp> {

@@ -50,18 +50,15 @@ async fn long_lists_and_smtp_do_not_exhaust_memory() -> anyhow::Result<()> {
         .saying_anything()
         .taking_smtp(&[ListenerTls::None])
         .configured(|config| {
-            config.ingest.smtp.networks.push(RawNetwork {
-                network: "127.0.0.1".into(),
-                tenant: "acme".into(),
-            });
+            config
+                .ingest
+                .smtp
+                .networks
+                .push(RawNetwork { network: "127.0.0.1".into(), tenant: "acme".into() });
         });
     let cluster = setup.start_with(0).await?;
     let time = Duration::from_secs(number("POSTRIDER_TEST_ASSAULT").unwrap_or(SHORT));
-    let (url, key, smtp) = (
-        cluster.url()?,
-        cluster.key(0)?,
-        cluster.smtp_by(ListenerTls::None)?,
-    );
+    let (url, key, smtp) = (cluster.url()?, cluster.key(0)?, cluster.smtp_by(ListenerTls::None)?);
     let assault = Assault::begin_with_lists(&url, key, CONNECTIONS, smtp)?;
     let waited = latency(&cluster.api(1)?, time).await?;
     drop(assault);

@@ -20,18 +20,10 @@ async fn a_server_that_is_up_is_serving() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let mut health = HealthClient::new(cluster.anonymous()?.channel());
     for service in ["", "postrider.v1.Submission"] {
-        let request = HealthCheckRequest {
-            service: service.into(),
-        };
-        let answer = health
-            .check(request)
-            .await
-            .with_context(|| format!("health of {service:?}"))?;
-        assert_eq!(
-            answer.into_inner().status(),
-            ServingStatus::Serving,
-            "{service:?}"
-        );
+        let request = HealthCheckRequest { service: service.into() };
+        let answer =
+            health.check(request).await.with_context(|| format!("health of {service:?}"))?;
+        assert_eq!(answer.into_inner().status(), ServingStatus::Serving, "{service:?}");
     }
     cluster.finish().await
 }
@@ -56,14 +48,10 @@ async fn reflection_lists_and_describes_the_services() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let mut reflection = ServerReflectionClient::new(cluster.anonymous()?.channel());
     let mut ask = async |question| {
-        let request = ServerReflectionRequest {
-            host: String::new(),
-            message_request: Some(question),
-        };
-        let mut answers = reflection
-            .server_reflection_info(stream::iter([request]))
-            .await?
-            .into_inner();
+        let request =
+            ServerReflectionRequest { host: String::new(), message_request: Some(question) };
+        let mut answers =
+            reflection.server_reflection_info(stream::iter([request])).await?.into_inner();
         let answer = answers.message().await?.context("no answer")?;
         answer.message_response.context("an empty answer")
     };
@@ -72,21 +60,14 @@ async fn reflection_lists_and_describes_the_services() -> anyhow::Result<()> {
     else {
         panic!("not a list of services");
     };
-    let names: Vec<&str> = list
-        .service
-        .iter()
-        .map(|service| service.name.as_str())
-        .collect();
+    let names: Vec<&str> = list.service.iter().map(|service| service.name.as_str()).collect();
     for service in [
         "postrider.v1.Submission",
         "postrider.v1.Messages",
         "postrider.v1.Operations",
         "grpc.health.v1.Health",
     ] {
-        assert!(
-            names.contains(&service),
-            "{service} is missing in {names:?}"
-        );
+        assert!(names.contains(&service), "{service} is missing in {names:?}");
         let described = ask(MessageRequest::FileContainingSymbol(service.into())).await?;
         assert!(
             matches!(described, MessageResponse::FileDescriptorResponse(_)),
@@ -101,10 +82,8 @@ async fn reflection_lists_and_describes_the_services() -> anyhow::Result<()> {
 async fn older_clients_can_ask(channel: Channel) -> anyhow::Result<bool> {
     let mut reflection = v1alpha::server_reflection_client::ServerReflectionClient::new(channel);
     let question = v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());
-    let request = v1alpha::ServerReflectionRequest {
-        host: String::new(),
-        message_request: Some(question),
-    };
+    let request =
+        v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(question) };
     let answers = reflection.server_reflection_info(stream::iter([request]));
     let answer = answers.await?.into_inner().message().await?;
     Ok(answer.is_some_and(|answer| answer.message_response.is_some()))

@@ -46,9 +46,7 @@ pub(crate) async fn streams(url: &str) -> anyhow::Result<BTreeMap<String, Info>>
 pub(crate) async fn occupied(url: &str) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut streams = streams(url).await?;
     streams.remove("SUPPRESSIONS");
-    let counts = streams
-        .into_iter()
-        .map(|(name, info)| (name, info.state.messages));
+    let counts = streams.into_iter().map(|(name, info)| (name, info.state.messages));
     Ok(counts.filter(|(_, messages)| *messages > 0).collect())
 }
 

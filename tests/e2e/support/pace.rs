@@ -83,9 +83,7 @@ pub(crate) fn overtaken(
     transits: &[Transit],
     domain: &str,
 ) -> anyhow::Result<usize> {
-    let spans = transits
-        .iter()
-        .map(|transit| transit.accepted..transit.arrived);
+    let spans = transits.iter().map(|transit| transit.accepted..transit.arrived);
     came_within(cluster, spans, domain)
 }
 
@@ -103,20 +101,10 @@ pub(crate) async fn before_urgent(
     };
     let (urgent, free) = tokio::try_join!(
         transits(cluster, 1, letters("urgent", domain), "urgent", URGENT_GAP),
-        transits(
-            cluster,
-            1,
-            letters("control", "free.example"),
-            "control",
-            URGENT_GAP
-        ),
+        transits(cluster, 1, letters("control", "free.example"), "control", URGENT_GAP),
     )?;
     let spans = free.iter().zip(&urgent);
-    came_within(
-        cluster,
-        spans.map(|(free, urgent)| free.arrived..urgent.arrived),
-        campaign,
-    )
+    came_within(cluster, spans.map(|(free, urgent)| free.arrived..urgent.arrived), campaign)
 }
 
 /// Submits `requests` as tenant number `tenant`, one every `gap`, and returns their transits in
@@ -144,11 +132,7 @@ pub(crate) async fn transits(
     let arrived: HashMap<String, Timestamp> =
         arrived.map(|entry| (entry.recipient, entry.time)).collect();
     let transit = |(recipient, called, accepted)| {
-        Some(Transit {
-            called,
-            accepted,
-            arrived: *arrived.get(&recipient)?,
-        })
+        Some(Transit { called, accepted, arrived: *arrived.get(&recipient)? })
     };
     Ok(calls.into_iter().filter_map(transit).collect())
 }
@@ -186,12 +170,7 @@ impl Pair {
     pub(crate) async fn start(setup: Setup) -> anyhow::Result<Self> {
         let noise = sized(NOISE, 0.0);
         let (troubled, quiet) = setup.start_pair(1).await?;
-        let mut pair = Self {
-            troubled,
-            quiet,
-            runs: 1,
-            noise,
-        };
+        let mut pair = Self { troubled, quiet, runs: 1, noise };
         pair.time("warm").await?;
         pair.runs = sized(1, MANY_RUNS);
         Ok(pair)
@@ -250,10 +229,7 @@ async fn p99(cluster: &Cluster, providers: &[&str], name: &str) -> anyhow::Resul
 pub(crate) fn news(to: &str) -> SubmitRequest {
     let mut content = b"From: news@globex.example\r\nSubject: news\r\n\r\n".to_vec();
     content.extend(b"A line of a message that nobody waits for.\r\n".repeat(230));
-    SubmitRequest {
-        class: Class::Bulk.into(),
-        ..raw(to, content)
-    }
+    SubmitRequest { class: Class::Bulk.into(), ..raw(to, content) }
 }
 
 /// The next `count` accepted messages for recipients whose names begin with `name`.

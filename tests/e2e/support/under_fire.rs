@@ -61,10 +61,7 @@ pub(crate) async fn survive(
     read_stubbornly(&mut books, count, &api).await?;
     drained(cluster.nats_url()?).await?;
     let duplicates = balanced(&books, cluster, count)?;
-    Ok(Survived {
-        repeated,
-        duplicates,
-    })
+    Ok(Survived { repeated, duplicates })
 }
 
 /// Checks that all `count` jobs were delivered and arrived. Returns the duplicates.
@@ -88,10 +85,7 @@ async fn submit(
     answered: &watch::Sender<usize>,
 ) -> anyhow::Result<usize> {
     let letters = (0..count).map(|number| {
-        keyed(
-            &format!("customer{number}@gmail.example"),
-            &format!("letter/{number}"),
-        )
+        keyed(&format!("customer{number}@gmail.example"), &format!("letter/{number}"))
     });
     let mut repeated = 0;
     let mut accepted = |response| {

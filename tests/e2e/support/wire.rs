@@ -45,11 +45,7 @@ impl Wire {
                 });
             }
         });
-        Ok(Self {
-            port: near,
-            state,
-            tasks,
-        })
+        Ok(Self { port: near, state, tasks })
     }
 
     pub(crate) fn port(&self) -> u16 {
@@ -96,9 +92,7 @@ async fn one_way(
         if read == 0 {
             return Ok(());
         }
-        let is_heard = states
-            .as_ref()
-            .is_none_or(|state| *state.borrow() == State::Open);
+        let is_heard = states.as_ref().is_none_or(|state| *state.borrow() == State::Open);
         if is_heard {
             to.write_all(&chunk[..read]).await?;
         }

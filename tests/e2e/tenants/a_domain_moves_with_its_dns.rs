@@ -45,22 +45,12 @@ async fn a_domain_moves_with_its_dns() -> anyhow::Result<()> {
     assert!(checked.out.contains("set-return-path"), "{checked:?}");
     domain(&acme, &["set-return-path", DOMAIN, "pm"], 0).await?;
     let checked = domain(&acme, &["verify", DOMAIN], 0).await?;
-    assert!(
-        checked.out.contains("warning  TXT   acme.example"),
-        "{checked:?}"
-    );
+    assert!(checked.out.contains("warning  TXT   acme.example"), "{checked:?}");
     mail_passes(&cluster, 0, "s1").await?;
     let api = cluster.api(0)?;
     let bounced = api.submit(letter("latebounce@gmail.example")).await?;
-    api.has_event(&bounced.message_id, EventKind::Bounced)
-        .await?;
-    assert!(
-        cluster
-            .api(1)?
-            .submit(letter("eve@gmail.example"))
-            .await
-            .is_err()
-    );
+    api.has_event(&bounced.message_id, EventKind::Bounced).await?;
+    assert!(cluster.api(1)?.submit(letter("eve@gmail.example")).await.is_err());
 
     // DNS proves both tenants.
     publish(&mut cluster, &[S1, S2])?;
@@ -102,38 +92,24 @@ async fn a_rotation_keeps_no_stale_proof(
 async fn mail_passes(cluster: &Cluster, tenant: usize, selector: &str) -> anyhow::Result<()> {
     let api = cluster.api(tenant)?;
     let signature = [(format!("{selector}._domainkey.{DOMAIN}"), "pass".to_owned())].into();
-    eventually(
-        &format!("mail passes with {selector}"),
-        PATIENCE,
-        async || {
-            let recipient = format!("reader-{}@gmail.example", cluster.ledger()?.len());
-            let sent = api.submit(letter(&recipient)).await?;
-            api.has_event(&sent.message_id, EventKind::Delivered)
-                .await?;
-            let entry = cluster
-                .ledger()?
-                .into_iter()
-                .rfind(|entry| entry.recipient == recipient);
-            let entry = entry.context("it is in the ledger")?;
-            let results = entry.authentication.context("it was judged")?;
-            let passes = entry.sender.ends_with("@pm.acme.example")
-                && [&results.spf, &results.dmarc] == ["pass"; 2]
-                && results.signatures == signature;
-            Ok(passes.then_some(()))
-        },
-    )
+    eventually(&format!("mail passes with {selector}"), PATIENCE, async || {
+        let recipient = format!("reader-{}@gmail.example", cluster.ledger()?.len());
+        let sent = api.submit(letter(&recipient)).await?;
+        api.has_event(&sent.message_id, EventKind::Delivered).await?;
+        let entry = cluster.ledger()?.into_iter().rfind(|entry| entry.recipient == recipient);
+        let entry = entry.context("it is in the ledger")?;
+        let results = entry.authentication.context("it was judged")?;
+        let passes = entry.sender.ends_with("@pm.acme.example")
+            && [&results.spf, &results.dmarc] == ["pass"; 2]
+            && results.signatures == signature;
+        Ok(passes.then_some(()))
+    })
     .await
 }
 
 /// A key or a record that openssl has written.
 fn key_file(name: &str) -> PathBuf {
-    [
-        env!("CARGO_MANIFEST_DIR"),
-        "../crates/signing/test-keys",
-        name,
-    ]
-    .iter()
-    .collect()
+    [env!("CARGO_MANIFEST_DIR"), "../crates/signing/test-keys", name].iter().collect()
 }
 
 fn publish(cluster: &mut Cluster, keys: &[(&str, &str)]) -> anyhow::Result<()> {
@@ -154,14 +130,7 @@ async fn import(
     code: i32,
 ) -> anyhow::Result<Printed> {
     let file = key_file(file).display().to_string();
-    let args = [
-        verb,
-        DOMAIN,
-        "--dkim-selector",
-        selector,
-        "--dkim-key-file",
-        &file,
-    ];
+    let args = [verb, DOMAIN, "--dkim-selector", selector, "--dkim-key-file", &file];
     domain(verbs, &args, code).await
 }
 

@@ -40,16 +40,9 @@ async fn a_removed_tenant_leaves_nothing() -> anyhow::Result<()> {
 
     run(&admin, "tenant remove shop --with-everything").await?;
     assert!(!run(&admin, "tenant list").await?.contains("shop"));
-    eventually(
-        "its waiting mail has left the queue",
-        PATIENCE,
-        async || {
-            Ok(run(&admin, "top")
-                .await?
-                .starts_with("0 waiting")
-                .then_some(()))
-        },
-    )
+    eventually("its waiting mail has left the queue", PATIENCE, async || {
+        Ok(run(&admin, "top").await?.starts_with("0 waiting").then_some(()))
+    })
     .await?;
 
     let (new, verbs) = add_shop(&mut cluster, &admin).await?;
@@ -67,22 +60,13 @@ async fn a_removed_tenant_leaves_nothing() -> anyhow::Result<()> {
     let again = new.submit(keyed(PATIENT)).await?;
     assert!(!again.replayed && again.message_id != sent, "{again:?}");
     assert!(new.submit(keyed(PATIENT)).await?.replayed);
-    new.has_event(&again.message_id, EventKind::Delivered)
-        .await?;
+    new.has_event(&again.message_id, EventKind::Delivered).await?;
     let late = new.submit(letter("latebounce@gmail.example")).await?;
     new.has_event(&late.message_id, EventKind::Bounced).await?;
     sees_only(&new, [&again.message_id, &late.message_id]).await?;
     let ledger = cluster.ledger()?;
-    let arrived = |name| {
-        ledger
-            .iter()
-            .filter(|entry| entry.recipient == name)
-            .count()
-    };
-    assert_eq!(
-        (arrived(PATIENT), arrived("scheduled@gmail.example")),
-        (2, 0)
-    );
+    let arrived = |name| ledger.iter().filter(|entry| entry.recipient == name).count();
+    assert_eq!((arrived(PATIENT), arrived("scheduled@gmail.example")), (2, 0));
     cluster.finish().await
 }
 
@@ -100,23 +84,15 @@ async fn add_shop(cluster: &mut Cluster, admin: &Verbs) -> anyhow::Result<(Api, 
     let records = run(admin, "domain add acme.example --tenant shop -o zone").await?;
     std::fs::write(cluster.stack()?.zone_file(), records)?;
     eventually("the domain is verified", PATIENCE, async || {
-        Ok(run(admin, "domain verify acme.example --tenant shop")
-            .await
-            .ok())
+        Ok(run(admin, "domain verify acme.example --tenant shop").await.ok())
     })
     .await?;
     let key = key.trim();
-    Ok((
-        cluster.anonymous()?.with_key(key)?,
-        cluster.verbs_with(key)?,
-    ))
+    Ok((cluster.anonymous()?.with_key(key)?, cluster.verbs_with(key)?))
 }
 
 fn keyed(to: &str) -> SubmitRequest {
-    SubmitRequest {
-        idempotency_key: "order-1".into(),
-        ..letter(to)
-    }
+    SubmitRequest { idempotency_key: "order-1".into(), ..letter(to) }
 }
 
 /// Reports that the mail which arrived for `recipient` has bounced, and waits until the report is set aside.

@@ -24,10 +24,7 @@ async fn a_revoked_key_is_refused() -> anyhow::Result<()> {
 
     let unknown = create(&admin, &["website", "--tenant", "globex"]).await?;
     assert_eq!(unknown.code, Some(2), "{unknown:?}");
-    assert!(
-        unknown.err.contains("postrider tenant add globex"),
-        "{unknown:?}"
-    );
+    assert!(unknown.err.contains("postrider tenant add globex"), "{unknown:?}");
     let added = admin.run(&["tenant", "add", "globex"]).await?;
     assert_eq!(added.code, Some(0), "{added:?}");
     let website = secret(&admin, &["website"]).await?;
@@ -44,13 +41,8 @@ async fn a_revoked_key_is_refused() -> anyhow::Result<()> {
 
     let kept = admin.run(&["tenant", "remove", "globex"]).await?;
     assert_eq!(kept.code, Some(2), "{kept:?}");
-    assert!(
-        kept.err.contains("2 API keys (elsewhere, short)"),
-        "{kept:?}"
-    );
-    let removed = admin
-        .run(&["tenant", "remove", "globex", "--with-everything"])
-        .await?;
+    assert!(kept.err.contains("2 API keys (elsewhere, short)"), "{kept:?}");
+    let removed = admin.run(&["tenant", "remove", "globex", "--with-everything"]).await?;
     assert_eq!(removed.code, Some(0), "{removed:?}");
     cluster.finish().await
 }
@@ -81,17 +73,12 @@ async fn open_streams_end(admin: &Verbs, api: &Api) -> anyhow::Result<()> {
     let answer = timeout(PATIENCE, answers.message()).await??;
     assert_eq!(answer.context("the stream ended")?.reference, "first");
     let mut keys = api.clone().with_key(ADMIN_KEY)?.admin();
-    let request = ListKeysRequest {
-        tenant: "globex".to_owned(),
-        ..ListKeysRequest::default()
-    };
+    let request = ListKeysRequest { tenant: "globex".to_owned(), ..ListKeysRequest::default() };
     let listed = keys.list_keys(request).await?;
     let listed = listed.into_inner().keys;
     assert!(listed[0].last_used_at.is_some(), "{listed:?}");
 
-    let revoked = admin
-        .run(&["key", "revoke", "website", "--tenant", "globex"])
-        .await?;
+    let revoked = admin.run(&["key", "revoke", "website", "--tenant", "globex"]).await?;
     assert_eq!(revoked.code, Some(0), "{revoked:?}");
     for refused in [ended(&mut watched).await?, ended(&mut answers).await?] {
         assert_eq!(refused.code(), Code::Unauthenticated, "{refused:?}");

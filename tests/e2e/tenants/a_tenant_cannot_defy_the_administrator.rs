@@ -82,19 +82,12 @@ async fn the_administrator_wins(admin: &Api, tenant: &Api, name: &str) -> anyhow
         scopes: vec![Scope::Send.into()],
         ..ChangeKeyRequest::default()
     };
-    let revoke = RevokeKeyRequest {
-        tenant: "shop".into(),
-        name: name.into(),
-        revision: 0,
-    };
+    let revoke = RevokeKeyRequest { tenant: "shop".into(), name: name.into(), revision: 0 };
     let hostile = (0..4).map(|_| async {
         loop {
             let (mut operations, mut keys) = (tenant.operations(), tenant.admin());
-            let _ = join(
-                operations.suspend(suspend.clone()),
-                keys.change_key(change.clone()),
-            )
-            .await;
+            let _ =
+                join(operations.suspend(suspend.clone()), keys.change_key(change.clone())).await;
         }
     });
     let orders = async {
@@ -107,10 +100,7 @@ async fn the_administrator_wins(admin: &Api, tenant: &Api, name: &str) -> anyhow
         done = orders => drop(done?),
     }
     let refused = tenant.operations().suspend(suspend).await.err();
-    assert_eq!(
-        refused.map(|status| status.code()),
-        Some(Code::PermissionDenied)
-    );
+    assert_eq!(refused.map(|status| status.code()), Some(Code::PermissionDenied));
     Ok(())
 }
 
@@ -144,10 +134,7 @@ async fn add_domain_later(
     secret: String,
     released: oneshot::Receiver<()>,
 ) -> anyhow::Result<Option<Code>> {
-    let message = AddDomainRequest {
-        name: "late.example".into(),
-        ..AddDomainRequest::default()
-    };
+    let message = AddDomainRequest { name: "late.example".into(), ..AddDomainRequest::default() };
     let length = u32::try_from(message.encoded_len())?.to_be_bytes();
     let framed = Bytes::from([&[0][..], &length, &message.encode_to_vec()].concat());
     let frame = Full::new(framed).frame().await.context("no frame")?;

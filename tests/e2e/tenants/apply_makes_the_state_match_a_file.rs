@@ -31,32 +31,18 @@ async fn apply_makes_the_state_match_a_file() -> anyhow::Result<()> {
     let planned = apply(&admin, file, &["--dry-run"]).await?;
     assert_eq!(planned.out, difference);
     let applied = apply(&admin, file, &[]).await?;
-    let rest = applied
-        .out
-        .strip_prefix(difference)
-        .expect("the difference comes first");
+    let rest = applied.out.strip_prefix(difference).expect("the difference comes first");
     let secret = rest.trim().rsplit(' ').next().unwrap_or_default();
     let globex = admin.clone().with_key(secret);
-    let sent = globex
-        .run(&["status", "0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f"])
-        .await?;
-    assert!(
-        sent.err.contains("unknown"),
-        "the new key is good: {sent:?}"
-    );
+    let sent = globex.run(&["status", "0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f"]).await?;
+    assert!(sent.err.contains("unknown"), "the new key is good: {sent:?}");
     let again = apply(&admin, file, &["--prune"]).await?;
     assert_eq!(again.out, "nothing to change\n");
 
-    std::fs::write(
-        file,
-        "[[tenants]]\nname = \"globex\"\ndomains = [\"shop.example\"]\n",
-    )?;
+    std::fs::write(file, "[[tenants]]\nname = \"globex\"\ndomains = [\"shop.example\"]\n")?;
     let kept = apply(&admin, file, &[]).await?;
     assert_eq!(kept.out, "nothing to change\n");
-    assert!(
-        kept.err.contains("- domain news.example of tenant globex"),
-        "{kept:?}"
-    );
+    assert!(kept.err.contains("- domain news.example of tenant globex"), "{kept:?}");
     let pruned = apply(&admin, file, &["--prune"]).await?;
     assert_eq!(
         pruned.out,
@@ -64,10 +50,7 @@ async fn apply_makes_the_state_match_a_file() -> anyhow::Result<()> {
     );
     eventually("the key is revoked", PATIENCE, async || {
         let refused = globex.run(&["domain", "list"]).await?;
-        Ok(refused
-            .err
-            .contains("unknown or revoked API key")
-            .then_some(()))
+        Ok(refused.err.contains("unknown or revoked API key").then_some(()))
     })
     .await?;
 
@@ -77,10 +60,7 @@ async fn apply_makes_the_state_match_a_file() -> anyhow::Result<()> {
     std::fs::write(file, "")?;
     let refused = admin.run(&["apply", "--file", file, "--prune"]).await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");
-    assert!(
-        refused.err.contains("would remove every tenant"),
-        "{refused:?}"
-    );
+    assert!(refused.err.contains("would remove every tenant"), "{refused:?}");
     cluster.finish().await
 }
 
@@ -93,10 +73,7 @@ async fn domains_get_their_settings(admin: &Verbs, file: &str) -> anyhow::Result
         "{{ name = 'shop.example', {settings} }}, {{ name = 'moved.example', {settings} }}, \
          {{ name = 'new.example', dkim_algorithms = ['ed25519'] }}"
     );
-    std::fs::write(
-        file,
-        format!("[[tenants]]\nname = 'globex'\ndomains = [{domains}]"),
-    )?;
+    std::fs::write(file, format!("[[tenants]]\nname = 'globex'\ndomains = [{domains}]"))?;
     assert_eq!(
         apply(admin, file, &[]).await?.out,
         "+ domain moved.example of tenant globex\n+ domain new.example of tenant globex\n\
@@ -118,9 +95,7 @@ async fn domains_get_their_settings(admin: &Verbs, file: &str) -> anyhow::Result
 }
 
 async fn apply(admin: &Verbs, file: &str, flags: &[&str]) -> anyhow::Result<Printed> {
-    let printed = admin
-        .run(&[&["apply", "--file", file], flags].concat())
-        .await?;
+    let printed = admin.run(&[&["apply", "--file", file], flags].concat()).await?;
     assert_eq!(printed.code, Some(0), "{printed:?}");
     Ok(printed)
 }

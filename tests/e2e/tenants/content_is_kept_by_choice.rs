@@ -35,10 +35,7 @@ async fn content_is_kept_by_choice() -> anyhow::Result<()> {
     cluster.administer(&apply).await?;
     assert_eq!(cluster.administer(&apply).await?, "nothing to change\n");
     cluster.administer("tenant content globex on").await?;
-    let (acme, globex) = (
-        reader(&cluster, "acme").await?,
-        reader(&cluster, "globex").await?,
-    );
+    let (acme, globex) = (reader(&cluster, "acme").await?, reader(&cluster, "globex").await?);
 
     let id = an_invoice_has_its_parts(&cluster, &acme).await?;
     let rows = cluster.postgres()?.query("SELECT count(*) FROM content");
@@ -49,20 +46,14 @@ async fn content_is_kept_by_choice() -> anyhow::Result<()> {
         (&cluster.verbs()?, &id, "scope"),
     ] {
         let refused = caller.run(&["content", id]).await?;
-        ensure!(
-            refused.code == Some(2) && refused.err.contains(expected),
-            "{refused:?}"
-        );
+        ensure!(refused.code == Some(2) && refused.err.contains(expected), "{refused:?}");
     }
 
     let mut long = letter("ann@gmail.example");
     parts(&mut long)?.text = "A long line.\n".repeat(100_000);
     let long = kept(&acme, &submit(&cluster, 0, long).await?).await?;
     let text = long["text"].as_str().unwrap_or_default();
-    ensure!(
-        long["is_truncated"] == true && text.starts_with("A long line."),
-        "not truncated"
-    );
+    ensure!(long["is_truncated"] == true && text.starts_with("A long line."), "not truncated");
 
     a_flood_takes_only_its_share(&mut cluster, &globex).await?;
     old_content_is_removed(&mut cluster, &acme, &id).await?;
@@ -86,11 +77,7 @@ async fn an_invoice_has_its_parts(cluster: &Cluster, acme: &Verbs) -> anyhow::Re
     assert_eq!(content["html"], "<p>Thank you for your order.</p>");
     let attachment = &content["attachments"][0];
     assert_eq!(
-        json!([
-            attachment["filename"],
-            attachment["content_type"],
-            attachment["size_bytes"]
-        ]),
+        json!([attachment["filename"], attachment["content_type"], attachment["size_bytes"]]),
         json!(["März.pdf", "application/pdf", 1000])
     );
     assert_eq!(kept(acme, &accepted.recipients[1].job_id).await?, content);
@@ -100,17 +87,10 @@ async fn an_invoice_has_its_parts(cluster: &Cluster, acme: &Verbs) -> anyhow::Re
 
     let raw = acme.run(&["content", &id, "--part", "raw"]).await?.out;
     assert_eq!(content["size_bytes"], raw.len());
-    eventually(
-        "a message with its Message-ID arrives",
-        PATIENCE,
-        async || {
-            let mut ids = cluster
-                .ledger()?
-                .into_iter()
-                .filter_map(|entry| entry.message_id);
-            Ok(ids.find(|id| raw.contains(&format!("Message-ID: <{id}>\r\n"))))
-        },
-    )
+    eventually("a message with its Message-ID arrives", PATIENCE, async || {
+        let mut ids = cluster.ledger()?.into_iter().filter_map(|entry| entry.message_id);
+        Ok(ids.find(|id| raw.contains(&format!("Message-ID: <{id}>\r\n"))))
+    })
     .await?;
     Ok(id)
 }
@@ -121,10 +101,7 @@ async fn a_flood_takes_only_its_share(cluster: &mut Cluster, globex: &Verbs) -> 
     for number in 0..FLOOD {
         let message = letter_of(FLOOD_BYTES, &format!("flood{number}@gmail.example"));
         let id = submit(cluster, 0, message).await?;
-        cluster
-            .api(0)?
-            .has_event(&id, api::v1::EventKind::Delivered)
-            .await?;
+        cluster.api(0)?.has_event(&id, api::v1::EventKind::Delivered).await?;
     }
     let waiting = async || broker::messages(cluster.nats_url()?, &["CONTENT"]).await;
     let of_acme = waiting().await?;
@@ -183,9 +160,7 @@ async fn reader(cluster: &Cluster, tenant: &str) -> anyhow::Result<Verbs> {
 async fn kept(reader: &Verbs, id: &str) -> anyhow::Result<Value> {
     eventually("the content is kept", PATIENCE, async || {
         let printed = reader.run(&["content", id, "-o", "json"]).await?;
-        (printed.code == Some(0))
-            .then(|| printed.json())
-            .transpose()
+        (printed.code == Some(0)).then(|| printed.json()).transpose()
     })
     .await
 }

@@ -22,27 +22,13 @@ async fn quotas_hold_over_all_ingests() -> anyhow::Result<()> {
     let other = cluster.another_ingest().await?;
     let admin = cluster.admin()?;
     let ingests = [cluster.api(0)?, other.with_key(cluster.key(0)?)?];
-    let quotas = Quotas {
-        messages_per_day: QUOTA,
-        max_recipients: 3,
-        ..Quotas::default()
-    };
-    let request = SetQuotasRequest {
-        tenant: "acme".into(),
-        quotas: Some(quotas),
-        revision: 0,
-    };
+    let quotas = Quotas { messages_per_day: QUOTA, max_recipients: 3, ..Quotas::default() };
+    let request = SetQuotasRequest { tenant: "acme".into(), quotas: Some(quotas), revision: 0 };
     admin.admin().set_quotas(request).await?;
     eventually("the other ingest knows the quota", PATIENCE, async || {
-        let tenants = ingests[1]
-            .admin()
-            .list_tenants(ListTenantsRequest::default())
-            .await?;
+        let tenants = ingests[1].admin().list_tenants(ListTenantsRequest::default()).await?;
         let tenants = tenants.into_inner().tenants;
-        Ok(tenants
-            .iter()
-            .any(|tenant| tenant.quotas == Some(quotas))
-            .then_some(()))
+        Ok(tenants.iter().any(|tenant| tenant.quotas == Some(quotas)).then_some(()))
     })
     .await?;
 

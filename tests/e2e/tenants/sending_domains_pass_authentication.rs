@@ -39,16 +39,10 @@ async fn sending_domains_pass_authentication() -> anyhow::Result<()> {
     assert_eq!(again.out, added.out, "adding it again changes nothing");
     let refused = send(&acme, "ann@gmail.example", "transactional").await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");
-    assert!(
-        refused.err.contains("domain verify shop.example"),
-        "{refused:?}"
-    );
+    assert!(refused.err.contains("domain verify shop.example"), "{refused:?}");
     let checked = domain(&acme, "verify", "text").await?;
     assert_eq!(checked.code, Some(1), "{checked:?}");
-    assert!(
-        checked.out.contains("missing  TXT   _dmarc.shop.example"),
-        "{checked:?}"
-    );
+    assert!(checked.out.contains("missing  TXT   _dmarc.shop.example"), "{checked:?}");
 
     std::fs::write(&zone, &added.out)?;
     let verified = domain(&acme, "verify", "text").await?;
@@ -108,9 +102,7 @@ async fn others_cannot_use_it(cluster: &Cluster, globex: &Verbs) -> anyhow::Resu
     let refused = globex.run(&[&args[..], &as_acme[..]].concat()).await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");
     assert!(
-        refused
-            .err
-            .contains("sender: the domain news.shop.example is another tenant's"),
+        refused.err.contains("sender: the domain news.shop.example is another tenant's"),
         "{refused:?}"
     );
     let args = [
@@ -141,10 +133,7 @@ async fn a_lost_record_is_reported(
     zone: &Path,
 ) -> anyhow::Result<()> {
     let records = std::fs::read_to_string(zone)?;
-    let without: Vec<&str> = records
-        .lines()
-        .filter(|line| !line.starts_with("_dmarc"))
-        .collect();
+    let without: Vec<&str> = records.lines().filter(|line| !line.starts_with("_dmarc")).collect();
     std::fs::write(zone, without.join("\n") + "\n")?;
     let checked = domain(acme, "verify", "json").await?;
     assert_eq!(checked.code, Some(1), "{checked:?}");
@@ -166,12 +155,7 @@ async fn a_lost_record_is_reported(
         start: Some(Start::Since(since)),
         ..WatchRequest::default()
     };
-    let mut watched = cluster
-        .api(0)?
-        .messages()
-        .watch(request)
-        .await?
-        .into_inner();
+    let mut watched = cluster.api(0)?.messages().watch(request).await?.into_inner();
     for kind in kinds {
         let told = tokio::time::timeout(PATIENCE, watched.message()).await??;
         let event = told.and_then(|told| told.event).unwrap_or_default();
@@ -181,9 +165,7 @@ async fn a_lost_record_is_reported(
 }
 
 async fn domain(verbs: &Verbs, verb: &str, output: &str) -> anyhow::Result<Printed> {
-    verbs
-        .run(&["domain", verb, "shop.example", "-o", output])
-        .await
+    verbs.run(&["domain", verb, "shop.example", "-o", output]).await
 }
 
 async fn send(verbs: &Verbs, to: &str, class: &str) -> anyhow::Result<Printed> {
@@ -212,19 +194,13 @@ async fn judged(
     let sent = send(verbs, recipient, "transactional").await?;
     assert_eq!(sent.code, Some(0), "{sent:?}");
     let arrived = arrived(cluster, recipient).await?;
-    Ok(arrived
-        .authentication
-        .unwrap_or_else(|| panic!("{recipient}: no results")))
+    Ok(arrived.authentication.unwrap_or_else(|| panic!("{recipient}: no results")))
 }
 
 async fn arrived(cluster: &Cluster, recipient: &str) -> anyhow::Result<Entry> {
-    eventually(
-        &format!("{recipient} has its message"),
-        PATIENCE,
-        async || {
-            let mut entries = cluster.ledger()?.into_iter();
-            Ok(entries.find(|entry| entry.recipient == recipient))
-        },
-    )
+    eventually(&format!("{recipient} has its message"), PATIENCE, async || {
+        let mut entries = cluster.ledger()?.into_iter();
+        Ok(entries.find(|entry| entry.recipient == recipient))
+    })
     .await
 }

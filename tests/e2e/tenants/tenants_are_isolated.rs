@@ -49,9 +49,7 @@ async fn tenants_are_isolated() -> anyhow::Result<()> {
     let cluster = setup.start_with(0).await?;
     let (acme, globex) = (cluster.api(0)?, cluster.api(1)?);
     let admin = cluster.admin()?;
-    acme.admin()
-        .create_key(key("reader", Scope::Read, READER))
-        .await?;
+    acme.admin().create_key(key("reader", Scope::Read, READER)).await?;
     let reader = cluster.anonymous()?.with_key(READER)?;
     let callers = [&cluster.anonymous()?, &globex, &reader, &acme, &admin];
 
@@ -60,10 +58,7 @@ async fn tenants_are_isolated() -> anyhow::Result<()> {
         for (number, caller) in callers.into_iter().enumerate() {
             let answer = call(caller, method, "acme").await;
             let code = answer.as_ref().map_or_else(Status::code, |()| Done);
-            assert_eq!(
-                code, expected[number],
-                "{method}, caller {number}: {answer:?}"
-            );
+            assert_eq!(code, expected[number], "{method}, caller {number}: {answer:?}");
         }
     }
     // A tenant with an API key in the configuration would be there again at once.
@@ -77,9 +72,7 @@ async fn tenants_are_isolated() -> anyhow::Result<()> {
 
 fn every_method_is_in_the_table() {
     let service = include_str!("../../../proto/postrider/v1/admin.proto");
-    let methods = service
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("rpc "));
+    let methods = service.lines().filter_map(|line| line.trim().strip_prefix("rpc "));
     for method in methods.filter_map(|line| line.split('(').next()) {
         let is_tried = TABLE.iter().any(|(tried, _)| *tried == method) || method == "RemoveTenant";
         assert!(is_tried, "add {method} to the table: who may call it?");
@@ -93,59 +86,30 @@ async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
     let website = key("website", Scope::Send, WEBSITE);
     match method {
         "AddDomain" => admin
-            .add_domain(AddDomainRequest {
-                tenant,
-                name,
-                ..AddDomainRequest::default()
-            })
+            .add_domain(AddDomainRequest { tenant, name, ..AddDomainRequest::default() })
             .await
             .map(drop),
-        "GetDomain" => admin
-            .get_domain(GetDomainRequest { tenant, name })
-            .await
-            .map(drop),
+        "GetDomain" => admin.get_domain(GetDomainRequest { tenant, name }).await.map(drop),
         "ListDomains" => {
-            let request = ListDomainsRequest {
-                tenant,
-                ..ListDomainsRequest::default()
-            };
+            let request = ListDomainsRequest { tenant, ..ListDomainsRequest::default() };
             admin.list_domains(request).await.map(drop)
         }
-        "VerifyDomain" => admin
-            .verify_domain(VerifyDomainRequest { tenant, name })
-            .await
-            .map(drop),
+        "VerifyDomain" => admin.verify_domain(VerifyDomainRequest { tenant, name }).await.map(drop),
         "RotateDkim" => {
-            let request = RotateDkimRequest {
-                tenant,
-                name,
-                revision,
-                dkim: None,
-            };
+            let request = RotateDkimRequest { tenant, name, revision, dkim: None };
             admin.rotate_dkim(request).await.map(drop)
         }
         "SetReturnPath" => {
-            let request = api::v1::SetReturnPathRequest {
-                tenant,
-                name,
-                label: "pm".into(),
-                revision,
-            };
+            let request =
+                api::v1::SetReturnPathRequest { tenant, name, label: "pm".into(), revision };
             admin.set_return_path(request).await.map(drop)
         }
         "RemoveDomain" => {
-            let request = RemoveDomainRequest {
-                tenant,
-                name,
-                revision,
-            };
+            let request = RemoveDomainRequest { tenant, name, revision };
             admin.remove_domain(request).await.map(drop)
         }
         "AddTenant" => {
-            let request = AddTenantRequest {
-                name: tenant,
-                ..AddTenantRequest::default()
-            };
+            let request = AddTenantRequest { name: tenant, ..AddTenantRequest::default() };
             admin.add_tenant(request).await.map(drop)
         }
         "ListTenants" => {
@@ -153,30 +117,16 @@ async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
             admin.list_tenants(request).await.map(drop)
         }
         "SetQuotas" => {
-            let quotas = Some(Quotas {
-                max_recipients: 7,
-                ..Quotas::default()
-            });
-            let request = SetQuotasRequest {
-                tenant,
-                quotas,
-                revision,
-            };
+            let quotas = Some(Quotas { max_recipients: 7, ..Quotas::default() });
+            let request = SetQuotasRequest { tenant, quotas, revision };
             admin.set_quotas(request).await.map(drop)
         }
         "SetBounceMail" => {
-            let request = SetBounceMailRequest {
-                tenant,
-                without_bounce_mail: true,
-                revision,
-            };
+            let request = SetBounceMailRequest { tenant, without_bounce_mail: true, revision };
             admin.set_bounce_mail(request).await.map(drop)
         }
         "SetSubjects" => {
-            let request = api::v1::SetSubjectsRequest {
-                tenant,
-                without_subjects: true,
-            };
+            let request = api::v1::SetSubjectsRequest { tenant, without_subjects: true };
             admin.set_subjects(request).await.map(drop)
         }
         "SetCountedTags" => {
@@ -185,11 +135,7 @@ async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
             admin.set_counted_tags(request).await.map(drop)
         }
         "RemoveTenant" => {
-            let request = RemoveTenantRequest {
-                name: tenant,
-                with_everything: true,
-                revision,
-            };
+            let request = RemoveTenantRequest { name: tenant, with_everything: true, revision };
             admin.remove_tenant(request).await.map(drop)
         }
         "CreateKey" => {
@@ -206,18 +152,11 @@ async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
             admin.change_key(request).await.map(drop)
         }
         "ListKeys" => {
-            let request = ListKeysRequest {
-                tenant,
-                ..ListKeysRequest::default()
-            };
+            let request = ListKeysRequest { tenant, ..ListKeysRequest::default() };
             admin.list_keys(request).await.map(drop)
         }
         "RevokeKey" => {
-            let request = RevokeKeyRequest {
-                tenant,
-                name: website.name,
-                revision,
-            };
+            let request = RevokeKeyRequest { tenant, name: website.name, revision };
             admin.revoke_key(request).await.map(drop)
         }
         other => panic!("{other} is not tried"),
@@ -237,37 +176,22 @@ fn key(name: &str, scope: Scope, secret: &str) -> CreateKeyRequest {
 async fn nobody_sees_others(acme: &Api, globex: &Api) -> anyhow::Result<()> {
     call(acme, "AddDomain", "").await?;
     call(acme, "CreateKey", "").await?;
-    for method in [
-        "GetDomain",
-        "VerifyDomain",
-        "RotateDkim",
-        "RemoveDomain",
-        "ChangeKey",
-        "RevokeKey",
-    ] {
+    for method in
+        ["GetDomain", "VerifyDomain", "RotateDkim", "RemoveDomain", "ChangeKey", "RevokeKey"]
+    {
         let answer = call(globex, method, "").await;
-        assert_eq!(
-            answer.map_err(|status| status.code()),
-            Err(Gone),
-            "{method}"
-        );
+        assert_eq!(answer.map_err(|status| status.code()), Err(Gone), "{method}");
     }
     let request = ListTenantsRequest::default();
     let tenants = globex.admin().list_tenants(request).await?;
     let tenants = tenants.into_inner().tenants;
     assert_eq!(tenants.len(), 1, "{tenants:?}");
-    assert_eq!(
-        (tenants[0].name.as_str(), tenants[0].keys.len()),
-        ("globex", 1)
-    );
+    assert_eq!((tenants[0].name.as_str(), tenants[0].keys.len()), ("globex", 1));
     let request = ListKeysRequest::default();
     let keys = globex.admin().list_keys(request).await?;
     assert_eq!(keys.into_inner().keys.len(), 1);
     // A tenant that knows the digest of acme's key cannot take over acme's mail.
-    let stolen = globex
-        .admin()
-        .create_key(key("stolen", Scope::Send, WEBSITE))
-        .await;
+    let stolen = globex.admin().create_key(key("stolen", Scope::Send, WEBSITE)).await;
     let code = stolen.map_err(|status| status.code()).map(drop);
     assert_eq!(code, Err(Code::InvalidArgument));
     Ok(())
@@ -275,9 +199,7 @@ async fn nobody_sees_others(acme: &Api, globex: &Api) -> anyhow::Result<()> {
 
 async fn no_key_outgrows_its_creator(anybody: &Api, acme: &Api) -> anyhow::Result<()> {
     let secret = "a key that may make others";
-    acme.admin()
-        .create_key(key("maker", Scope::Keys, secret))
-        .await?;
+    acme.admin().create_key(key("maker", Scope::Keys, secret)).await?;
     let maker = anybody.clone().with_key(secret)?;
     let more = key("more", Scope::Send, "a key that may do more");
     let refused = maker.admin().create_key(more).await;
@@ -299,19 +221,9 @@ async fn no_key_outgrows_its_creator(anybody: &Api, acme: &Api) -> anyhow::Resul
     assert_eq!(changed.expect_err("it has other scopes").code(), Denied);
 
     // It can bring its own expiry forward, but not postpone it.
-    let at = |second| {
-        model::Timestamp::from_second(second)
-            .ok()
-            .map(api::timestamp_to_wire)
-    };
-    maker
-        .admin()
-        .change_key(change("maker", at(YEAR_2100)))
-        .await?;
-    let postponed = maker
-        .admin()
-        .change_key(change("maker", at(YEAR_2100 + 1)))
-        .await;
+    let at = |second| model::Timestamp::from_second(second).ok().map(api::timestamp_to_wire);
+    maker.admin().change_key(change("maker", at(YEAR_2100))).await?;
+    let postponed = maker.admin().change_key(change("maker", at(YEAR_2100 + 1))).await;
     assert_eq!(postponed.expect_err("it is later").code(), Denied);
     Ok(())
 }

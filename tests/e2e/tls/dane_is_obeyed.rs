@@ -34,55 +34,29 @@ async fn dane_is_obeyed() -> anyhow::Result<()> {
     let events = world.expect(&cases).await?;
 
     let server_name = |domain| world.receiver(domain).and_then(|(_, name)| name);
-    assert_eq!(
-        server_name("expanded.signed.example").as_deref(),
-        Some("target.signed.example")
-    );
-    assert_eq!(
-        server_name("outward.signed.example").as_deref(),
-        Some("mx.outward.signed.example")
-    );
+    assert_eq!(server_name("expanded.signed.example").as_deref(), Some("target.signed.example"));
+    assert_eq!(server_name("outward.signed.example").as_deref(), Some("mx.outward.signed.example"));
     assert!(server_name("unusable.signed.example").is_some());
-    let backup = world
-        .receiver("backup.signed.example")
-        .map(|(host, _)| host);
+    let backup = world.receiver("backup.signed.example").map(|(host, _)| host);
     assert_eq!(backup.as_deref(), Some("mx.ee.signed.example"));
 
     // The first attempt has shown that this exchanger's certificate lacks its own name. It has the name of one domain.
-    let second = [
-        ("customer.signed.example", BY_DANE),
-        ("neighbour.signed.example", MISNAMED),
-    ];
+    let second = [("customer.signed.example", BY_DANE), ("neighbour.signed.example", MISNAMED)];
     world.expect(&second).await?;
     let required = [
         ("ee.signed.example", BY_DANE),
-        (
-            "plain.example",
-            "Bounced .. 5.7.10 .. neither DNSSEC nor MTA-STS",
-        ),
+        ("plain.example", "Bounced .. 5.7.10 .. neither DNSSEC nor MTA-STS"),
     ];
     let required =
         required.map(|(domain, expected)| (requiring_tls(world.letter(domain)), expected));
     world.expect_of(required.into()).await?;
 
-    let stripped = events
-        .iter()
-        .find(|event| event.recipient.ends_with("@stripped.signed.example"));
-    let id = stripped
-        .map(|event| event.job_id.clone())
-        .unwrap_or_default();
-    let why = world
-        .cluster
-        .administer(&format!("why {id} -o json"))
-        .await?;
-    assert!(
-        why.contains("forbids sending: the peer does not offer STARTTLS"),
-        "{why}"
-    );
-    assert!(
-        why.contains("postrider tls exempt stripped.signed.example"),
-        "{why}"
-    );
+    let stripped =
+        events.iter().find(|event| event.recipient.ends_with("@stripped.signed.example"));
+    let id = stripped.map(|event| event.job_id.clone()).unwrap_or_default();
+    let why = world.cluster.administer(&format!("why {id} -o json")).await?;
+    assert!(why.contains("forbids sending: the peer does not offer STARTTLS"), "{why}");
+    assert!(why.contains("postrider tls exempt stripped.signed.example"), "{why}");
     let status = world.cluster.verbs()?.run(&["status", &id]).await?.out;
     assert!(status.contains("TLS policy: dane"), "{status}");
 
@@ -94,10 +68,7 @@ async fn dane_is_obeyed() -> anyhow::Result<()> {
 async fn a_new_worker_cannot_be_talked_out_of_dane(world: &mut World) -> anyhow::Result<()> {
     assert!(world.doctor().await?.contains("validates, so DANE is on"));
     world.attacker.set("*", Attack::Strip);
-    world
-        .cluster
-        .administer("tls exempt other.signed.example")
-        .await?;
+    world.cluster.administer("tls exempt other.signed.example").await?;
     world.replace_worker().await?;
     let cases = [
         ("stripped.signed.example", NOT_VALIDATED),
@@ -109,14 +80,10 @@ async fn a_new_worker_cannot_be_talked_out_of_dane(world: &mut World) -> anyhow:
 }
 
 async fn on_is_strict(world: &mut World) -> anyhow::Result<()> {
-    world
-        .cluster
-        .reconfigure(|config| config.delivery.tls.dane = DaneMode::On)?;
+    world.cluster.reconfigure(|config| config.delivery.tls.dane = DaneMode::On)?;
     world.replace_worker().await?;
     let unprotected = ["plain.example", "none.signed.example"];
-    world
-        .expect(&unprotected.map(|domain| (domain, NOT_VALIDATED)))
-        .await?;
+    world.expect(&unprotected.map(|domain| (domain, NOT_VALIDATED))).await?;
 
     world.attacker.stop();
     disown(world);
@@ -153,16 +120,11 @@ async fn publish(world: &mut World, rows: Vec<Row<'_>>) -> anyhow::Result<Cases>
 
 /// What DANE-EE and unusable records accept, and what an attacker can show instead.
 async fn keys(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
-    let (odd, old) = (
-        private.issue_until("nobody.example", 2020)?,
-        Identity::of_version_1()?,
-    );
+    let (odd, old) = (private.issue_until("nobody.example", 2020)?, Identity::of_version_1()?);
     let (authority, stolen) = (private.itself()?, odd.stolen()?);
     let (key, old_key, unusable) = (odd.tlsa(3, 0), old.tlsa(3, 0), odd.tlsa(1, 0));
-    let (authoritys_key, other) = (
-        authority.tlsa(3, 0),
-        world.public.issue("mx.other.signed.example")?,
-    );
+    let (authoritys_key, other) =
+        (authority.tlsa(3, 0), world.public.issue("mx.other.signed.example")?);
     #[rustfmt::skip]
     let rows: Vec<Row<'_>> = vec![
         ("ee",                Some(odd.clone()),         &key,            BY_DANE),
@@ -208,9 +170,7 @@ async fn issuers(world: &mut World, private: &Authority) -> anyhow::Result<Cases
     ];
     let mut cases = publish(world, rows).await?;
     let customers = private.issue("customer.signed.example")?;
-    world
-        .exchanger("hoster.signed.example", Some(&customers))
-        .await?;
+    world.exchanger("hoster.signed.example", Some(&customers)).await?;
     world.publish_tlsa("hoster.signed.example", &issuer);
     world.publish("customer.signed.example", "MX 10 hoster.signed.example.");
     world.publish("neighbour.signed.example", "MX 10 hoster.signed.example.");
@@ -222,34 +182,20 @@ async fn issuers(world: &mut World, private: &Authority) -> anyhow::Result<Cases
 async fn aliases(world: &mut World, private: &Authority, zone: &str) -> anyhow::Result<Cases> {
     let identity = private.issue("nobody.example")?;
     let (right, wrong) = (identity.tlsa(3, 0), identity.tlsa(3, 1));
-    let (target, bare, outside) = (
-        format!("target.{zone}"),
-        format!("bare.{zone}"),
-        format!("{zone}.plain.example"),
-    );
-    for host in [
-        &target,
-        &bare,
-        &outside,
-        &format!("*.wild.{zone}"),
-        &format!("mx.shared.{zone}"),
-    ] {
+    let (target, bare, outside) =
+        (format!("target.{zone}"), format!("bare.{zone}"), format!("{zone}.plain.example"));
+    for host in [&target, &bare, &outside, &format!("*.wild.{zone}"), &format!("mx.shared.{zone}")]
+    {
         world.exchanger(host, Some(&identity)).await?;
     }
     world.publish_tlsa(&target, &right);
     // Like the name servers of some large providers.
-    world
-        .attacker
-        .set(&format!("{} TLSA", world.tlsa_name(&outside)), Attack::Fail);
+    world.attacker.set(&format!("{} TLSA", world.tlsa_name(&outside)), Attack::Fail);
     world.attacker.set(&format!("{outside} DS"), Attack::Fail);
-    world
-        .attacker
-        .set(&format!("mx.outward.{zone} DS"), Attack::Fail);
-    for (name, alias_of, tlsa) in [
-        ("expanded", &target, &wrong),
-        ("original", &bare, &right),
-        ("outward", &outside, &right),
-    ] {
+    world.attacker.set(&format!("mx.outward.{zone} DS"), Attack::Fail);
+    for (name, alias_of, tlsa) in
+        [("expanded", &target, &wrong), ("original", &bare, &right), ("outward", &outside, &right)]
+    {
         world.publish(&format!("mx.{name}.{zone}"), &format!("CNAME {alias_of}."));
         world.publish_tlsa(&format!("mx.{name}.{zone}"), tlsa);
     }
@@ -259,52 +205,34 @@ async fn aliases(world: &mut World, private: &Authority, zone: &str) -> anyhow::
     );
     world.publish(&format!("renamed.{zone}"), &format!("DNAME shared.{zone}."));
     for name in ["expanded", "original", "outward", "shared", "renamed"] {
-        world.publish(
-            &format!("{name}.{zone}"),
-            &format!("MX 10 mx.{name}.{zone}."),
-        );
+        world.publish(&format!("{name}.{zone}"), &format!("MX 10 mx.{name}.{zone}."));
     }
-    world.publish(
-        &format!("*.any.{zone}"),
-        &format!("MX 10 {}.", target.to_uppercase()),
-    );
+    world.publish(&format!("*.any.{zone}"), &format!("MX 10 {}.", target.to_uppercase()));
     world.publish(&format!("*.any.{zone}"), "MX 10 mx.ee.signed.example.");
     world.publish(&format!("alias.{zone}"), &format!("CNAME shared.{zone}."));
-    for (name, host) in [
-        ("none", bare),
-        ("hosted", outside),
-        ("wildhost", format!("a.wild.{zone}")),
-    ] {
+    for (name, host) in
+        [("none", bare), ("hosted", outside), ("wildhost", format!("a.wild.{zone}"))]
+    {
         world.publish(&format!("{name}.{zone}"), &format!("MX 10 {host}."));
     }
-    let protected = [
-        "expanded", "original", "outward", "shared", "renamed", "a.b.any", "alias", "target",
-    ];
+    let protected =
+        ["expanded", "original", "outward", "shared", "renamed", "a.b.any", "alias", "target"];
     let cases = protected.map(|name| (name, BY_DANE)).into_iter();
     let cases = cases.chain(["none", "hosted", "wildhost"].map(|name| (name, UNPROTECTED)));
-    Ok(cases
-        .map(|(name, expected)| (format!("{name}.{zone}"), expected))
-        .collect())
+    Ok(cases.map(|(name, expected)| (format!("{name}.{zone}"), expected)).collect())
 }
 
 /// The attacker has an exchanger with a valid certificate, and changes one answer for each domain.
 async fn attacks(world: &mut World, private: &Authority, zone: &str) -> anyhow::Result<Cases> {
-    let table = [
-        "fail", "drop", "strip", "forge", "deny", "unsigned", "damaged", "mx", "no-mx", "address",
-    ];
+    let table =
+        ["fail", "drop", "strip", "forge", "deny", "unsigned", "damaged", "mx", "no-mx", "address"];
     let hosts = table.map(|name| format!("mx.{name}.{zone}"));
     let identity = world.public.issue(&hosts.join(" "))?;
-    let (real, thief) = (
-        private.issue("nobody.example")?.tlsa(3, 0),
-        format!("thief.{zone}"),
-    );
+    let (real, thief) = (private.issue("nobody.example")?.tlsa(3, 0), format!("thief.{zone}"));
     let address = world.exchanger(&thief, Some(&identity)).await?;
     let mut cases = Cases::new();
     for (name, host) in table.into_iter().zip(hosts) {
-        let (domain, tlsa) = (
-            format!("{name}.{zone}"),
-            format!("{} TLSA", world.tlsa_name(&host)),
-        );
+        let (domain, tlsa) = (format!("{name}.{zone}"), format!("{} TLSA", world.tlsa_name(&host)));
         world.publish(&domain, &format!("MX 10 {host}."));
         world.publish(&domain, &format!("A {address}"));
         world.publish(&host, &format!("A {address}"));
@@ -316,21 +244,9 @@ async fn attacks(world: &mut World, private: &Authority, zone: &str) -> anyhow::
             "strip" => (tlsa, Attack::Strip, NOT_VALIDATED),
             "forge" => (tlsa, Attack::Forge(identity.tlsa(3, 0)), NOT_VALIDATED),
             "deny" => (tlsa, Attack::Replay(world.tlsa_name(&thief)), NOT_VALIDATED),
-            "unsigned" => (
-                tlsa,
-                Attack::Replay("nothing.plain.example".into()),
-                NOT_VALIDATED,
-            ),
-            "mx" => (
-                format!("{domain} MX"),
-                Attack::Forge(format!("10 {thief}.")),
-                NOT_VALIDATED,
-            ),
-            "no-mx" => (
-                format!("{domain} MX"),
-                Attack::Replay(thief.clone()),
-                NOT_VALIDATED,
-            ),
+            "unsigned" => (tlsa, Attack::Replay("nothing.plain.example".into()), NOT_VALIDATED),
+            "mx" => (format!("{domain} MX"), Attack::Forge(format!("10 {thief}.")), NOT_VALIDATED),
+            "no-mx" => (format!("{domain} MX"), Attack::Replay(thief.clone()), NOT_VALIDATED),
             "address" => (format!("{host} A"), Attack::Strip, NOT_VALIDATED),
             _ => {
                 // Here it is unbound that finds the broken signature.
@@ -347,13 +263,9 @@ async fn attacks(world: &mut World, private: &Authority, zone: &str) -> anyhow::
 /// Which zones count as signed.
 async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> {
     let identity = private.issue("nobody.example")?;
-    for domain in [
-        "sha1.example",
-        "short.example",
-        "plain.example",
-        "unsigned.test",
-        "expired.example",
-    ] {
+    for domain in
+        ["sha1.example", "short.example", "plain.example", "unsigned.test", "expired.example"]
+    {
         let host = world.domain(domain, Some(&identity)).await?;
         world.publish_tlsa(&host, &identity.tlsa(3, 0));
     }
@@ -367,17 +279,12 @@ async fn zones(world: &mut World, private: &Authority) -> anyhow::Result<Cases> 
         ("plain.example", UNPROTECTED),
         ("unsigned.test", UNPROTECTED),
         ("hosted.test", UNPROTECTED),
-        (
-            "expired.example",
-            "Deferred [dane] .. the signature has expired",
-        ),
+        ("expired.example", "Deferred [dane] .. the signature has expired"),
         // These two are not proven to be signed. Only `on` makes their mail wait.
         ("disowned.example", UNPROTECTED),
         (MANY_LABELS, UNPROTECTED),
     ];
-    Ok(cases
-        .map(|(domain, expected)| (domain.to_owned(), expected))
-        .into())
+    Ok(cases.map(|(domain, expected)| (domain.to_owned(), expected)).into())
 }
 
 /// The mail for a signed domain bounces only if the answers with and without signatures agree.
@@ -402,12 +309,7 @@ fn denials(world: &mut World) -> Cases {
         world.attacker.set(&format!("{domain} {question}"), attack);
         cases.push((domain, expected));
     }
-    for zone in [
-        "signed.example",
-        "hashed.example",
-        "plain.example",
-        "example",
-    ] {
+    for zone in ["signed.example", "hashed.example", "plain.example", "example"] {
         cases.push((format!("absent.{zone}"), "Bounced .. does not exist"));
     }
     cases
@@ -419,30 +321,18 @@ async fn other_policies(world: &mut World, private: &Authority) -> anyhow::Resul
     let host = world.domain("both.signed.example", Some(&both)).await?;
     world.publish_tlsa(&host, &both.tlsa(3, 0));
     let selfmade = private.issue("mx.selfmade.signed.example")?;
-    let host = world
-        .domain("selfmade.signed.example", Some(&selfmade))
-        .await?;
+    let host = world.domain("selfmade.signed.example", Some(&selfmade)).await?;
     world.publish_tlsa(&host, &selfmade.tlsa(3, 0));
     let mut cases = Cases::new();
     for (name, host, expected) in [
         ("a.sts", "selfmade", BY_DANE),
         ("b.sts", "other", MISMATCH),
         ("a.required", "both", "Delivered [required]"),
-        (
-            "b.required",
-            "selfmade",
-            "Deferred [required] .. not trusted",
-        ),
-        (
-            "c.required",
-            "other",
-            "Deferred [required] .. matches no TLSA record",
-        ),
+        ("b.required", "selfmade", "Deferred [required] .. not trusted"),
+        ("c.required", "other", "Deferred [required] .. matches no TLSA record"),
     ] {
-        let (domain, host) = (
-            format!("{name}.signed.example"),
-            format!("mx.{host}.signed.example"),
-        );
+        let (domain, host) =
+            (format!("{name}.signed.example"), format!("mx.{host}.signed.example"));
         world.publish(&domain, &format!("MX 10 {host}."));
         if name.ends_with("sts") {
             world.announce(&domain, policy("enforce", &host));
@@ -451,10 +341,7 @@ async fn other_policies(world: &mut World, private: &Authority) -> anyhow::Resul
     }
     world.cluster.reconfigure(|config| {
         let name = ".required.signed.example".into();
-        config.delivery.domains = vec![RawDomain {
-            name,
-            tls: RawTls::Required,
-        }];
+        config.delivery.domains = vec![RawDomain { name, tls: RawTls::Required }];
     })?;
     Ok(cases)
 }

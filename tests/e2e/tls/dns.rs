@@ -21,14 +21,8 @@ use tokio::process::Command;
 const ZONES: [(&str, Option<(&str, &str)>); 10] = [
     ("signed.example.", Some(("ECDSAP256SHA256", ""))),
     ("hashed.example.", Some(("ED25519", "-n -t 1 -s ab"))),
-    (
-        "sha1.example.",
-        Some(("RSASHA1-NSEC3-SHA1 -b 1024", "-n -t 0")),
-    ),
-    (
-        "expired.example.",
-        Some(("ECDSAP256SHA256", "-i 20200101 -e 20200201")),
-    ),
+    ("sha1.example.", Some(("RSASHA1-NSEC3-SHA1 -b 1024", "-n -t 0"))),
+    ("expired.example.", Some(("ECDSAP256SHA256", "-i 20200101 -e 20200201"))),
     ("short.example.", Some(("RSASHA256 -b 512", ""))),
     ("disowned.example.", Some(("ECDSAP256SHA256", ""))),
     ("plain.example.", None),
@@ -82,10 +76,7 @@ impl Attacker {
         let (this, spawner, attack) = (self.clone(), tasks.clone(), always.clone());
         tasks.spawn("attack by TCP", async move {
             while let Ok((stream, _)) = listener.accept().await {
-                spawner.spawn(
-                    "answer",
-                    this.clone().serve(stream, resolver, attack.clone()),
-                );
+                spawner.spawn("answer", this.clone().serve(stream, resolver, attack.clone()));
             }
         });
         let (address, this, spawner) = (socket.local_addr()?, self.clone(), tasks.clone());
@@ -112,9 +103,7 @@ impl Attacker {
         loop {
             let mut query = vec![0; stream.read_u16().await?.into()];
             stream.read_exact(&mut query).await?;
-            let answer = self
-                .answer(resolver, &query, "by TCP", always.clone())
-                .await?;
+            let answer = self.answer(resolver, &query, "by TCP", always.clone()).await?;
             stream.write_u16(answer.len().try_into()?).await?;
             stream.write_all(&answer).await?;
         }
@@ -132,10 +121,7 @@ impl Attacker {
         let name = asked.name().to_lowercase().to_ascii();
         let question = format!("{} {}", name.trim_end_matches('.'), asked.query_type());
         let wants_signatures = (query.edns.as_ref()).is_some_and(|edns| edns.flags().dnssec_ok);
-        let exact = format!(
-            "{question} {}",
-            if wants_signatures { "signed" } else { "plain" }
-        );
+        let exact = format!("{question} {}", if wants_signatures { "signed" } else { "plain" });
         match &mut query.edns {
             Some(edns) if way == "by TCP" => {
                 edns.set_max_payload(4096);
@@ -179,13 +165,10 @@ fn tamper(answer: &mut Message, attack: &Attack) -> anyhow::Result<()> {
             let (name, kind) = (answer.queries[0].name(), answer.queries[0].query_type());
             let line = format!("{name} 300 IN {kind} {data}\n");
             let (_, sets) = Parser::new(line, None, Some(Name::root())).parse()?;
+            answer.answers.retain(|record| record.record_type() == RecordType::RRSIG);
             answer
                 .answers
-                .retain(|record| record.record_type() == RecordType::RRSIG);
-            answer.answers.extend(
-                sets.values()
-                    .flat_map(|set| set.records_without_rrsigs().cloned()),
-            );
+                .extend(sets.values().flat_map(|set| set.records_without_rrsigs().cloned()));
         }
         Attack::Replay(_) => {}
     }
@@ -250,11 +233,7 @@ impl Unbound {
             Ok(TcpStream::connect(address).await.ok())
         })
         .await?;
-        Ok(Self {
-            address,
-            anchor,
-            _process: process,
-        })
+        Ok(Self { address, anchor, _process: process })
     }
 }
 
@@ -269,16 +248,9 @@ async fn sign(
     let keygen = format!("ldns-keygen -a {algorithm}");
     let entry = run(dir, &format!("{keygen} -k {apex}")).await?;
     let zone = run(dir, &format!("{keygen} {apex}")).await?;
-    run(
-        dir,
-        &format!("ldns-signzone {flags} -f {file}.signed {file} {entry} {zone}"),
-    )
-    .await?;
+    run(dir, &format!("ldns-signzone {flags} -f {file}.signed {file} {entry} {zone}")).await?;
     let signed = std::fs::read_to_string(dir.join(format!("{file}.signed")))?;
-    std::fs::write(
-        dir.join(file),
-        signed.replace(DAMAGED, &DAMAGED.replace('0', "1")),
-    )?;
+    std::fs::write(dir.join(file), signed.replace(DAMAGED, &DAMAGED.replace('0', "1")))?;
     Ok(entry)
 }
 
@@ -287,10 +259,6 @@ async fn run(dir: &Path, line: &str) -> anyhow::Result<String> {
     let mut command = Command::new(words.next().unwrap_or_default());
     let ran = command.args(words).current_dir(dir).output().await;
     let ran = ran.with_context(|| format!("run {line}"))?;
-    ensure!(
-        ran.status.success(),
-        "{line}: {}",
-        String::from_utf8_lossy(&ran.stderr)
-    );
+    ensure!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
     Ok(String::from_utf8(ran.stdout)?.trim().to_owned())
 }

@@ -19,9 +19,7 @@ const WHATEVER_FAILS: [(&str, &str); 5] = [
 #[tokio::test]
 async fn faulty_resolvers_stop_only_dane_mail() -> anyhow::Result<()> {
     let mut world = World::new().await?;
-    let tlsa = Authority::new("private")?
-        .issue("nobody.example")?
-        .tlsa(3, 0);
+    let tlsa = Authority::new("private")?.issue("nobody.example")?.tlsa(3, 0);
     for name in ["known", "new", "sts", "none"] {
         let domain = format!("{name}.signed.example");
         let host = world.domain(&domain, None).await?;
@@ -49,24 +47,16 @@ async fn faulty_resolvers_stop_only_dane_mail() -> anyhow::Result<()> {
     ] {
         break_resolvers(&mut world, question, attack).await?;
         world.expect(&WHATEVER_FAILS).await?;
-        let (found, fault) = (
-            world.doctor().await?,
-            format!("no resolver gives {missing}"),
-        );
+        let (found, fault) = (world.doctor().await?, format!("no resolver gives {missing}"));
         assert!(found.contains(&fault), "{found}");
         world.cluster.logged(&world.worker(), &fault).await?;
     }
 
     // This message is at its site before the first probe has timed out.
     break_resolvers(&mut world, "* TLSA", Attack::Drop).await?;
-    world
-        .expect(&[("none.signed.example", UNPROTECTED)])
-        .await?;
+    world.expect(&[("none.signed.example", UNPROTECTED)]).await?;
     let worker = world.worker();
-    world
-        .cluster
-        .logged(&worker, "are not fit for DANE")
-        .await?;
+    world.cluster.logged(&worker, "are not fit for DANE").await?;
     world.expect(&[("new.signed.example", UNPROTECTED)]).await?;
 
     world.attacker.stop();

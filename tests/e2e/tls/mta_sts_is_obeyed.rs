@@ -14,10 +14,7 @@ const UNNAMED: &str = "Deferred [mta-sts] .. names none of its mail exchangers";
 const FIRST_MESSAGES: [(&str, &str); 27] = [
     ("good.test", BY_STS),
     ("stripped.test", STRIPPED),
-    (
-        "untrusted.test",
-        "Deferred [mta-sts] .. issuer is not trusted",
-    ),
+    ("untrusted.test", "Deferred [mta-sts] .. issuer is not trusted"),
     ("misnamed.test", "Deferred [mta-sts] .. not for this host"),
     ("expired.test", "Deferred [mta-sts] .. has expired"),
     ("stolen.test", "Deferred [mta-sts] .. BadSignature"),
@@ -25,14 +22,8 @@ const FIRST_MESSAGES: [(&str, &str); 27] = [
     ("backup.test", BY_STS),
     ("one-label.test", BY_STS),
     ("two-labels.test", UNNAMED),
-    (
-        "testing.test",
-        "Delivered [mta-sts-testing] the session is not encrypted",
-    ),
-    (
-        "testing-others.test",
-        "Delivered [mta-sts-testing] the policy does not name",
-    ),
+    ("testing.test", "Delivered [mta-sts-testing] the session is not encrypted"),
+    ("testing-others.test", "Delivered [mta-sts-testing] the policy does not name"),
     ("none.test", UNPROTECTED),
     ("lax.test", UNPROTECTED),
     ("brief.test", BY_STS),
@@ -63,9 +54,7 @@ async fn mta_sts_is_obeyed() -> anyhow::Result<()> {
     assert_eq!(world.web.requests("private.test"), 0);
 
     // The connection that carried the mail for lax.test is still open.
-    world
-        .expect(&[("lax.test", UNPROTECTED), ("stripped.test", STRIPPED)])
-        .await?;
+    world.expect(&[("lax.test", UNPROTECTED), ("stripped.test", STRIPPED)]).await?;
     assert_eq!(world.web.requests("stripped.test"), 1);
     the_sender_asks_for_more_or_less(&mut world).await?;
     policies_change(&mut world).await?;
@@ -76,17 +65,10 @@ async fn mta_sts_is_obeyed() -> anyhow::Result<()> {
 
     // The attacker hides all policies from a new worker.
     for domain in ["stripped.test", "forged.test", "good.test"] {
-        world.attacker.set(
-            &format!("_mta-sts.{domain} TXT"),
-            Attack::Replay("nothing.test".into()),
-        );
-        world.web.set(
-            domain,
-            Page {
-                status: 503,
-                ..policy("none", "")
-            },
-        );
+        world
+            .attacker
+            .set(&format!("_mta-sts.{domain} TXT"), Attack::Replay("nothing.test".into()));
+        world.web.set(domain, Page { status: 503, ..policy("none", "") });
     }
     for domain in ["one-label.test", "testing.test"] {
         let denial = Attack::Replay("nothing.test".into());
@@ -110,21 +92,13 @@ async fn mta_sts_is_obeyed() -> anyhow::Result<()> {
 }
 
 async fn exchangers(world: &mut World) -> anyhow::Result<()> {
-    let good = world
-        .public
-        .issue("mx.good.test mx.stolen.test a.b.good.test thief.test")?;
+    let good = world.public.issue("mx.good.test mx.stolen.test a.b.good.test thief.test")?;
     for (domain, identity) in [
         ("good.test", Some(good.clone())),
         ("stripped.test", None),
-        (
-            "untrusted.test",
-            Some(Authority::new("private")?.issue("mx.untrusted.test")?),
-        ),
+        ("untrusted.test", Some(Authority::new("private")?.issue("mx.untrusted.test")?)),
         ("misnamed.test", Some(good.clone())),
-        (
-            "expired.test",
-            Some(world.public.issue_until("mx.expired.test", 2020)?),
-        ),
+        ("expired.test", Some(world.public.issue_until("mx.expired.test", 2020)?)),
         ("stolen.test", Some(good.stolen()?)),
     ] {
         let host = world.domain(domain, identity.as_ref()).await?;
@@ -137,20 +111,10 @@ async fn exchangers(world: &mut World) -> anyhow::Result<()> {
         ("backup.test", "mx.good.test", "enforce", "mx.good.test"),
         ("one-label.test", "mx.good.test", "enforce", "*.good.test"),
         ("two-labels.test", "a.b.good.test", "enforce", "*.good.test"),
-        (
-            "testing.test",
-            "mx.stripped.test",
-            "testing",
-            "mx.stripped.test",
-        ),
+        ("testing.test", "mx.stripped.test", "testing", "mx.stripped.test"),
         ("testing-others.test", "mx.good.test", "testing", "old.test"),
         ("none.test", "mx.stripped.test", "none", "old.test"),
-        (
-            "brief.test",
-            "mx.good.test",
-            "enforce",
-            "mx.good.test\r\nmax_age: 10",
-        ),
+        ("brief.test", "mx.good.test", "enforce", "mx.good.test\r\nmax_age: 10"),
         ("moved.test", "mx.good.test", "enforce", "old.test"),
         ("down.test", "mx.good.test", "enforce", "old.test"),
         ("invalid.test", "mx.good.test", "enforce", "old.test"),
@@ -159,9 +123,7 @@ async fn exchangers(world: &mut World) -> anyhow::Result<()> {
         world.publish(domain, &format!("MX 10 {exchanger}."));
         world.announce(domain, policy(mode, named));
     }
-    world
-        .attacker
-        .set("forged.test MX", Attack::Forge("10 thief.test.".into()));
+    world.attacker.set("forged.test MX", Attack::Forge("10 thief.test.".into()));
     world.publish("backup.test", "MX 1 thief.test.");
     world.publish("lax.test", "MX 10 mx.stripped.test.");
     world.publish("unsigned.test", "MX 10 mx.good.test.");
@@ -173,72 +135,33 @@ fn web_servers(world: &mut World) {
     let padding = format!("x: {}\r\n", "y".repeat(64 << 10));
     for (domain, page) in [
         ("twice.test", page()),
-        (
-            "redirect.test",
-            Page {
-                status: 301,
-                ..page()
-            },
-        ),
-        (
-            "missing.test",
-            Page {
-                status: 404,
-                ..page()
-            },
-        ),
-        (
-            "html.test",
-            Page {
-                kind: "text/html",
-                ..page()
-            },
-        ),
-        (
-            "large.test",
-            Page {
-                body: page().body + &padding,
-                ..page()
-            },
-        ),
+        ("redirect.test", Page { status: 301, ..page() }),
+        ("missing.test", Page { status: 404, ..page() }),
+        ("html.test", Page { kind: "text/html", ..page() }),
+        ("large.test", Page { body: page().body + &padding, ..page() }),
         ("impostor.test", page()),
         ("private.test", page()),
-        (
-            "slow.test",
-            Page {
-                status: 0,
-                ..page()
-            },
-        ),
+        ("slow.test", Page { status: 0, ..page() }),
     ] {
         world.publish(domain, "MX 10 mx.stripped.test.");
         world.announce(domain, page);
     }
     world.publish("_mta-sts.twice.test", "TXT \"v=STSv1; id=2\"");
     // This address is not dialable, and would reach the web server.
-    world
-        .attacker
-        .set("mta-sts.private.test A", Attack::Forge("0.0.0.0".into()));
+    world.attacker.set("mta-sts.private.test A", Attack::Forge("0.0.0.0".into()));
 }
 
 /// RFC 8689.
 async fn the_sender_asks_for_more_or_less(world: &mut World) -> anyhow::Result<()> {
-    let careless = |to| {
-        raw(
-            to,
-            "From: orders@acme.example\r\nTLS-Required: No\r\n\r\nhello\r\n".into(),
-        )
-    };
+    let careless =
+        |to| raw(to, "From: orders@acme.example\r\nTLS-Required: No\r\n\r\nhello\r\n".into());
     let mut cases = vec![
         (careless("careless@stripped.test"), "Delivered [optional]"),
         (requiring_tls(careless("torn@stripped.test")), STRIPPED),
     ];
     for (domain, expected) in [
         ("good.test", BY_STS),
-        (
-            "unsigned.test",
-            "Bounced .. 5.7.10 .. neither DNSSEC nor MTA-STS",
-        ),
+        ("unsigned.test", "Bounced .. 5.7.10 .. neither DNSSEC nor MTA-STS"),
         ("testing-others.test", UNNAMED),
         ("missing.test", "Deferred [mta-sts] .. the status is 404"),
     ] {
@@ -252,21 +175,13 @@ async fn policies_change(world: &mut World) -> anyhow::Result<()> {
     for (domain, page, expected) in [
         ("moved.test", policy("enforce", "mx.good.test"), BY_STS),
         ("withdrawn.test", policy("none", "old.test"), UNPROTECTED),
-        (
-            "down.test",
-            Page {
-                status: 500,
-                ..policy("none", "old.test")
-            },
-            UNNAMED,
-        ),
+        ("down.test", Page { status: 500, ..policy("none", "old.test") }, UNNAMED),
         ("invalid.test", policy("[none]", "old.test"), UNNAMED),
     ] {
         world.web.set(domain, page);
-        world.attacker.set(
-            &format!("_mta-sts.{domain} TXT"),
-            Attack::Forge("\"v=STSv1; id=2\"".into()),
-        );
+        world
+            .attacker
+            .set(&format!("_mta-sts.{domain} TXT"), Attack::Forge("\"v=STSv1; id=2\"".into()));
         eventually("the new id is seen", PATIENCE, async || {
             let outcome = world.outcome(domain).await?;
             let is_fetched = world.web.requests(domain) > 1;
@@ -286,11 +201,7 @@ async fn policies_change(world: &mut World) -> anyhow::Result<()> {
 }
 
 async fn the_operator_exempts_a_domain(world: &mut World) -> anyhow::Result<()> {
-    let refused = world
-        .cluster
-        .verbs()?
-        .run(&["tls", "exempt", "stripped.test"])
-        .await?;
+    let refused = world.cluster.verbs()?.run(&["tls", "exempt", "stripped.test"]).await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");
     let file = world.cluster.file("exemptions.toml");
     std::fs::write(
@@ -299,36 +210,17 @@ async fn the_operator_exempts_a_domain(world: &mut World) -> anyhow::Result<()> 
     )?;
     let apply = format!("apply --prune --file {}", file.display());
     world.cluster.administer(&apply).await?;
-    assert!(
-        world
-            .cluster
-            .administer(&apply)
-            .await?
-            .contains("nothing to change")
-    );
-    assert!(
-        world
-            .cluster
-            .administer("tls list")
-            .await?
-            .contains("ticket 7")
-    );
+    assert!(world.cluster.administer(&apply).await?.contains("nothing to change"));
+    assert!(world.cluster.administer("tls list").await?.contains("ticket 7"));
     outcome_becomes(world, "stripped.test", "Delivered [exempt]").await?;
     world.expect(&[("forged.test", UNNAMED)]).await?;
-    world
-        .cluster
-        .administer("tls enforce stripped.test")
-        .await?;
+    world.cluster.administer("tls enforce stripped.test").await?;
     outcome_becomes(world, "stripped.test", STRIPPED).await
 }
 
 async fn outcome_becomes(world: &mut World, domain: &str, expected: &str) -> anyhow::Result<()> {
     eventually(expected, PATIENCE, async || {
-        Ok(world
-            .outcome(domain)
-            .await?
-            .contains(expected)
-            .then_some(()))
+        Ok(world.outcome(domain).await?.contains(expected).then_some(()))
     })
     .await
 }
@@ -340,19 +232,15 @@ async fn a_slow_web_server_delays_only_its_domain(world: &mut World) -> anyhow::
         Ok((world.web.requests("slow.test") > 0).then_some(()))
     })
     .await?;
-    world
-        .expect(&[("lax.test", UNPROTECTED), ("missing.test", UNPROTECTED)])
-        .await?;
+    world.expect(&[("lax.test", UNPROTECTED), ("missing.test", UNPROTECTED)]).await?;
     assert_eq!(world.receiver("slow.test"), None);
     Ok(())
 }
 
 async fn a_relay_is_not_judged_by_the_recipients_policy(world: &mut World) -> anyhow::Result<()> {
     let address = world.exchanger("relay.test", None).await?;
-    let relay = format!(
-        "relay set main {address}:{} --all-mail --tls opportunistic",
-        world.mx_port
-    );
+    let relay =
+        format!("relay set main {address}:{} --all-mail --tls opportunistic", world.mx_port);
     world.cluster.administer(&relay).await?;
     outcome_becomes(world, "stripped.test", UNPROTECTED).await
 }

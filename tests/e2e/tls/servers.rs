@@ -30,10 +30,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Ok(Self(CertifiedIssuer::self_signed(
-            params,
-            KeyPair::generate()?,
-        )?))
+        Ok(Self(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?))
     }
 
     /// A certificate for `names`, separated by spaces.
@@ -46,21 +43,13 @@ impl Authority {
             CertificateParams::new(names.split(' ').map(String::from).collect::<Vec<_>>())?;
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
         let key = KeyPair::generate()?;
-        let chain = vec![
-            params.signed_by(&key, &self.0)?.der().clone(),
-            self.0.der().clone(),
-        ];
+        let chain = vec![params.signed_by(&key, &self.0)?.der().clone(), self.0.der().clone()];
         Ok(Identity::new(chain, key.into()))
     }
 
     /// The authority's own certificate, as a server's.
     pub(super) fn itself(&self) -> anyhow::Result<Identity> {
-        let key = self
-            .0
-            .key()
-            .serialize_der()
-            .try_into()
-            .map_err(anyhow::Error::msg)?;
+        let key = self.0.key().serialize_der().try_into().map_err(anyhow::Error::msg)?;
         Ok(Identity::new(vec![self.0.der().clone()], key))
     }
 }
@@ -75,11 +64,7 @@ pub(super) struct Identity {
 
 impl Identity {
     fn new(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Self {
-        Self {
-            chain,
-            key: Arc::new(key),
-            version: &version::TLS13,
-        }
+        Self { chain, key: Arc::new(key), version: &version::TLS13 }
     }
 
     pub(super) fn of_version_1() -> anyhow::Result<Self> {
@@ -93,17 +78,11 @@ impl Identity {
     /// The same certificates, shown by somebody who lacks their key.
     pub(super) fn stolen(&self) -> anyhow::Result<Self> {
         let key = Arc::new(KeyPair::generate()?.into());
-        Ok(Self {
-            key,
-            ..self.clone()
-        })
+        Ok(Self { key, ..self.clone() })
     }
 
     pub(super) fn by_tls_1_2(&self) -> Self {
-        Self {
-            version: &version::TLS12,
-            ..self.clone()
-        }
+        Self { version: &version::TLS12, ..self.clone() }
     }
 
     /// The data of a TLSA record with `usage` for the certificate at `depth`.
@@ -117,12 +96,7 @@ impl Identity {
         let key = aws_lc_rs::sign::any_supported_type(&self.key)?;
         let shown = SingleCertAndKey::from(CertifiedKey::new(self.chain.clone(), key));
         let config = ServerConfig::builder_with_protocol_versions(&[self.version]);
-        Ok(Arc::new(
-            config
-                .with_no_client_auth()
-                .with_cert_resolver(Arc::new(shown)),
-        )
-        .into())
+        Ok(Arc::new(config.with_no_client_auth().with_cert_resolver(Arc::new(shown))).into())
     }
 }
 
@@ -148,28 +122,14 @@ impl Wiretap {
         host: String,
         tls: Option<TlsAcceptor>,
     ) -> anyhow::Result<()> {
-        let mut blank = Transaction {
-            host,
-            server_name: None,
-            recipient: String::new(),
-        };
+        let mut blank = Transaction { host, server_name: None, recipient: String::new() };
         stream.write_all(b"220 ready\r\n").await?;
-        let offer = if tls.is_some() {
-            "STARTTLS"
-        } else {
-            "XXXXXXXA"
-        };
+        let offer = if tls.is_some() { "STARTTLS" } else { "XXXXXXXA" };
         self.converse(&mut stream, offer, &blank).await?;
         if let Some(tls) = tls {
             let stream = tls.accept(stream).await?;
-            blank.server_name = Some(
-                stream
-                    .get_ref()
-                    .1
-                    .server_name()
-                    .unwrap_or_default()
-                    .to_owned(),
-            );
+            blank.server_name =
+                Some(stream.get_ref().1.server_name().unwrap_or_default().to_owned());
             self.converse(stream, "REQUIRETLS", &blank).await?;
         }
         Ok(())
@@ -206,10 +166,7 @@ impl Wiretap {
                     "250 ok".to_owned()
                 }
             };
-            lines
-                .get_mut()
-                .write_all(format!("{reply}\r\n").as_bytes())
-                .await?;
+            lines.get_mut().write_all(format!("{reply}\r\n").as_bytes()).await?;
             if matches!(verb, "STAR" | "QUIT") {
                 break;
             }
@@ -245,19 +202,14 @@ impl Web {
     pub(super) async fn serve(self, stream: TcpStream, tls: TlsAcceptor) -> anyhow::Result<()> {
         let stream = TokioIo::new(tls.accept(stream).await?);
         let service = service_fn(|request| self.clone().answer(request));
-        Ok(http1::Builder::new()
-            .serve_connection(stream, service)
-            .await?)
+        Ok(http1::Builder::new().serve_connection(stream, service).await?)
     }
 
     async fn answer<B>(self, request: Request<B>) -> Result<Response<Full<Bytes>>, Infallible> {
         let host = request.headers()["host"].to_str().unwrap_or_default();
         let (host, port) = host.split_once(':').unwrap_or_default();
-        let page = self
-            .0
-            .lock()
-            .get_mut(host.trim_start_matches("mta-sts."))
-            .map(|(page, asked)| {
+        let page =
+            self.0.lock().get_mut(host.trim_start_matches("mta-sts.")).map(|(page, asked)| {
                 *asked += 1;
                 page.clone()
             });
@@ -265,10 +217,8 @@ impl Web {
         let Some(page) = page.filter(|page| page.status != 0 && is_policy) else {
             return std::future::pending().await;
         };
-        let response = Response::builder()
-            .status(page.status)
-            .header("content-type", page.kind)
-            .header(
+        let response =
+            Response::builder().status(page.status).header("content-type", page.kind).header(
                 "location",
                 format!("https://mta-sts.good.test:{port}/.well-known/mta-sts.txt"),
             );

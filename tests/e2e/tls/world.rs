@@ -135,18 +135,13 @@ impl World {
         let unbound = Unbound::start(&dir, self.records.clone()).await?;
         let mut resolvers = Vec::new();
         for always in [Some(Attack::Strip), None] {
-            let address = self
-                .attacker
-                .listen(unbound.address, always, &self.tasks)
-                .await?;
+            let address = self.attacker.listen(unbound.address, always, &self.tasks).await?;
             resolvers.push(address.to_string());
         }
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (port, web) = (listener.local_addr()?.port(), self.web.clone());
         let tls = self.public.issue(&self.web_names.join(" "))?.acceptor()?;
-        self.accept(listener, move |stream| {
-            web.clone().serve(stream, tls.clone())
-        });
+        self.accept(listener, move |stream| web.clone().serve(stream, tls.clone()));
         let roots = self.cluster.file("public.pem");
         std::fs::write(&roots, self.public.0.pem())?;
         self.cluster.reconfigure(|config| {
@@ -178,15 +173,7 @@ impl World {
     /// What `postrider doctor` finds.
     pub(super) async fn doctor(&mut self) -> anyhow::Result<String> {
         let config = self.cluster.stack()?.config_file().display().to_string();
-        let args = [
-            "doctor",
-            "--config",
-            &config,
-            "--to",
-            "plain.example",
-            "-o",
-            "json",
-        ];
+        let args = ["doctor", "--config", &config, "--to", "plain.example", "-o", "json"];
         Ok(self.cluster.verbs()?.run(&args).await?.out)
     }
 
@@ -202,16 +189,11 @@ impl World {
         requests: Vec<SubmitRequest>,
     ) -> anyhow::Result<Vec<Event>> {
         let api = self.cluster.api(0)?;
-        let recipients: Vec<String> = requests
-            .iter()
-            .map(|request| request.recipients[0].clone())
-            .collect();
+        let recipients: Vec<String> =
+            requests.iter().map(|request| request.recipients[0].clone()).collect();
         submit_all(&api, requests, |_| ()).await?;
         let (mut events, mut first) = (api.events().await?, BTreeMap::new());
-        while !recipients
-            .iter()
-            .all(|recipient| first.contains_key(recipient))
-        {
+        while !recipients.iter().all(|recipient| first.contains_key(recipient)) {
             let next = tokio::time::timeout(PATIENCE, events.next()).await;
             let event: Event = next?.context("the server ended the watch")??;
             if event.kind() == EventKind::Delivered {
@@ -221,10 +203,7 @@ impl World {
                 first.entry(event.recipient.clone()).or_insert(event);
             }
         }
-        Ok(recipients
-            .iter()
-            .filter_map(|recipient| first.remove(recipient))
-            .collect())
+        Ok(recipients.iter().filter_map(|recipient| first.remove(recipient)).collect())
     }
 
     /// How the first attempt of a message to `domain` ends.
@@ -238,9 +217,8 @@ impl World {
         &mut self,
         cases: &[(impl AsRef<str>, &str)],
     ) -> anyhow::Result<Vec<Event>> {
-        let cases = cases
-            .iter()
-            .map(|(domain, expected)| (self.letter(domain.as_ref()), *expected));
+        let cases =
+            cases.iter().map(|(domain, expected)| (self.letter(domain.as_ref()), *expected));
         let cases = cases.collect();
         self.expect_of(cases).await
     }
@@ -256,10 +234,7 @@ impl World {
         for (event, expected) in events.iter().zip(expected) {
             let actual = outcome(event);
             if !expected.split(" .. ").all(|part| actual.contains(part)) {
-                wrong.push(format!(
-                    "{}: {actual}\n  expected: {expected}",
-                    event.recipient
-                ));
+                wrong.push(format!("{}: {actual}\n  expected: {expected}", event.recipient));
             }
         }
         ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -272,9 +247,7 @@ impl World {
     /// The exchanger that got the mail for `domain`, and the name that it was asked for.
     pub(super) fn receiver(&self, domain: &str) -> Option<(String, Option<String>)> {
         let seen = self.wiretap.0.lock();
-        let found = seen
-            .iter()
-            .find(|one| one.recipient.ends_with(&format!("@{domain}")))?;
+        let found = seen.iter().find(|one| one.recipient.ends_with(&format!("@{domain}")))?;
         Some((found.host.clone(), found.server_name.clone()))
     }
 }
@@ -289,18 +262,13 @@ pub(super) fn policy(mode: &str, mx: &str) -> Page {
 }
 
 pub(super) fn requiring_tls(request: SubmitRequest) -> SubmitRequest {
-    SubmitRequest {
-        require_tls: true,
-        ..request
-    }
+    SubmitRequest { require_tls: true, ..request }
 }
 
 /// "Deferred [dane] what failed | the detail or the reply".
 fn outcome(event: &Event) -> String {
-    let (hop, reply) = (
-        event.hop.clone().unwrap_or_default(),
-        event.reply.clone().unwrap_or_default(),
-    );
+    let (hop, reply) =
+        (event.hop.clone().unwrap_or_default(), event.reply.clone().unwrap_or_default());
     let (kind, policy, failure) = (event.kind(), hop.tls_policy, hop.tls_policy_failure);
     format!(
         "{kind:?} [{policy}] {failure} | {}{} {}",

@@ -37,10 +37,8 @@ async fn late_reactions_are_named() -> anyhow::Result<()> {
     flush_all(&cluster.stack()?.redis().url).await?;
 
     let mut events = api.events().await?.boxed();
-    for (url, kind) in [
-        (&urls.pixels[0], EventKind::Opened),
-        (&urls.links[0], EventKind::Clicked),
-    ] {
+    for (url, kind) in [(&urls.pixels[0], EventKind::Opened), (&urls.links[0], EventKind::Clicked)]
+    {
         reader.follow(url).await?;
         let event = loop {
             let event = tokio::time::timeout(PATIENCE, events.next()).await?;
@@ -49,11 +47,7 @@ async fn late_reactions_are_named() -> anyhow::Result<()> {
             }
         };
         assert_eq!(
-            (
-                &*event.recipient,
-                &event.message_id,
-                event.tags.get("user").map(|it| &**it)
-            ),
+            (&*event.recipient, &event.message_id, event.tags.get("user").map(|it| &**it)),
             (ANN, &sent.message_id, Some("17"))
         );
     }

@@ -37,11 +37,7 @@ async fn links_outlive_an_outage() -> anyhow::Result<()> {
         ("initech", cluster.anonymous()?.with_key(&key.secret)?),
     ] {
         let tracking = "clicks".parse().ok();
-        api.submit(SubmitRequest {
-            tracking,
-            ..newsletter(tenant, &[ANN])
-        })
-        .await?;
+        api.submit(SubmitRequest { tracking, ..newsletter(tenant, &[ANN]) }).await?;
         links.push(reader.open(tenant, ANN).await?.links.remove(0));
     }
     let (good, blocked, removed, found) =
@@ -56,17 +52,11 @@ async fn links_outlive_an_outage() -> anyhow::Result<()> {
     let refused = cluster.verbs_of(1)?.run(&["tracking", "unblock"]).await?;
     assert!(refused.err.contains("admin key"), "{refused:?}");
     cluster.administer("tracking block --tenant globex").await?;
-    cluster
-        .administer("tracking opt-out ann@gmail.example --tenant initech")
-        .await?;
-    cluster
-        .administer("tenant remove initech --with-everything")
-        .await?;
+    cluster.administer("tracking opt-out ann@gmail.example --tenant initech").await?;
+    cluster.administer("tenant remove initech --with-everything").await?;
     // The next tenant of that name inherits nothing.
     cluster.administer("tenant add initech").await?;
-    let shown = cluster
-        .administer("tracking show ann@gmail.example --tenant initech")
-        .await?;
+    let shown = cluster.administer("tracking show ann@gmail.example --tenant initech").await?;
     assert!(shown.contains("has not opted out"), "{shown}");
     reader.gets(blocked, "410").await?;
     reader.gets(removed, "410").await?;
@@ -86,9 +76,7 @@ async fn links_outlive_an_outage() -> anyhow::Result<()> {
     cluster.stack()?.redis().child().signal(Signal::CONT)?;
     cluster.stack()?.nats_mut()[0].start_again().await?;
     reader.gets(blocked, "410").await?;
-    cluster
-        .administer("tracking unblock --tenant globex")
-        .await?;
+    cluster.administer("tracking unblock --tenant globex").await?;
     reader.gets(blocked, &found).await?;
     cluster.finish().await
 }

@@ -39,10 +39,7 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
     cluster.start_service(&Service::new("events", "events-service"))?;
     a_tenant_without_a_domain_gets_no_redirect(&cluster, &reader).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
-    let (api, http) = (
-        cluster.api(0)?,
-        Http::new(&cluster.url()?, cluster.key(0)?)?,
-    );
+    let (api, http) = (cluster.api(0)?, Http::new(&cluster.url()?, cluster.key(0)?)?);
     let webhook = json!({ "tenant": "acme", "name": "app", "settings": { "url": receiver.url("app"), "kinds": "opened" } });
     let admin = Http::new(&cluster.url()?, ADMIN_KEY)?;
     admin.call("POST /v1/webhooks", &webhook).await?;
@@ -53,16 +50,10 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
 
     switch_on(&mut cluster, &reader).await?;
     let sent = api.submit(large_campaign()).await?;
-    let (ann, bob) = (
-        reader.open("spring", ANN).await?,
-        reader.open("spring", BOB).await?,
-    );
+    let (ann, bob) = (reader.open("spring", ANN).await?, reader.open("spring", BOB).await?);
     let own_host = format!("http://links.acme.example:{}/t/", reader.web.port());
     assert!(
-        ann.links[..3]
-            .iter()
-            .chain(&ann.pixels)
-            .all(|url| url.starts_with(&own_host)),
+        ann.links[..3].iter().chain(&ann.pixels).all(|url| url.starts_with(&own_host)),
         "{ann:?}"
     );
     assert_eq!(ann.links[3..], untracked.links[3..]);
@@ -76,10 +67,7 @@ async fn opens_and_clicks_become_events() -> anyhow::Result<()> {
 
     let hooks = receiver.receive("app", 5).await?;
     assert!(
-        hooks
-            .iter()
-            .flat_map(|hook| hook.objects())
-            .all(|event| event["type"] == "message.opened")
+        hooks.iter().flat_map(|hook| hook.objects()).all(|event| event["type"] == "message.opened")
     );
     a_job_has_few_events(&cluster, &reader, &ann, &sent.recipients[0].job_id).await?;
     the_mode_covers_sent_mail(&cluster, &reader, &mut events, &bob).await?;
@@ -94,13 +82,8 @@ async fn a_host_serves_only_its_tenant(cluster: &Cluster, reader: &Reader) -> an
     let http = Http::new(&cluster.url()?, cluster.key(1)?)?;
     http.call("POST /v1/messages", &message).await?;
     let link = &reader.open("eve", ANN).await?.links[0];
-    for command in [
-        "domain add acme.example",
-        "tracking host acme.example links",
-    ] {
-        cluster
-            .administer(&format!("{command} --tenant globex"))
-            .await?;
+    for command in ["domain add acme.example", "tracking host acme.example links"] {
+        cluster.administer(&format!("{command} --tenant globex")).await?;
     }
     assert_eq!(reader.follow(link).await?, format!("302 {TARGET}"));
     for host in ["links.acme.example", "links.acme.example."] {
@@ -118,13 +101,8 @@ async fn machines_are_flagged(
     sent: &SubmitResponse,
     [ann, bob]: [&Urls; 2],
 ) -> anyhow::Result<()> {
-    reader
-        .ask(Method::GET, &ann.pixels[0], "Mozilla/5.0")
-        .await?;
-    assert_eq!(
-        events.next_shown().await?,
-        format!("opened {ANN} apple_prefetch")
-    );
+    reader.ask(Method::GET, &ann.pixels[0], "Mozilla/5.0").await?;
+    assert_eq!(events.next_shown().await?, format!("opened {ANN} apple_prefetch"));
     let pixel = reader.ask(Method::GET, &ann.pixels[0], BROWSER).await?;
     assert_eq!(pixel.headers()["cache-control"], "no-store");
     assert!(pixel.bytes().await?.starts_with(b"GIF89a"));
@@ -138,17 +116,11 @@ async fn machines_are_flagged(
     assert_eq!(reader.follow(&ann.links[0]).await?, format!("302 {TARGET}"));
     let click = events.next().await?;
     assert_eq!(shown(&click), format!("clicked {ANN} first {TARGET}"));
-    assert_eq!(
-        (&click.message_id, &*click.tags["order"]),
-        (&sent.message_id, "7")
-    );
+    assert_eq!((&click.message_id, &*click.tags["order"]), (&sent.message_id, "7"));
     try_join_all(bob.links[..3].iter().map(|link| reader.follow(link))).await?;
     for _ in 0..3 {
         let scanned = events.next_shown().await?;
-        assert!(
-            scanned.starts_with(&format!("clicked {BOB} many_links")),
-            "{scanned}"
-        );
+        assert!(scanned.starts_with(&format!("clicked {BOB} many_links")), "{scanned}");
     }
     Ok(())
 }
@@ -162,11 +134,7 @@ async fn an_opt_out_covers_sent_mail(
     bob: &Urls,
 ) -> anyhow::Result<()> {
     let http = Http::new(&cluster.url()?, cluster.key(0)?)?;
-    http.call(
-        &format!("PUT /v1/tracking/opt-outs/{BOB}"),
-        &json!({ "opted_out": true }),
-    )
-    .await?;
+    http.call(&format!("PUT /v1/tracking/opt-outs/{BOB}"), &json!({ "opted_out": true })).await?;
     reader.follow(&bob.pixels[0]).await?;
     let open = events.next().await?;
     assert_eq!(
@@ -181,9 +149,7 @@ async fn an_opt_out_covers_sent_mail(
         "{text}"
     );
     assert!(open.recipient_key.is_empty());
-    cluster
-        .administer(&format!("tracking opt-in {BOB} --tenant acme"))
-        .await?;
+    cluster.administer(&format!("tracking opt-in {BOB} --tenant acme")).await?;
     reader.follow(&bob.pixels[0]).await?;
     assert_eq!(events.next_shown().await?, format!("opened {BOB}"));
     Ok(())
@@ -196,9 +162,7 @@ async fn the_mode_covers_sent_mail(
     events: &mut Engagements,
     bob: &Urls,
 ) -> anyhow::Result<()> {
-    cluster
-        .administer("tracking set --mode anonymous --tenant acme")
-        .await?;
+    cluster.administer("tracking set --mode anonymous --tenant acme").await?;
     // Feedback may take a moment to learn of it. Bob has four opens left.
     for _ in 0..4 {
         reader.follow(&bob.pixels[0]).await?;
@@ -221,35 +185,20 @@ async fn switch_on(cluster: &mut Cluster, reader: &Reader) -> anyhow::Result<()>
     cluster.administer(&apply).await?;
     assert_eq!(cluster.administer(&apply).await?, "nothing to change\n");
 
-    let mut zone = std::fs::File::options()
-        .append(true)
-        .open(cluster.stack()?.zone_file())?;
+    let mut zone = std::fs::File::options().append(true).open(cluster.stack()?.zone_file())?;
     zone.write_all(b"links.acme.example. 60 IN CNAME localhost.\n")?;
-    let findings = cluster
-        .administer("tracking host acme.example links")
-        .await?;
+    let findings = cluster.administer("tracking host acme.example links").await?;
     assert!(
         findings.contains("verified") && findings.contains("the record is right"),
         "{findings}"
     );
-    cluster
-        .api(0)?
-        .submit(newsletter("shared host", &[ANN]))
-        .await?;
+    cluster.api(0)?.submit(newsletter("shared host", &[ANN])).await?;
     let urls = reader.open("shared host", ANN).await?;
     assert!(urls.links[0].starts_with("http://localhost:"), "{urls:?}");
 
     cluster.stack()?.start_feedback().await?;
-    reader
-        .gets(
-            &urls.links[0].replace("/t/", "/t/x"),
-            &format!("302 {TARGET}"),
-        )
-        .await?;
-    cluster
-        .administer("domain verify acme.example")
-        .await
-        .map(drop)
+    reader.gets(&urls.links[0].replace("/t/", "/t/x"), &format!("302 {TARGET}")).await?;
+    cluster.administer("domain verify acme.example").await.map(drop)
 }
 
 /// A message to two recipients that is stored once, outside its jobs.
@@ -280,57 +229,34 @@ async fn other_protocols(cluster: &Cluster, reader: &Reader, http: &Http) -> any
     let header = format!(
         "From: shop@acme.example\r\nTo: {ANN}\r\nSubject: smtp\r\nContent-Type: text/html\r\nX-Postrider-Track: clicks\r\n"
     );
-    smtp.grant(format!(
-        "{header}\r\n{}\r\n.\r\n",
-        HTML.replace('\n', "\r\n")
-    ))
-    .await?;
+    smtp.grant(format!("{header}\r\n{}\r\n.\r\n", HTML.replace('\n', "\r\n"))).await?;
     let clicks = reader.open("smtp", ANN).await?;
-    assert!(
-        clicks.pixels.is_empty() && clicks.links[0].contains("/t/"),
-        "{clicks:?}"
-    );
+    assert!(clicks.pixels.is_empty() && clicks.links[0].contains("/t/"), "{clicks:?}");
 
     let headers = json!([{ "name": "X-Postrider-Track", "value": "none" }]);
     let message = json!({ "from": "shop@acme.example", "to": ANN, "subject": "none", "html": HTML, "headers": headers });
     http.call("POST /v1/messages", &message).await?;
     let none = reader.open("none", ANN).await?;
-    assert!(
-        none.pixels.is_empty() && !none.links[0].contains("/t/"),
-        "{none:?}"
-    );
+    assert!(none.pixels.is_empty() && !none.links[0].contains("/t/"), "{none:?}");
 
     let tracking = json!({ "clicks": false, "anonymous": true });
     let message = json!({ "from": "shop@acme.example", "to": ANN, "subject": "http", "html": HTML, "tracking": tracking });
     http.call("POST /v1/messages", &message).await?;
     let opens = reader.open("http", ANN).await?;
-    assert!(
-        opens.pixels.len() == 1 && !opens.links[0].contains("/t/"),
-        "{opens:?}"
-    );
+    assert!(opens.pixels.len() == 1 && !opens.links[0].contains("/t/"), "{opens:?}");
     Ok(opens)
 }
 
 /// Checks the signatures of the seven messages from the verified domain, and waits until a click on one is no longer too soon.
 async fn a_person_could_click(cluster: &Cluster) -> anyhow::Result<()> {
-    let ledger = eventually(
-        "the last message is five seconds old",
-        PATIENCE,
-        async || {
-            let (ledger, now) = (cluster.ledger()?, SystemClock.now());
-            let is_old = ledger
-                .iter()
-                .all(|entry| now.duration_since(entry.time).as_secs() > 5);
-            Ok((ledger.len() == 8 && is_old).then_some(ledger))
-        },
-    )
+    let ledger = eventually("the last message is five seconds old", PATIENCE, async || {
+        let (ledger, now) = (cluster.ledger()?, SystemClock.now());
+        let is_old = ledger.iter().all(|entry| now.duration_since(entry.time).as_secs() > 5);
+        Ok((ledger.len() == 8 && is_old).then_some(ledger))
+    })
     .await?;
     for entry in &ledger[1..] {
-        let dkim = &entry
-            .authentication
-            .as_ref()
-            .context("not authenticated")?
-            .dkim;
+        let dkim = &entry.authentication.as_ref().context("not authenticated")?.dkim;
         assert!(dkim == "pass", "{entry:?}");
     }
     Ok(())
@@ -363,10 +289,7 @@ async fn a_job_has_few_events(
         Ok((status.matches("opened").count() == 7).then_some(status))
     })
     .await?;
-    assert!(
-        status.contains(TARGET) && status.contains("(machine: apple_prefetch)"),
-        "{status}"
-    );
+    assert!(status.contains(TARGET) && status.contains("(machine: apple_prefetch)"), "{status}");
     Ok(())
 }
 
@@ -377,9 +300,7 @@ impl Engagements {
     async fn next(&mut self) -> anyhow::Result<Event> {
         loop {
             let event = tokio::time::timeout(PATIENCE, self.0.next()).await;
-            let event = event
-                .context("no open or click")?
-                .context("the watch ended")??;
+            let event = event.context("no open or click")?.context("the watch ended")??;
             if matches!(event.kind(), EventKind::Opened | EventKind::Clicked) {
                 return Ok(event);
             }
@@ -412,16 +333,11 @@ async fn a_tenant_without_a_domain_gets_no_redirect(
     cluster: &Cluster,
     reader: &Reader,
 ) -> anyhow::Result<()> {
-    let request = SubmitRequest {
-        tracking: "opens, clicks".parse().ok(),
-        ..newsletter("stranger", &[ANN])
-    };
+    let request =
+        SubmitRequest { tracking: "opens, clicks".parse().ok(), ..newsletter("stranger", &[ANN]) };
     let warnings = cluster.api(1)?.submit(request).await?.warnings;
     assert!(warnings.concat().contains("not tracked"), "{warnings:?}");
     let urls = reader.open("stranger", ANN).await?;
-    assert!(
-        urls.pixels.is_empty() && urls.links[1] == "https://shop.example/b",
-        "{urls:?}"
-    );
+    assert!(urls.pixels.is_empty() && urls.links[1] == "https://shop.example/b", "{urls:?}");
     Ok(())
 }

@@ -48,10 +48,7 @@ pub(super) struct Urls {
 impl Reader {
     pub(super) fn new() -> anyhow::Result<Self> {
         let web = free_port()?;
-        let client = Client::builder()
-            .no_proxy()
-            .tls_certs_only([])
-            .redirect(Policy::none());
+        let client = Client::builder().no_proxy().tls_certs_only([]).redirect(Policy::none());
         Ok(Self {
             inbox: tempfile::tempdir()?,
             web,
@@ -65,53 +62,42 @@ impl Reader {
 
     /// An administered cluster whose links and mail reach this reader.
     pub(super) fn setup(&self) -> Setup {
-        let setup = Setup::new(crate::PROGRAM)
-            .administered()
-            .configured(|config| {
-                config.feedback.tracking_url = format!("http://localhost:{}", self.web.port());
-                config.feedback.unsubscribe_listen = self.web.to_string();
-                config.mailsim.record = Some(self.inbox.path().to_owned());
-            });
+        let setup = Setup::new(crate::PROGRAM).administered().configured(|config| {
+            config.feedback.tracking_url = format!("http://localhost:{}", self.web.port());
+            config.feedback.unsubscribe_listen = self.web.to_string();
+            config.mailsim.record = Some(self.inbox.path().to_owned());
+        });
         // Feedback may be slow to start on a busy machine.
         setup.allowing("tracked links redirect without the queue: nothing is recorded, and no tenant is blocked")
     }
 
     /// Waits for the message with this subject and recipient.
     pub(super) async fn open(&self, subject: &str, recipient: &str) -> anyhow::Result<Urls> {
-        let html = eventually(
-            &format!("{subject} reaches {recipient}"),
-            PATIENCE,
-            async || {
-                for file in std::fs::read_dir(self.inbox.path())? {
-                    let file = file?.path();
-                    if file.extension().is_none_or(|extension| extension != "eml") {
-                        continue;
-                    }
-                    let bytes = std::fs::read(file)?;
-                    // A file is empty until the simulator has written it.
-                    let Some(mail) = MessageParser::default().parse(&bytes) else {
-                        continue;
-                    };
-                    let to = mail.to().and_then(|to| to.first()?.address());
-                    let html = mail.body_html(0).filter(|html| html.contains("</body>"));
-                    if mail.subject() == Some(subject) && to == Some(recipient) && html.is_some() {
-                        return Ok(html.map(String::from));
-                    }
+        let html = eventually(&format!("{subject} reaches {recipient}"), PATIENCE, async || {
+            for file in std::fs::read_dir(self.inbox.path())? {
+                let file = file?.path();
+                if file.extension().is_none_or(|extension| extension != "eml") {
+                    continue;
                 }
-                Ok(None)
-            },
-        )
+                let bytes = std::fs::read(file)?;
+                // A file is empty until the simulator has written it.
+                let Some(mail) = MessageParser::default().parse(&bytes) else {
+                    continue;
+                };
+                let to = mail.to().and_then(|to| to.first()?.address());
+                let html = mail.body_html(0).filter(|html| html.contains("</body>"));
+                if mail.subject() == Some(subject) && to == Some(recipient) && html.is_some() {
+                    return Ok(html.map(String::from));
+                }
+            }
+            Ok(None)
+        })
         .await?;
         let values = |name: &str| {
             let values = html.split(name).skip(1);
-            values
-                .filter_map(|rest| Some(rest.split_once('"')?.0.to_owned()))
-                .collect()
+            values.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())).collect()
         };
-        Ok(Urls {
-            links: values("href=\""),
-            pixels: values("src=\""),
-        })
+        Ok(Urls { links: values("href=\""), pixels: values("src=\"") })
     }
 
     pub(super) async fn ask(
@@ -120,10 +106,7 @@ impl Reader {
         url: &str,
         user_agent: &str,
     ) -> anyhow::Result<Response> {
-        let request = self
-            .client
-            .request(method, url)
-            .header(USER_AGENT, user_agent);
+        let request = self.client.request(method, url).header(USER_AGENT, user_agent);
         request.send().await.with_context(|| format!("ask {url}"))
     }
 

@@ -30,26 +30,18 @@ async fn applications_receive_events() -> anyhow::Result<()> {
         refused.code == Some(2) && refused.err.contains("webhooks"),
         "an existing key lacks the scope: {refused:?}"
     );
-    let secret = webhook(
-        &cluster,
-        &format!("add shop {} --header X-Token:hunter2", receiver.url("shop")),
-    )
-    .await?;
+    let secret =
+        webhook(&cluster, &format!("add shop {} --header X-Token:hunter2", receiver.url("shop")))
+            .await?;
     let untested = try_webhook(&cluster, "test shop").await?;
-    assert!(
-        untested.err.contains("no events service is running"),
-        "{untested:?}"
-    );
+    assert!(untested.err.contains("no events service is running"), "{untested:?}");
     doctor_misses_the_service(&mut cluster).await?;
     add_other_formats(&cluster, &receiver).await?;
     start_events(&mut cluster, "events").await?;
 
     let of_another_tenant = cluster
         .api(1)?
-        .submit(raw(
-            "zoe@gmail.example",
-            b"From: news@globex.example\r\n\r\nHello\r\n".into(),
-        ))
+        .submit(raw("zoe@gmail.example", b"From: news@globex.example\r\n\r\nHello\r\n".into()))
         .await?;
     let request = SubmitRequest {
         campaign: CAMPAIGN.into(),
@@ -64,27 +56,17 @@ async fn applications_receive_events() -> anyhow::Result<()> {
             .iter()
             .all(|hook| hook.is_signed_with(&secret) && hook.headers["x-token"] == "hunter2")
     );
-    assert!(
-        hooks
-            .iter()
-            .all(|hook| !hook.body.contains(&of_another_tenant.message_id))
-    );
+    assert!(hooks.iter().all(|hook| !hook.body.contains(&of_another_tenant.message_id)));
     events_are_complete(&cluster, &message, &events(&hooks)).await?;
     let lines = receiver.receive("lines", EVENTS).await?;
     assert_eq!(events(&lines), events(&hooks));
     assert_eq!(lines[0].headers["content-type"], "application/x-ndjson");
     let arrays = receiver.receive("array", RECIPIENTS.len()).await?;
     assert!(
-        arrays
-            .iter()
-            .all(|hook| hook.body.starts_with('[') && hook.objects().len() <= 3),
+        arrays.iter().all(|hook| hook.body.starts_with('[') && hook.objects().len() <= 3),
         "{arrays:?}"
     );
-    assert!(
-        events(&arrays)
-            .values()
-            .all(|event| event["kind"] == "accepted")
-    );
+    assert!(events(&arrays).values().all(|event| event["kind"] == "accepted"));
     listmonk_gets_what_it_documents(&receiver.receive("lists", 3).await?);
 
     rotate_and_replay(&cluster, &receiver, &secret, &hooks).await?;
@@ -114,18 +96,12 @@ async fn add_other_formats(cluster: &Cluster, receiver: &Receiver) -> anyhow::Re
     webhook(cluster, &format!("add lists {lists} --format listmonk")).await?;
     webhook(
         cluster,
-        &format!(
-            "add array {} --batch-size 3 --kind accepted",
-            receiver.url("array")
-        ),
+        &format!("add array {} --batch-size 3 --kind accepted", receiver.url("array")),
     )
     .await?;
     webhook(
         cluster,
-        &format!(
-            "add lines {} --batch-size 500 --format ndjson",
-            receiver.url("lines")
-        ),
+        &format!("add lines {} --batch-size 500 --format ndjson", receiver.url("lines")),
     )
     .await?;
     Ok(())
@@ -141,10 +117,7 @@ async fn rotate_and_replay(
     let new_secret = webhook(cluster, "rotate shop").await?;
     webhook(cluster, "test shop").await?;
     let test = receiver.receive("shop", 1).await?.remove(0);
-    assert!(
-        test.is_signed_with(secret) && test.is_signed_with(&new_secret),
-        "{test:?}"
-    );
+    assert!(test.is_signed_with(secret) && test.is_signed_with(&new_secret), "{test:?}");
     assert_eq!(test.objects()[0]["type"], "webhook.test");
     webhook(cluster, "replay shop --since 1h").await?;
     // Also the event of the domain, which is older than the webhook.
@@ -160,13 +133,8 @@ async fn rotate_and_replay(
 
 /// The events in `hooks`, by id.
 fn events(hooks: &[Hook]) -> BTreeMap<String, Value> {
-    let events = hooks
-        .iter()
-        .flat_map(Hook::objects)
-        .map(|object| object["data"].clone());
-    events
-        .map(|event| (event["id"].to_string(), event))
-        .collect()
+    let events = hooks.iter().flat_map(Hook::objects).map(|object| object["data"].clone());
+    events.map(|event| (event["id"].to_string(), event)).collect()
 }
 
 async fn events_are_complete(
@@ -179,11 +147,7 @@ async fn events_are_complete(
         let events: Vec<_> = jobs.into_iter().flat_map(|job| job.events).collect();
         Ok(Some(events).filter(|events| {
             events.len() == EVENTS
-                && events
-                    .iter()
-                    .filter(|event| event.message.is_some())
-                    .count()
-                    == RECIPIENTS.len()
+                && events.iter().filter(|event| event.message.is_some()).count() == RECIPIENTS.len()
         }))
     })
     .await?;
@@ -199,24 +163,12 @@ async fn events_are_complete(
             assert!(code >= Some(550) && event.detail.is_empty(), "{json}");
         }
     }
-    let summary = stored
-        .into_iter()
-        .find_map(|event| event.message)
-        .context("no summary")?;
-    assert_eq!(
-        (&*summary.subject, &*summary.from),
-        ("Your receipt", "orders@acme.example")
-    );
-    assert!(
-        summary.api_key.starts_with("config-") && summary.size_bytes > 300,
-        "{summary:?}"
-    );
+    let summary = stored.into_iter().find_map(|event| event.message).context("no summary")?;
+    assert_eq!((&*summary.subject, &*summary.from), ("Your receipt", "orders@acme.example"));
+    assert!(summary.api_key.starts_with("config-") && summary.size_bytes > 300, "{summary:?}");
     let arrived = std::fs::read_to_string(cluster.ledger_file()?)?;
     let id = summary.header_message_id.trim_matches(['<', '>']);
-    assert!(
-        id.contains('@') && arrived.contains(id),
-        "{summary:?} {arrived}"
-    );
+    assert!(id.contains('@') && arrived.contains(id), "{summary:?} {arrived}");
     Ok(())
 }
 
@@ -227,12 +179,7 @@ fn listmonk_gets_what_it_documents(hooks: &[Hook]) {
         assert_eq!(hook.headers["authorization"], "Basic YXBpOmh1bnRlcjI=");
         assert_eq!(hook.headers["content-type"], "application/json");
         let bounce: BTreeMap<String, String> = serde_json::from_str(&hook.body).unwrap_or_default();
-        assert!(
-            bounce
-                .keys()
-                .eq(["campaign_uuid", "email", "meta", "source", "type"]),
-            "{hook:?}"
-        );
+        assert!(bounce.keys().eq(["campaign_uuid", "email", "meta", "source", "type"]), "{hook:?}");
         assert_eq!(bounce["campaign_uuid"], CAMPAIGN);
         assert!(serde_json::from_str::<Value>(&bounce["meta"]).is_ok());
         types.insert(bounce["email"].clone(), bounce["type"].clone());
@@ -253,17 +200,12 @@ async fn listmonk_learns_of_suppressed_readers(
     .await?;
     assert_eq!(hook.objects()[0]["type"], "hard");
     let replayed = try_webhook(cluster, "replay lists --since 1s").await?;
-    assert!(
-        replayed.err.contains("cannot recognize repeats"),
-        "{replayed:?}"
-    );
+    assert!(replayed.err.contains("cannot recognize repeats"), "{replayed:?}");
     Ok(())
 }
 
 async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
-    let create = [
-        "key", "create", "hooks", "--tenant", "globex", "--scope", "webhooks",
-    ];
+    let create = ["key", "create", "hooks", "--tenant", "globex", "--scope", "webhooks"];
     let key = cluster.verbs_with(ADMIN_KEY)?.run(&create).await?.out;
     let globex = cluster.verbs_with(key.trim())?;
     let list = globex.run(&["webhook", "list", "-o", "json"]).await?;
@@ -293,27 +235,16 @@ async fn apply_manages_webhooks(cluster: &Cluster, receiver: &Receiver) -> anyho
             receiver.url("new")
         );
         std::fs::write(&file, text)?;
-        anyhow::Ok(
-            admin
-                .run(&["apply", "--prune", "--file", &file.to_string_lossy()])
-                .await?
-                .out,
-        )
+        anyhow::Ok(admin.run(&["apply", "--prune", "--file", &file.to_string_lossy()]).await?.out)
     };
     let first = apply("a").await?;
-    assert!(
-        first.contains("secret of webhook new") && first.contains("- webhook shop"),
-        "{first}"
-    );
+    assert!(first.contains("secret of webhook new") && first.contains("- webhook shop"), "{first}");
     assert_eq!(apply("a").await?, "nothing to change\n");
     assert_eq!(apply("b").await?, "~ webhook new of tenant acme\n");
     assert_eq!(listed(cluster, "shop").await?, Value::Null);
     let hook = eventually("the change is in force", PATIENCE, async || {
         cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
-        Ok(receiver
-            .take("new")
-            .pop()
-            .filter(|hook| hook.headers["x-token"] == "b"))
+        Ok(receiver.take("new").pop().filter(|hook| hook.headers["x-token"] == "b"))
     })
     .await?;
     let summary = &hook.objects()[0]["data"]["message"];
@@ -324,14 +255,7 @@ async fn apply_manages_webhooks(cluster: &Cluster, receiver: &Receiver) -> anyho
 
     admin.run(&["tenant", "add", "initech"]).await?;
     let added = admin
-        .run(&[
-            "webhook",
-            "add",
-            "own",
-            "https://initech.example",
-            "--tenant",
-            "initech",
-        ])
+        .run(&["webhook", "add", "own", "https://initech.example", "--tenant", "initech"])
         .await?;
     assert_eq!(added.code, Some(0), "{added:?}");
     admin.run(&["tenant", "remove", "initech"]).await?;

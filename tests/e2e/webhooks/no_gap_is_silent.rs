@@ -21,14 +21,9 @@ async fn no_gap_is_silent() -> anyhow::Result<()> {
     let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
     let outboxes = jetstream.get_stream("WEBHOOKS").await?;
     eventually("a checkpoint has the request", PATIENCE, async || {
-        let stored = outboxes
-            .get_last_raw_message_by_subject("hook.checkpoint")
-            .await;
+        let stored = outboxes.get_last_raw_message_by_subject("hook.checkpoint").await;
         let stored = stored.map(|stored| stored.payload).unwrap_or_default();
-        Ok(WebhookCheckpoint::decode(stored)?
-            .backlogs
-            .into_keys()
-            .next())
+        Ok(WebhookCheckpoint::decode(stored)?.backlogs.into_keys().next())
     })
     .await?;
     assert_eq!(listed(&cluster, "shop").await?["missed_since"], Value::Null);
@@ -46,15 +41,9 @@ async fn no_gap_is_silent() -> anyhow::Result<()> {
     receiver.answer("shop", Some("200 OK"));
     start_events(&mut cluster, "events-1").await?;
     webhook(&cluster, &format!("replay shop --since {since}")).await?;
-    assert!(
-        receiver.receive("shop", 1).await?[0]
-            .body
-            .contains(&message.message_id)
-    );
-    state(&cluster, "shop", |shop| {
-        shop["replay"].is_null() && shop["missed_since"].is_null()
-    })
-    .await?;
+    assert!(receiver.receive("shop", 1).await?[0].body.contains(&message.message_id));
+    state(&cluster, "shop", |shop| shop["replay"].is_null() && shop["missed_since"].is_null())
+        .await?;
 
     // An event leaves its stream while no process reads it.
     cluster.kill("events-1").await?;
@@ -74,14 +63,8 @@ async fn no_gap_is_silent() -> anyhow::Result<()> {
 /// Waits for a gap that `service` has counted for this `reason`, and returns its beginning.
 async fn gap(cluster: &Cluster, service: &str, reason: &str) -> anyhow::Result<String> {
     let shop = state(cluster, "shop", |shop| shop["missed_since"].is_string()).await?;
-    let dropped = cluster
-        .metric(service, "postrider_webhooks_dropped_total", &[reason])
-        .await?;
+    let dropped = cluster.metric(service, "postrider_webhooks_dropped_total", &[reason]).await?;
     assert!(dropped >= Some(1.0), "{dropped:?}");
-    assert!(
-        webhook(cluster, "list")
-            .await?
-            .contains("may have missed events")
-    );
+    assert!(webhook(cluster, "list").await?.contains("may have missed events"));
     Ok(shop["missed_since"].as_str().unwrap_or_default().to_owned())
 }

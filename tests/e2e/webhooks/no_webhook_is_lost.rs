@@ -22,9 +22,8 @@ async fn no_webhook_is_lost() -> anyhow::Result<()> {
         // Requests are in flight when the fault strikes, and the application has not stored them.
         receiver.answer("shop", None);
         for message in 0..(count / 3).div_ceil(RECIPIENTS) {
-            let to: Vec<String> = (0..RECIPIENTS)
-                .map(|n| format!("r{fault}-{message}-{n}@gmail.example"))
-                .collect();
+            let to: Vec<String> =
+                (0..RECIPIENTS).map(|n| format!("r{fault}-{message}-{n}@gmail.example")).collect();
             let request = letter_to(&to.iter().map(String::as_str).collect::<Vec<_>>());
             let is_stored = |answer: &api::v1::SubmitResponse| {
                 answer.recipients.iter().all(|one| one.error.is_none())
@@ -49,10 +48,8 @@ async fn no_webhook_is_lost() -> anyhow::Result<()> {
         eventually("every event arrives", 3 * PATIENCE, async || {
             arrived.extend(receiver.take("shop"));
             for hook in arrived.drain(..) {
-                let (job, id) = (
-                    hook.objects()[0]["data"]["job_id"].clone(),
-                    &hook.headers["webhook-id"],
-                );
+                let (job, id) =
+                    (hook.objects()[0]["data"]["job_id"].clone(), &hook.headers["webhook-id"]);
                 let job = job.as_str().unwrap_or_default();
                 ensure!(
                     hook.is_signed_with(&secret)

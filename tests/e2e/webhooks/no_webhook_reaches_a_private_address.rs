@@ -5,14 +5,8 @@ use tests::Receiver;
 
 use super::{setup, start_events, try_webhook, webhook};
 
-const LOOPBACK: [&str; 6] = [
-    "127.0.0.1",
-    "2130706433",
-    "0x7f.1",
-    "0177.0.0.1",
-    "[::ffff:127.0.0.1]",
-    "localhost",
-];
+const LOOPBACK: [&str; 6] =
+    ["127.0.0.1", "2130706433", "0x7f.1", "0177.0.0.1", "[::ffff:127.0.0.1]", "localhost"];
 const OTHERS: [&str; 9] = [
     "0.0.0.0",
     "10.0.0.1",

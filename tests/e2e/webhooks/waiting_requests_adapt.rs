@@ -14,15 +14,10 @@ async fn a_burst_arrives_once_in_batches_that_the_endpoint_takes() -> anyhow::Re
     let receiver = Receiver::start().await?;
     receiver.limit(20_000);
     for (name, size) in [("single", 1), ("batches", 500)] {
-        webhook(
-            &cluster,
-            &format!("add {name} {} --batch-size {size}", receiver.url(name)),
-        )
-        .await?;
+        webhook(&cluster, &format!("add {name} {} --batch-size {size}", receiver.url(name)))
+            .await?;
     }
-    let to: Vec<String> = (0..RECIPIENTS)
-        .map(|n| format!("r{n}@gmail.example"))
-        .collect();
+    let to: Vec<String> = (0..RECIPIENTS).map(|n| format!("r{n}@gmail.example")).collect();
     let to: Vec<&str> = to.iter().map(String::as_str).collect();
     cluster.api(0)?.submit(letter_to(&to)).await?;
     start_events(&mut cluster, "events").await?;
@@ -52,19 +47,11 @@ async fn an_erased_address_leaves_requests_and_attempts() -> anyhow::Result<()> 
     cluster.api(0)?.submit(letter(ANN)).await?;
     assert!(receiver.receive("old", 1).await?[0].body.contains(ANN));
 
-    cluster
-        .administer(&format!("erase {ANN} --tenant acme"))
-        .await?;
+    cluster.administer(&format!("erase {ANN} --tenant acme")).await?;
     webhook(&cluster, &format!("change shop {}", receiver.url("new"))).await?;
     let hook = receiver.receive("new", 1).await?.remove(0);
-    assert!(
-        hook.objects()[0]["data"]["is_erased"] == true && !hook.body.contains(ANN),
-        "{hook:?}"
-    );
+    assert!(hook.objects()[0]["data"]["is_erased"] == true && !hook.body.contains(ANN), "{hook:?}");
     let attempts = webhook(&cluster, "attempts shop -o json").await?;
-    assert!(
-        attempts.contains("[address]") && !attempts.contains(ANN),
-        "{attempts}"
-    );
+    assert!(attempts.contains("[address]") && !attempts.contains(ANN), "{attempts}");
     cluster.finish().await
 }

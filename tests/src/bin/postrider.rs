@@ -30,9 +30,7 @@ impl Hook for Poison {
 fn main() -> ExitCode {
     #[cfg(feature = "sabotage")]
     sabotage();
-    postrider::main_with(Additions {
-        hook: Some(Arc::new(Poison)),
-    })
+    postrider::main_with(Additions { hook: Some(Arc::new(Poison)) })
 }
 
 /// Breaks the promise that `POSTRIDER_SABOTAGE` names.

@@ -31,8 +31,7 @@ impl Arrivals {
             Err(error) => return Err(error).context("open the ledger"),
         };
         let mut text = String::new();
-        file.seek(SeekFrom::Start(self.read))
-            .context("read on in the ledger")?;
+        file.seek(SeekFrom::Start(self.read)).context("read on in the ledger")?;
         file.read_to_string(&mut text).context("read the ledger")?;
         let whole = text.rfind('\n').map_or("", |end| &text[..=end]);
         self.read += whole.len() as u64;

@@ -50,10 +50,7 @@ impl Api {
     /// A caller without a key.
     pub fn anonymous(url: &str) -> anyhow::Result<Self> {
         let endpoint = Endpoint::from_shared(url.to_owned()).context("read the URL")?;
-        Ok(Self {
-            channel: endpoint.tcp_nodelay(true).connect_lazy(),
-            key: Key(None),
-        })
+        Ok(Self { channel: endpoint.tcp_nodelay(true).connect_lazy(), key: Key(None) })
     }
 
     /// Adds an API key.
@@ -111,10 +108,7 @@ impl Api {
 
     /// The status of a message or a job.
     pub async fn get(&self, id: &str) -> Result<GetResponse, Status> {
-        let request = GetRequest {
-            id: id.to_owned(),
-            ..GetRequest::default()
-        };
+        let request = GetRequest { id: id.to_owned(), ..GetRequest::default() };
         let answered = self.messages().get(request).await;
         answered.map(tonic::Response::into_inner)
     }
@@ -135,15 +129,11 @@ impl Api {
 
     /// Like `cancel`, for an id that was just accepted and may not be known yet.
     pub async fn cancel_new(&self, id: &str) -> anyhow::Result<CancelResponse> {
-        eventually(
-            "what was accepted is known",
-            PATIENCE,
-            async || match self.cancel(id).await {
-                Ok(answer) => Ok(Some(answer)),
-                Err(status) if status.code() == Code::NotFound => Ok(None),
-                Err(status) => Err(status.into()),
-            },
-        )
+        eventually("what was accepted is known", PATIENCE, async || match self.cancel(id).await {
+            Ok(answer) => Ok(Some(answer)),
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) => Err(status.into()),
+        })
         .await
     }
 
@@ -182,14 +172,10 @@ impl Api {
         &self,
     ) -> Result<impl Stream<Item = Result<Event, Status>> + Unpin + use<>, Status> {
         let request = WatchRequest {
-            start: Some(Start::Since(api::timestamp_to_wire(
-                jiff::Timestamp::UNIX_EPOCH,
-            ))),
+            start: Some(Start::Since(api::timestamp_to_wire(jiff::Timestamp::UNIX_EPOCH))),
             ..WatchRequest::default()
         };
         let watched = self.messages().watch(request).await?.into_inner();
-        Ok(watched
-            .try_filter_map(|response| async { Ok(response.event) })
-            .boxed())
+        Ok(watched.try_filter_map(|response| async { Ok(response.event) }).boxed())
     }
 }

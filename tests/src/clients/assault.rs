@@ -88,21 +88,12 @@ fn attacks() -> anyhow::Result<Vec<Attack>> {
     const WATCH: &str = "/postrider.v1.Messages/Watch";
     const HEALTH: &str = "/grpc.health.v1.Health/Check";
     const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
-    let half = |attack: Attack| Attack {
-        claimed: attack.payload.len() + 1,
-        ..attack
-    };
-    let stranger = |attack: Attack| Attack {
-        has_key: false,
-        ..attack
-    };
+    let half = |attack: Attack| Attack { claimed: attack.payload.len() + 1, ..attack };
+    let stranger = |attack: Attack| Attack { has_key: false, ..attack };
     let bomb = |path| -> anyhow::Result<Attack> {
         let mut packed = GzEncoder::new(Vec::new(), Compression::best());
         packed.write_all(&field(4, vec![0; 30 * MIB]))?;
-        Ok(Attack {
-            is_compressed: true,
-            ..Attack::new(path, packed.finish()?)
-        })
+        Ok(Attack { is_compressed: true, ..Attack::new(path, packed.finish()?) })
     };
     let metadata = (0..100).map(|_| ("x-filler", "x".repeat(100)));
     Ok(vec![
@@ -115,10 +106,7 @@ fn attacks() -> anyhow::Result<Vec<Attack>> {
         half(stranger(Attack::new(SUBMIT, vec![0; 24 * MIB]))),
         half(stranger(Attack::new(HEALTH, vec![0; 3 * MIB]))),
         half(stranger(Attack::new(REFLECTION, vec![0; 3 * MIB]))),
-        Attack {
-            headers: metadata.collect(),
-            ..stranger(Attack::new(HEALTH, Bytes::new()))
-        },
+        Attack { headers: metadata.collect(), ..stranger(Attack::new(HEALTH, Bytes::new())) },
         Attack::new(WATCH, field(2, vec![1; 3 * MIB])),
         Attack::new(WATCH, b"\x22\x00".to_vec()),
         bomb(SUBMIT)?,
@@ -135,10 +123,7 @@ fn attacks() -> anyhow::Result<Vec<Attack>> {
 fn lists() -> Vec<Attack> {
     const IMPORT: &str = "/postrider.v1.Suppressions/Import";
     // Thousands of addresses, and the beginning of another message that never comes.
-    let address = field(
-        3,
-        field(2, format!("{}@b.example", "a".repeat(60)).into_bytes()),
-    );
+    let address = field(3, field(2, format!("{}@b.example", "a".repeat(60)).into_bytes()));
     let addresses = address.repeat(4000);
     vec![
         Attack::new(IMPORT, b"\x1a\x00".repeat(3 * MIB / 2)),

@@ -15,11 +15,7 @@ fn attacks(key: &str) -> Vec<(usize, String)> {
         format!("{route} HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {key}\r\n{framing}\r\n\r\n")
     };
     let declared = |key: &str, length: usize, body: &str| {
-        head(
-            "POST /v1/messages/batch",
-            key,
-            &format!("content-length: {length}"),
-        ) + body
+        head("POST /v1/messages/batch", key, &format!("content-length: {length}")) + body
     };
     let whole = |body: String| declared(key, body.len(), &body);
     let list = |item: &str, count: usize| format!("{{\"messages\":[{}0]}}", item.repeat(count));
@@ -36,22 +32,10 @@ fn attacks(key: &str) -> Vec<(usize, String)> {
         (24, endless("POST /v1/messages/stream")),
         (4, endless("GET /v1/events")),
         (24, head("GET /v1/events", key, "accept: */*")),
-        (
-            4,
-            head("GET /v1/openapi.json", "", "accept: */*").repeat(500),
-        ),
+        (4, head("GET /v1/openapi.json", "", "accept: */*").repeat(500)),
         // Headers that never end, and connections that stay silent. Together they exceed the limit of connections.
-        (
-            300,
-            format!(
-                "POST /v1/messages HTTP/1.1\r\nx-filler: {}",
-                "x".repeat(60 << 10)
-            ),
-        ),
-        (
-            24,
-            format!("POST /v1/messages HTTP/1.1\r\nx-filler: {text}"),
-        ),
+        (300, format!("POST /v1/messages HTTP/1.1\r\nx-filler: {}", "x".repeat(60 << 10))),
+        (24, format!("POST /v1/messages HTTP/1.1\r\nx-filler: {text}")),
         (200, String::new()),
     ]
 }

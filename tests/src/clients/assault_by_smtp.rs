@@ -23,16 +23,10 @@ fn attacks() -> [Attack; 3] {
     let domain = ["d".repeat(60), "d".repeat(60)].join(".");
     let recipients = (0..1000).map(|number| format!("RCPT TO:<ann{number}@{domain}.example>\r\n"));
     let begin = "MAIL FROM:<shop@acme.example>\r\n";
-    let attack = |rest: &str, content| Attack {
-        commands: format!("{begin}{rest}"),
-        content,
-    };
+    let attack = |rest: &str, content| Attack { commands: format!("{begin}{rest}"), content };
     [
         attack(&recipients.collect::<String>(), Vec::new()),
-        attack(
-            "RCPT TO:<ann@gmail.example>\r\nDATA\r\n",
-            vec![b'x'; 8 * MIB],
-        ),
+        attack("RCPT TO:<ann@gmail.example>\r\nDATA\r\n", vec![b'x'; 8 * MIB]),
         attack("RCPT TO:<ann@gmail.example", Vec::new()),
     ]
 }

@@ -66,8 +66,7 @@ impl Dialogue {
         self.grant("MAIL FROM:<shop@acme.example>\r\n").await?;
         self.grant(format!("RCPT TO:<{recipient}>\r\n")).await?;
         self.grant("DATA\r\n").await?;
-        self.grant("From: shop@acme.example\r\n\r\nThank you.\r\n.\r\n")
-            .await
+        self.grant("From: shop@acme.example\r\n\r\nThank you.\r\n.\r\n").await
     }
 
     /// Sends `octets`, whatever they are.

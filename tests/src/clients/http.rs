@@ -40,19 +40,13 @@ impl Http {
     /// Begins a request for a route such as "GET /v1/keys".
     pub fn request(&self, route: &str) -> anyhow::Result<RequestBuilder> {
         let (method, path) = route.split_once(' ').context("a route has a method")?;
-        let request = self
-            .client
-            .request(method.parse()?, format!("{}{path}", self.url));
+        let request = self.client.request(method.parse()?, format!("{}{path}", self.url));
         Ok(request.bearer_auth(&self.key))
     }
 
     /// Makes a call that must succeed. `Value::Null` sends no body.
     pub async fn call(&self, route: &str, body: &Value) -> anyhow::Result<Value> {
-        let body = if body.is_null() {
-            String::new()
-        } else {
-            body.to_string()
-        };
+        let body = if body.is_null() { String::new() } else { body.to_string() };
         let answer = HttpAnswer::to(self.request(route)?.body(body)).await?;
         ensure!(answer.status == 200, "{route}: {}", answer.json);
         Ok(answer.json)

@@ -37,10 +37,7 @@ pub struct Hook {
 impl Hook {
     /// The JSON objects in the body: one, an array, or one on each line.
     pub fn objects(&self) -> Vec<Value> {
-        let lines = self
-            .body
-            .lines()
-            .filter_map(|line| serde_json::from_str(line).ok());
+        let lines = self.body.lines().filter_map(|line| serde_json::from_str(line).ok());
         let objects = lines.flat_map(|line| match line {
             Value::Array(objects) => objects,
             object => vec![object],
@@ -52,15 +49,10 @@ impl Hook {
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let key = STANDARD.decode(secret.trim().trim_start_matches("whsec_"));
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key.unwrap_or_default());
-        let (id, time) = (
-            &self.headers["webhook-id"],
-            &self.headers["webhook-timestamp"],
-        );
+        let (id, time) = (&self.headers["webhook-id"], &self.headers["webhook-timestamp"]);
         let mac = hmac::sign(&key, format!("{id}.{time}.{}", self.body).as_bytes());
         let expected = format!("v1,{}", STANDARD.encode(mac));
-        self.headers["webhook-signature"]
-            .split(' ')
-            .any(|one| one == expected)
+        self.headers["webhook-signature"].split(' ').any(|one| one == expected)
     }
 }
 
@@ -95,14 +87,9 @@ impl Receiver {
         self.tasks.shutdown().request();
         self.tasks.finish(PATIENCE).await?;
         self.tasks = Tasks::new(Shutdown::default());
-        let listener = TcpListener::bind(self.address)
-            .await
-            .context("listen for webhooks")?;
-        let (tasks, state, until) = (
-            self.tasks.clone(),
-            Arc::clone(&self.state),
-            self.tasks.shutdown().token(),
-        );
+        let listener = TcpListener::bind(self.address).await.context("listen for webhooks")?;
+        let (tasks, state, until) =
+            (self.tasks.clone(), Arc::clone(&self.state), self.tasks.shutdown().token());
         let accepting = async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let until = tasks.shutdown().token();
@@ -112,8 +99,7 @@ impl Receiver {
                 );
             }
         };
-        self.tasks
-            .spawn("accept", until.run_until_cancelled_owned(accepting));
+        self.tasks.spawn("accept", until.run_until_cancelled_owned(accepting));
         Ok(())
     }
 
@@ -124,10 +110,7 @@ impl Receiver {
 
     /// Sets the answer for `path`: a status, perhaps with more header lines. `None`: it never answers.
     pub fn answer(&self, path: &str, answer: Option<&str>) {
-        self.state
-            .lock()
-            .answers
-            .insert(path.to_owned(), answer.map(str::to_owned));
+        self.state.lock().answers.insert(path.to_owned(), answer.map(str::to_owned));
     }
 
     /// Answers 413 to every larger body.
@@ -143,16 +126,12 @@ impl Receiver {
     /// Takes requests to `path` until they have at least `events` objects.
     pub async fn receive(&self, path: &str, events: usize) -> anyhow::Result<Vec<Hook>> {
         let (mut hooks, mut count) = (Vec::new(), 0);
-        eventually(
-            &format!("{events} events at /{path}"),
-            PATIENCE,
-            async || {
-                let new = self.take(path);
-                count += new.iter().map(|hook| hook.objects().len()).sum::<usize>();
-                hooks.extend(new);
-                Ok((count >= events).then_some(()))
-            },
-        )
+        eventually(&format!("{events} events at /{path}"), PATIENCE, async || {
+            let new = self.take(path);
+            count += new.iter().map(|hook| hook.objects().len()).sum::<usize>();
+            hooks.extend(new);
+            Ok((count >= events).then_some(()))
+        })
         .await?;
         Ok(hooks)
     }
@@ -168,23 +147,13 @@ impl Drop for Receiver {
 async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
     let mut stream = BufReader::new(stream);
     loop {
-        let path = line(&mut stream)
-            .await?
-            .split(' ')
-            .nth(1)?
-            .trim_start_matches('/')
-            .to_owned();
+        let path = line(&mut stream).await?.split(' ').nth(1)?.trim_start_matches('/').to_owned();
         let mut headers = HashMap::new();
         while let Some((name, value)) = line(&mut stream).await?.split_once(':') {
             headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
         }
-        let mut body = vec![
-            0;
-            headers
-                .get("content-length")
-                .map_or(Ok(0), |length| length.parse())
-                .ok()?
-        ];
+        let mut body =
+            vec![0; headers.get("content-length").map_or(Ok(0), |length| length.parse()).ok()?];
         stream.read_exact(&mut body).await.ok()?;
         let answer = state.lock().answers.get(&path).cloned();
         let answer = match state.lock().max_bytes {

@@ -35,11 +35,7 @@ pub async fn stream_stubbornly(
         if open.len() < before {
             heard = Instant::now();
         }
-        ensure!(
-            heard.elapsed() < PATIENCE,
-            "{} messages unanswered",
-            open.len()
-        );
+        ensure!(heard.elapsed() < PATIENCE, "{} messages unanswered", open.len());
         tokio::time::sleep(PAUSE).await;
     }
     Ok(streams)

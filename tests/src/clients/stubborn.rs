@@ -19,10 +19,7 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
 /// A message with an idempotency key.
 pub fn keyed(to: &str, key: &str) -> SubmitRequest {
-    SubmitRequest {
-        idempotency_key: key.into(),
-        ..letter(to)
-    }
+    SubmitRequest { idempotency_key: key.into(), ..letter(to) }
 }
 
 /// The final response to a retried call.
@@ -41,9 +38,7 @@ pub async fn submit_stubbornly(
     requests: impl IntoIterator<Item = SubmitRequest>,
     mut answered: impl FnMut(Answered),
 ) -> anyhow::Result<()> {
-    let calls = requests
-        .into_iter()
-        .map(|request| until_accepted(api, request));
+    let calls = requests.into_iter().map(|request| until_accepted(api, request));
     let mut answers = stream::iter(calls).buffer_unordered(IN_FLIGHT);
     while let Some(answer) = answers.try_next().await? {
         answered(answer);
@@ -62,10 +57,7 @@ async fn until_accepted(api: &Api, request: SubmitRequest) -> anyhow::Result<Ans
         if !is_worth_another_call(&refused) || Instant::now() > deadline {
             return Err(refused).with_context(|| format!("submit, call {calls}"));
         }
-        ensure!(
-            !request.idempotency_key.is_empty(),
-            "a call without a key cannot be repeated"
-        );
+        ensure!(!request.idempotency_key.is_empty(), "a call without a key cannot be repeated");
         tokio::time::sleep(PAUSE).await;
     }
     unreachable!("the loop above ends by returning")

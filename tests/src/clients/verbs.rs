@@ -60,11 +60,7 @@ impl Verbs {
     /// Runs a command to completion.
     pub async fn run(&self, args: &[&str]) -> anyhow::Result<Printed> {
         let ended = self.command(args).output().await;
-        let Output {
-            status,
-            stdout,
-            stderr,
-        } = ended.with_context(|| format!("run {args:?}"))?;
+        let Output { status, stdout, stderr } = ended.with_context(|| format!("run {args:?}"))?;
         Ok(Printed {
             code: status.code(),
             out: String::from_utf8(stdout).context("read standard output")?,

@@ -45,9 +45,7 @@ impl Cluster {
     /// The lanes that a worker last logged as its own.
     pub fn leased(&self, worker: &str) -> anyhow::Result<Vec<String>> {
         let log = self.log(worker)?;
-        let Some(line) = log
-            .lines()
-            .rfind(|line| line.contains("lanes assigned to this worker"))
+        let Some(line) = log.lines().rfind(|line| line.contains("lanes assigned to this worker"))
         else {
             return Ok(Vec::new());
         };

@@ -22,20 +22,12 @@ const SLOW_MACHINE: &[&str] = &[
 ];
 const RETRY: &str = ", trying again";
 /// The texts that report a missed deadline.
-const TOO_LATE: [&str; 5] = [
-    "connection closed",
-    "in time",
-    "no answer within",
-    "redis is unavailable",
-    "timed out",
-];
+const TOO_LATE: [&str; 5] =
+    ["connection closed", "in time", "no answer within", "redis is unavailable", "timed out"];
 
 /// Messages of the NATS client when a server accepts a connection and closes it, as during a stop
 /// or a start. The client retries, and the services log any consequences themselves.
-const QUEUE_RESTARTS: [&str; 2] = [
-    "connection closed unexpectedly",
-    "expected INFO, got nothing",
-];
+const QUEUE_RESTARTS: [&str; 2] = ["connection closed unexpectedly", "expected INFO, got nothing"];
 
 /// The logs in `dir`, in the order of their names.
 pub(crate) fn files(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
@@ -100,9 +92,6 @@ mod tests {
         let retry = r#"{"level":"WARN","message":"not read, trying again","error":"timed out"}"#;
         assert!(!is_unexpected(retry, &[]));
         assert!(is_unexpected(&retry.replace("timed out", "denied"), &[]));
-        assert!(is_unexpected(
-            "thread 'main' panicked at",
-            &["redis is unavailable"]
-        ));
+        assert!(is_unexpected("thread 'main' panicked at", &["redis is unavailable"]));
     }
 }

@@ -10,10 +10,7 @@ static INSTALLED: OnceCell<()> = OnceCell::const_new();
 
 /// Runs `deploy/tools.sh`, which does nothing where all servers are there.
 pub async fn install() -> anyhow::Result<()> {
-    INSTALLED
-        .get_or_try_init(|| async { run_script(None) })
-        .await
-        .copied()
+    INSTALLED.get_or_try_init(|| async { run_script(None) }).await.copied()
 }
 
 /// Installs the program `name` with `deploy/tools.sh`, unless it is there.
@@ -26,11 +23,7 @@ fn run_script(name: Option<&str>) -> anyhow::Result<()> {
     let ran = Command::new(&script).args(name).output();
     let ran = ran.with_context(|| format!("run {}", script.display()))?;
     if !ran.status.success() {
-        bail!(
-            "{} failed: {}",
-            script.display(),
-            String::from_utf8_lossy(&ran.stderr)
-        );
+        bail!("{} failed: {}", script.display(), String::from_utf8_lossy(&ran.stderr));
     }
     Ok(())
 }

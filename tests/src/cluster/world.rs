@@ -15,33 +15,15 @@ pub fn world() -> RawConfig {
     config.mailsim.greylist = "1s".into();
     config.mailsim.providers = vec![
         provider("gmail"),
+        RawProvider { rate_limit: Some("60/s".into()), ..provider("yahoo") },
+        RawProvider { greylist: Some("1s".into()), ..provider("outlook") },
+        RawProvider { latency: "20ms".into(), ..provider("slow") },
+        RawProvider { policy: Policy::Reject, ..provider("rejects") },
         RawProvider {
-            rate_limit: Some("60/s".into()),
-            ..provider("yahoo")
-        },
-        RawProvider {
-            greylist: Some("1s".into()),
-            ..provider("outlook")
-        },
-        RawProvider {
-            latency: "20ms".into(),
-            ..provider("slow")
-        },
-        RawProvider {
-            policy: Policy::Reject,
-            ..provider("rejects")
-        },
-        RawProvider {
-            down: vec![RawDownWindow {
-                from: "0s".into(),
-                until: "10s".into(),
-            }],
+            down: vec![RawDownWindow { from: "0s".into(), until: "10s".into() }],
             ..provider("down")
         },
-        RawProvider {
-            mx: RawMx::Null,
-            ..provider("nullmx")
-        },
+        RawProvider { mx: RawMx::Null, ..provider("nullmx") },
     ];
     config
 }
@@ -71,11 +53,7 @@ pub fn limited(name: &str, rate: u32) -> delivery::config::RawProvider {
 /// A provider with this certificate and these faults, separated by "; ".
 pub fn odd_provider(name: &str, tls: Tls, manners: &str) -> RawProvider {
     let manners = manners.split("; ").filter(|manner| !manner.is_empty());
-    RawProvider {
-        tls,
-        manners: manners.map(str::to_owned).collect(),
-        ..provider(name)
-    }
+    RawProvider { tls, manners: manners.map(str::to_owned).collect(), ..provider(name) }
 }
 
 /// Settings that give a provider `lanes` lanes of its own.

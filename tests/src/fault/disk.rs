@@ -70,9 +70,7 @@ impl Disk {
         let disk = Self { dir, order, pace };
         fs::create_dir(disk.mount_point()).context("make the mount point")?;
         disk.make_image(size)?;
-        run(Command::new("mkfs.ext4")
-            .args(["-q", "-F", "-E", "nodiscard"])
-            .arg(disk.image()))?;
+        run(Command::new("mkfs.ext4").args(["-q", "-F", "-E", "nodiscard"]).arg(disk.image()))?;
         disk.mount()?;
         Ok(disk)
     }
@@ -115,9 +113,7 @@ impl Disk {
 
     /// Cuts the power.
     pub fn cut(&self) -> anyhow::Result<()> {
-        run(Command::new("python3")
-            .args(["-c", CUT])
-            .arg(self.mount_point()))
+        run(Command::new("python3").args(["-c", CUT]).arg(self.mount_point()))
     }
 
     /// Restores the power. The disk holds only what had reached it. No file on it may be open.
@@ -128,9 +124,9 @@ impl Disk {
 
     fn make_image(&self, size: u64) -> anyhow::Result<()> {
         match self.pace {
-            Pace::Twice => run(Command::new("truncate")
-                .args(["-s", &size.to_string()])
-                .arg(self.image())),
+            Pace::Twice => {
+                run(Command::new("truncate").args(["-s", &size.to_string()]).arg(self.image()))
+            }
             // Allocate the whole image now, so that later writes need no allocation.
             Pace::AsBeneath => run(Command::new("dd")
                 .args(["if=/dev/zero", "bs=4M", "oflag=direct", "iflag=count_bytes"])
@@ -141,9 +137,7 @@ impl Disk {
 
     fn mount(&self) -> anyhow::Result<()> {
         let device = answer(
-            Command::new("losetup")
-                .args(["--find", "--show", "--nooverlap"])
-                .arg(self.image()),
+            Command::new("losetup").args(["--find", "--show", "--nooverlap"]).arg(self.image()),
         )?;
         let mounted = self.mount_device(&device);
         // A mounted device is detached once it is unmounted.
@@ -161,9 +155,7 @@ impl Disk {
             run(Command::new("losetup").args(["--direct-io=on", device]))?;
             options.push("nobarrier");
         }
-        run(Command::new("mount")
-            .args(["-o", &options.join(","), device])
-            .arg(self.mount_point()))
+        run(Command::new("mount").args(["-o", &options.join(","), device]).arg(self.mount_point()))
     }
 
     fn unmount(&self) -> anyhow::Result<()> {

@@ -38,9 +38,7 @@ pub async fn completions(url: &str) -> anyhow::Result<usize> {
 /// The number that the Lua `script` returns in the redis-server at `url`. It must be one line without double quotes.
 pub async fn evaluate(url: &str, script: &str) -> anyhow::Result<usize> {
     let answer = ask(url, &format!("EVAL \"{script}\" 0")).await?;
-    let count = answer
-        .strip_prefix(':')
-        .and_then(|count| count.parse().ok());
+    let count = answer.strip_prefix(':').and_then(|count| count.parse().ok());
     count.with_context(|| format!("Redis answered {answer:?}"))
 }
 
@@ -48,10 +46,7 @@ pub async fn evaluate(url: &str, script: &str) -> anyhow::Result<usize> {
 pub async fn replace(url: &str, key: &str, value: &str, ttl: Duration) -> anyhow::Result<bool> {
     let set = format!("SET {key} {value} XX PX {}", ttl.as_millis());
     let answer = ask(url, &set).await?;
-    ensure!(
-        answer == OK || answer == NOTHING,
-        "Redis answered {answer:?}"
-    );
+    ensure!(answer == OK || answer == NOTHING, "Redis answered {answer:?}");
     Ok(answer == OK)
 }
 
@@ -76,12 +71,8 @@ async fn order(url: &str, command: &str) -> anyhow::Result<()> {
 
 /// The first line of the answer, without its end.
 async fn ask(url: &str, command: &str) -> anyhow::Result<String> {
-    let socket = url
-        .strip_prefix("redis+unix://")
-        .context("redis-server has no socket")?;
-    let mut stream = UnixStream::connect(socket)
-        .await
-        .context("connect to Redis")?;
+    let socket = url.strip_prefix("redis+unix://").context("redis-server has no socket")?;
+    let mut stream = UnixStream::connect(socket).await.context("connect to Redis")?;
     stream
         .write_all(format!("{command}\r\n").as_bytes())
         .await

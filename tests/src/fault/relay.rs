@@ -29,11 +29,7 @@ impl Relay {
                 passing.spawn(pass(client, server.clone(), cut.clone()));
             }
         });
-        Ok(Self {
-            address,
-            is_cut,
-            _passing: relaying,
-        })
+        Ok(Self { address, is_cut, _passing: relaying })
     }
 
     /// Where it listens.

@@ -34,16 +34,8 @@ const WORDS: [&str; 16] = [
     ":;",
 ];
 /// How bodies end.
-const ENDS: [&str; 8] = [
-    "",
-    "\r\n",
-    "\r\n\r\n",
-    " \r\n",
-    "\r\n \r\n",
-    "\r\n\t\r\n\r\n",
-    "\r\n \t",
-    "\t",
-];
+const ENDS: [&str; 8] =
+    ["", "\r\n", "\r\n\r\n", " \r\n", "\r\n \r\n", "\r\n\t\r\n\r\n", "\r\n \t", "\t"];
 /// Header fields that are repeated, folded, empty, signed by somebody else, or hold odd characters.
 const FIELDS: [&str; 10] = [
     "Reply-To: a@b.example",
@@ -64,35 +56,21 @@ pub fn odd_message(random: &mut StdRng, domain: &str, id: usize) -> Vec<u8> {
     let mut fields = vec![
         format!("From: {}", from.replace('@', &format!("@{domain}"))),
         "To:  ann@x.example ".to_owned(),
-        format!(
-            "Subject:{}{id} ",
-            line(random).replace(|c: char| !c.is_ascii(), "")
-        ),
+        format!("Subject:{}{id} ", line(random).replace(|c: char| !c.is_ascii(), "")),
         "MIME-Version: 1.0".to_owned(),
     ];
-    fields.extend(
-        FIELDS
-            .iter()
-            .filter(|_| random.random_ratio(1, 4))
-            .map(ToString::to_string),
-    );
-    let lines: Vec<String> = (0..random.random_range(0..6))
-        .map(|_| line(random))
-        .collect();
+    fields.extend(FIELDS.iter().filter(|_| random.random_ratio(1, 4)).map(ToString::to_string));
+    let lines: Vec<String> = (0..random.random_range(0..6)).map(|_| line(random)).collect();
     let text = lines.join("\r\n") + ENDS.choose(random).unwrap_or(&"");
     let (kind, body) = match random.random_ratio(1, 3) {
-        false => (
-            "Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit",
-            text,
-        ),
+        false => {
+            ("Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit", text)
+        }
         true => {
             let part = "--b\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n";
             let file = "\r\n--b\r\nContent-Type: application/pdf\r\nContent-Transfer-Encoding: base64\r\n\r\nAAAA\r\n--b--";
             let end = ENDS.choose(random).unwrap_or(&"");
-            (
-                "Content-Type: multipart/mixed;\r\n boundary=b",
-                format!("{part}{text}{file}{end}"),
-            )
+            ("Content-Type: multipart/mixed;\r\n boundary=b", format!("{part}{text}{file}{end}"))
         }
     };
     fields.push(kind.to_owned());

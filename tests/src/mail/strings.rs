@@ -20,18 +20,7 @@ pub fn around(string: &[u8], id: usize) -> Vec<u8> {
         "From: ann@acme.example\r\nTo: bob@gmail.example\r\nSubject: {id}\r\n\
          Date: Sun, 22 Nov 2026 12:00:00 +0000\r\nMessage-ID: <{id}@acme.example>\r\n\r\n"
     );
-    [
-        header.as_bytes(),
-        string,
-        b"a",
-        string,
-        COMMANDS,
-        string,
-        b"b\r\n",
-        COMMANDS,
-        string,
-    ]
-    .concat()
+    [header.as_bytes(), string, b"a", string, COMMANDS, string, b"b\r\n", COMMANDS, string].concat()
 }
 
 /// The bytes that arrive for `raw`: each bare CR, bare LF and CR CR LF becomes CRLF, and the text

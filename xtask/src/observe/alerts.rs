@@ -76,11 +76,7 @@ fn nothing_delivered() -> Alert {
     let delivered = of(&OUTCOMES).only("outcome", "delivered").over("10m");
     Alert {
         name: "PostriderNothingDelivered",
-        query: format!(
-            "{} > 0 and {} == 0",
-            accepted.increase(&[]),
-            delivered.increase(&[])
-        ),
+        query: format!("{} > 0 and {} == 0", accepted.increase(&[]), delivered.increase(&[])),
         after: "5m",
         severity: Severity::Critical,
         summary: "Mail is accepted, but none is delivered",
@@ -98,15 +94,9 @@ fn nothing_delivered() -> Alert {
             "Postrider retries all mail by itself until it expires.",
         ],
         faults: vec![vec![
+            (series(&RECIPIENTS, "class=\"bulk\",outcome=\"accepted\""), "0+10x150"),
             (
-                series(&RECIPIENTS, "class=\"bulk\",outcome=\"accepted\""),
-                "0+10x150",
-            ),
-            (
-                series(
-                    &OUTCOMES,
-                    "provider=\"google\",class=\"bulk\",outcome=\"delivered\"",
-                ),
+                series(&OUTCOMES, "provider=\"google\",class=\"bulk\",outcome=\"delivered\""),
                 "0x150",
             ),
         ]],
@@ -114,9 +104,7 @@ fn nothing_delivered() -> Alert {
 }
 
 fn mail_is_stuck() -> Alert {
-    let urgent = of(&WAITING_OLDEST)
-        .only("class", "transactional")
-        .except("reason", ON_REQUEST);
+    let urgent = of(&WAITING_OLDEST).only("class", "transactional").except("reason", ON_REQUEST);
     let labels = "provider=\"google\",class=\"transactional\",reason=\"rate\"";
     Alert {
         name: "PostriderMailIsStuck",
@@ -176,11 +164,7 @@ fn provider_defers() -> Alert {
     let share = |window| {
         let all = of(&OUTCOMES).over(window);
         let deferred = all.clone().only("outcome", "deferred");
-        format!(
-            "{} / {}",
-            deferred.rate(&["provider"]),
-            all.rate(&["provider"])
-        )
+        format!("{} / {}", deferred.rate(&["provider"]), all.rate(&["provider"]))
     };
     let (now, usual) = (share("15m"), share("1d"));
     let deferrals = of(&OUTCOMES).only("outcome", "deferred").over("15m");
@@ -214,15 +198,9 @@ fn provider_defers() -> Alert {
             "Technical problem: wait. Postrider retries the mail by itself.",
         ],
         faults: vec![
-            vec![
-                google("delivered", "0+100x94 9400+10x60"),
-                google("deferred", "0+1x94 94+90x60"),
-            ],
+            vec![google("delivered", "0+100x94 9400+10x60"), google("deferred", "0+1x94 94+90x60")],
             // A rise that stays below the fixed threshold.
-            vec![
-                google("delivered", "0+100x90 9000+60x60"),
-                google("deferred", "0+0x90 0+40x60"),
-            ],
+            vec![google("delivered", "0+100x90 9000+60x60"), google("deferred", "0+0x90 0+40x60")],
             // From the first day.
             vec![google("delivered", "0x150"), google("deferred", "0+10x150")],
         ],
@@ -326,14 +304,8 @@ fn recipients_complain() -> Alert {
              mail from this tenant.",
         ],
         faults: vec![vec![
-            (
-                series(&TENANT_EVENTS, &format!("{tenant},kind=\"complained\"")),
-                "0+1x150",
-            ),
-            (
-                series(&TENANT_OUTCOMES, &format!("{tenant},outcome=\"delivered\"")),
-                "0+100x150",
-            ),
+            (series(&TENANT_EVENTS, &format!("{tenant},kind=\"complained\"")), "0+1x150"),
+            (series(&TENANT_OUTCOMES, &format!("{tenant},outcome=\"delivered\"")), "0+100x150"),
         ]],
     }
 }
@@ -353,10 +325,7 @@ fn copies_are_missing() -> Alert {
         act: &[
             "Start the server again. Do not restart another server before this one has caught up.",
         ],
-        faults: vec![vec![(
-            series(&MISSING_COPIES, "stream=\"EVENTS\""),
-            "1x150",
-        )]],
+        faults: vec![vec![(series(&MISSING_COPIES, "stream=\"EVENTS\""), "1x150")]],
     }
 }
 
@@ -390,10 +359,7 @@ fn job_is_quarantined() -> Alert {
         ],
         act: &["Send the message again. Report the bug with the event and the log lines."],
         faults: vec![vec![(
-            series(
-                &OUTCOMES,
-                "provider=\"other\",class=\"bulk\",outcome=\"quarantined\"",
-            ),
+            series(&OUTCOMES, "provider=\"other\",class=\"bulk\",outcome=\"quarantined\""),
             "0x60 1x90",
         )]],
     }

@@ -17,11 +17,8 @@ pub(crate) fn page(services: &[(&str, &[&'static Metric])]) -> String {
             "\n## {service}\n\n| metric | labels | what it measures | it answers |\n|---|---|---|---|\n"
         );
         for metric in *metrics {
-            let labels: Vec<String> = metric
-                .labels
-                .iter()
-                .map(|name| format!("`{name}`"))
-                .collect();
+            let labels: Vec<String> =
+                metric.labels.iter().map(|name| format!("`{name}`")).collect();
             let _ = writeln!(
                 page,
                 "| `{}` ({}) | {} | {} | {} |",

@@ -177,15 +177,9 @@ fn sources() -> Dashboard {
                 name,
                 DELIVERIES,
             ),
-            Panel::lines(
-                "Deferral rate",
-                SHARE,
-                share(&deferred, &outcomes, by),
-                name,
-                DEFERRALS,
-            )
-            .thresholds(DEFERRAL_RATE)
-            .link("providers"),
+            Panel::lines("Deferral rate", SHARE, share(&deferred, &outcomes, by), name, DEFERRALS)
+                .thresholds(DEFERRAL_RATE)
+                .link("providers"),
             Panel::lines(
                 "Blocked because of reputation, per hour",
                 COUNT,
@@ -262,9 +256,7 @@ fn opens_and_clicks() -> Panel {
     Panel::lines(
         "Opens and clicks per hour",
         COUNT,
-        shown(&TRACKING_EVENTS)
-            .over("1h")
-            .increase(&["kind", "outcome"]),
+        shown(&TRACKING_EVENTS).over("1h").increase(&["kind", "outcome"]),
         "{{kind}}: {{outcome}}",
         "`lost`: the link has worked, but Redis or NATS did not answer.",
     )
@@ -282,12 +274,8 @@ fn tracking_requests() -> Panel {
 
 fn feedback() -> Dashboard {
     let hourly = |metric| shown(metric).over("1h");
-    let listings = |metric, owner| {
-        format!(
-            "(sum({}) or vector(0))",
-            shown(metric).max(&[owner, "list"])
-        )
-    };
+    let listings =
+        |metric, owner| format!("(sum({}) or vector(0))", shown(metric).max(&[owner, "list"]));
     let events = hourly(&TENANT_EVENTS).only("tenant", "$tenant");
     let complained = events.clone().only("kind", "complained");
     let delivered = hourly(&TENANT_OUTCOMES).only("outcome", "delivered");

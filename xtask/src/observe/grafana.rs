@@ -44,21 +44,12 @@ impl Dashboard {
     pub fn places(&self) -> Vec<Place> {
         let (mut x, mut y, mut last, mut places) = (0, 0, 0, Vec::new());
         for panel in &self.panels {
-            let (width, height) = if panel.form == Form::Number {
-                NUMBER
-            } else {
-                LINES
-            };
+            let (width, height) = if panel.form == Form::Number { NUMBER } else { LINES };
             if x + width > PAGE || height != last {
                 (x, y) = (0, y + last);
             }
             last = height;
-            places.push(Place {
-                x,
-                y,
-                width,
-                height,
-            });
+            places.push(Place { x, y, width, height });
             x += width;
         }
         let mut row = None;

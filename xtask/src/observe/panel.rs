@@ -84,10 +84,7 @@ impl Panel {
         query: String,
         about: &'static str,
     ) -> Self {
-        Self {
-            form: Form::Number,
-            ..Self::lines(title, unit, query, "", about)
-        }
+        Self { form: Form::Number, ..Self::lines(title, unit, query, "", about) }
     }
 
     /// Shows the text `legend` beside a number.

@@ -34,12 +34,7 @@ pub(crate) struct Series {
 
 /// All series of `metric`, as an alert sees them: aggregates keep installations apart.
 pub(crate) fn of(metric: &'static Metric) -> Series {
-    Series {
-        metric,
-        matchers: String::new(),
-        window: "5m",
-        by_installation: true,
-    }
+    Series { metric, matchers: String::new(), window: "5m", by_installation: true }
 }
 
 /// The series of the installation that a dashboard shows.
@@ -57,9 +52,7 @@ impl Series {
     pub(crate) fn only(mut self, label: &str, pattern: &str) -> Self {
         self.check(&[label]);
         let comma = if self.matchers.is_empty() { "" } else { "," };
-        let is_plain = pattern
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || c == '_');
+        let is_plain = pattern.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         let equals = if is_plain { "=" } else { "=~" };
         let _ = write!(self.matchers, "{comma}{label}{equals}\"{pattern}\"");
         self
@@ -124,11 +117,7 @@ impl Series {
     /// different moments, so a mix of their series would count mail twice when its labels change.
     pub(crate) fn of_one_process(&self, marker: &Self, how: &str, labels: &[&str]) -> String {
         let newest = format!("topk(1, timestamp({}))", marker.now());
-        self.aggregate(
-            how,
-            labels,
-            &format!("{} and on (instance) {newest}", self.now()),
-        )
+        self.aggregate(how, labels, &format!("{} and on (instance) {newest}", self.now()))
     }
 
     /// Like `sum`, without processes that have stopped reporting. Prometheus keeps the last pushed

@@ -29,13 +29,7 @@ enum Transport {
 }
 
 /// Parts of the names of ingest's series.
-const INGEST_WORDS: [&str; 5] = [
-    "ingest",
-    "_queue_",
-    "_stream_",
-    "_redis_",
-    "postrider_events_",
-];
+const INGEST_WORDS: [&str; 5] = ["ingest", "_queue_", "_stream_", "_redis_", "postrider_events_"];
 
 /// A query, and its value after two hours.
 type Check = (String, u8);
@@ -75,19 +69,14 @@ fn faults(alerts: &[Alert], transport: Transport) -> (Recording, Vec<Check>) {
             }
             let namespace = format!("{name}-{number}");
             input.extend(installed(fault, &namespace, transport));
-            checks.push(fires(&format!(
-                "alertname=\"{name}\",job=\"{namespace}/postrider\""
-            )));
+            checks.push(fires(&format!("alertname=\"{name}\",job=\"{namespace}/postrider\"")));
         }
     }
     (input, checks)
 }
 
 fn fires(labels: &str) -> Check {
-    (
-        format!("count(ALERTS{{alertstate=\"firing\",{labels}}})"),
-        1,
-    )
+    (format!("count(ALERTS{{alertstate=\"firing\",{labels}}})"), 1)
 }
 
 fn never_fires(more_labels: &str) -> Check {
@@ -117,10 +106,7 @@ fn other_program() -> Recording {
     let labels = "job=\"other\",instance=\"a\"";
     vec![
         (format!("up{{{labels}}}"), "0x150"),
-        (
-            series(&UPTIME, labels),
-            "0+60x100 0+60x4 0+60x4 0+60x4 0+60x4",
-        ),
+        (series(&UPTIME, labels), "0+60x100 0+60x4 0+60x4 0+60x4 0+60x4"),
     ]
 }
 
@@ -135,58 +121,25 @@ fn healthy_traffic() -> Recording {
     vec![
         (series(&READY, "service=\"ingest\""), "1x150"),
         (series(&READY, "service=\"delivery\""), "1x150"),
-        (
-            series(&RECIPIENTS, "class=\"bulk\",outcome=\"accepted\""),
-            "0+100x150",
-        ),
-        (
-            series(&OUTCOMES, &format!("{mail}=\"delivered\"")),
-            "0+98x150",
-        ),
-        (
-            series(&OUTCOMES, &format!("{mail}=\"deferred\"")),
-            "0+2x150",
-        ),
-        (
-            series(&OUTCOMES, &format!("{mail}=\"quarantined\"")),
-            "0x150",
-        ),
-        (
-            series(&TENANT_OUTCOMES, "tenant=\"acme\",outcome=\"delivered\""),
-            "0+98x150",
-        ),
-        (
-            series(&TENANT_EVENTS, "tenant=\"acme\",kind=\"complained\""),
-            "0x140 1x10",
-        ),
+        (series(&RECIPIENTS, "class=\"bulk\",outcome=\"accepted\""), "0+100x150"),
+        (series(&OUTCOMES, &format!("{mail}=\"delivered\"")), "0+98x150"),
+        (series(&OUTCOMES, &format!("{mail}=\"deferred\"")), "0+2x150"),
+        (series(&OUTCOMES, &format!("{mail}=\"quarantined\"")), "0x150"),
+        (series(&TENANT_OUTCOMES, "tenant=\"acme\",outcome=\"delivered\""), "0+98x150"),
+        (series(&TENANT_EVENTS, "tenant=\"acme\",kind=\"complained\""), "0x140 1x10"),
         // Bounces from before Prometheus began to record.
-        (
-            series(&TENANT_OUTCOMES, "tenant=\"globex\",outcome=\"bounced\""),
-            "500x150",
-        ),
+        (series(&TENANT_OUTCOMES, "tenant=\"globex\",outcome=\"bounced\""), "500x150"),
         (series(&QUEUE_USAGE, ""), "0.2x150"),
         (series(&MISSING_COPIES, "stream=\"EVENTS\""), "0x150"),
         (series(&LOCAL_LIMITS, ""), "0x150"),
         (series(&UPTIME, ""), "0+60x150"),
         (series(&READY, "service=\"feedback\""), "1x150"),
         // A worker that was replaced.
-        (
-            series(&READY, "service=\"delivery\",instance=\"old\""),
-            "1x30",
-        ),
-        (
-            series(&TENANT_OUTCOMES, "tenant=\"acme\",outcome=\"bounced\""),
-            "0+2x150",
-        ),
+        (series(&READY, "service=\"delivery\",instance=\"old\""), "1x30"),
+        (series(&TENANT_OUTCOMES, "tenant=\"acme\",outcome=\"bounced\""), "0+2x150"),
         // A provider that greylists every message.
-        (
-            series(&OUTCOMES, &format!("{grey}=\"delivered\"")),
-            "0+10x150",
-        ),
-        (
-            series(&OUTCOMES, &format!("{grey}=\"deferred\"")),
-            "0+10x150",
-        ),
+        (series(&OUTCOMES, &format!("{grey}=\"delivered\"")), "0+10x150"),
+        (series(&OUTCOMES, &format!("{grey}=\"deferred\"")), "0+10x150"),
     ]
 }
 
@@ -204,31 +157,19 @@ fn healthy_gauges() -> Recording {
         (series(&READER_LOSING, "reader=\"timelines\""), "0x150"),
         (series(&CERTIFICATE_VALIDITY, ""), "2592000-60x150"),
         // A resolver that was restarted.
-        (
-            series(&DNSSEC_MISSING, "need=\"valid signatures\""),
-            "0x50 1x2 0x100",
-        ),
+        (series(&DNSSEC_MISSING, "need=\"valid signatures\""), "0x50 1x2 0x100"),
         // A record that was wrong for a few minutes.
-        (
-            series(&DEGRADED_DOMAINS, "tenant=\"acme\""),
-            "0x50 1x10 0x90",
-        ),
+        (series(&DEGRADED_DOMAINS, "tenant=\"acme\""), "0x50 1x10 0x90"),
     ]
 }
 
 /// The series of the oldest waiting mail for one provider.
 fn oldest(class: &str, reason: &str) -> String {
-    series(
-        &WAITING_OLDEST,
-        &format!("provider=\"google\",class=\"{class}\",reason=\"{reason}\""),
-    )
+    series(&WAITING_OLDEST, &format!("provider=\"google\",class=\"{class}\",reason=\"{reason}\""))
 }
 
 fn add_test(file: &mut String, name: &str, input: &Recording, checks: &[Check]) {
-    let _ = write!(
-        file,
-        "  - name: {name}\n    interval: 1m\n    input_series:\n"
-    );
+    let _ = write!(file, "  - name: {name}\n    interval: 1m\n    input_series:\n");
     for (series, values) in input {
         let (series, values) = (quoted(series), quoted(values));
         let _ = writeln!(file, "      - {{ series: {series}, values: {values} }}");

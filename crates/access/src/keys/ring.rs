@@ -124,28 +124,14 @@ mod tests {
 
     #[test]
     fn a_refusal_has_its_reason() {
-        assert_eq!(
-            verify(key("acme"), &[Scope::Send, Scope::Keys]),
-            Ok("acme".into())
-        );
+        assert_eq!(verify(key("acme"), &[Scope::Send, Scope::Keys]), Ok("acme".into()));
         let past = Timestamp::from_second(99).ok();
-        let expired = ApiKey {
-            expires_at: past,
-            ..key("acme")
-        };
-        assert_eq!(
-            verify(expired, &[]),
-            Err(ApiKeyError::Expired(past.unwrap()))
-        );
-        let elsewhere = ApiKey {
-            networks: vec![parse_network("192.0.2.0/24").unwrap()],
-            ..key("acme")
-        };
+        let expired = ApiKey { expires_at: past, ..key("acme") };
+        assert_eq!(verify(expired, &[]), Err(ApiKeyError::Expired(past.unwrap())));
+        let elsewhere =
+            ApiKey { networks: vec![parse_network("192.0.2.0/24").unwrap()], ..key("acme") };
         assert_eq!(verify(elsewhere, &[]), Err(ApiKeyError::Network(CLIENT)));
-        let reader = ApiKey {
-            scopes: [Scope::Read].into(),
-            ..key("acme")
-        };
+        let reader = ApiKey { scopes: [Scope::Read].into(), ..key("acme") };
         assert_eq!(verify(reader.clone(), &[Scope::Read]), Ok("acme".into()));
         let refused = verify(reader, &[Scope::Read, Scope::Send]);
         assert_eq!(refused, Err(ApiKeyError::Scope(Scope::Send)));
@@ -153,10 +139,7 @@ mod tests {
 
     #[test]
     fn a_wrong_secret_reveals_nothing() {
-        let expired = ApiKey {
-            expires_at: Some(Timestamp::UNIX_EPOCH),
-            ..key("acme")
-        };
+        let expired = ApiKey { expires_at: Some(Timestamp::UNIX_EPOCH), ..key("acme") };
         let ring = KeyRing::new([Arc::new(expired)]);
         let refused = ring.verify(&[8; 32], CLIENT, &[], Timestamp::UNIX_EPOCH);
         assert_eq!(refused.unwrap_err(), ApiKeyError::Unknown);

@@ -60,10 +60,7 @@ mod tests {
 
     #[test]
     fn a_status_says_why_where_and_when_to_try_again() {
-        let fault = FieldFault {
-            field: "raw".into(),
-            problem: "is empty".into(),
-        };
+        let fault = FieldFault { field: "raw".into(), problem: "is empty".into() };
         let wrong = Status::from(Refusal::of_fields("raw: is empty".into(), vec![fault]));
         assert_eq!(wrong.code(), Code::InvalidArgument);
         let details = wrong.get_error_details();

@@ -58,8 +58,7 @@ impl From<Refusal> for Reply {
 fn with_smtp_field_name(problem: &str) -> String {
     let named = NAMES.iter().find_map(|(ours, theirs)| {
         let rest = problem.strip_prefix(ours)?;
-        rest.starts_with([':', '['])
-            .then(|| format!("{theirs}{rest}"))
+        rest.starts_with([':', '[']).then(|| format!("{theirs}{rest}"))
     });
     named.unwrap_or_else(|| problem.to_owned())
 }

@@ -57,16 +57,9 @@ impl Violations {
 
     /// A refusal that lists all violations.
     pub fn into_refusal(self) -> Refusal {
-        let lines: Vec<String> = self
-            .found
-            .iter()
-            .map(|fault| format!("{}: {}", fault.field, fault.problem))
-            .collect();
-        let more = if self.more > 0 {
-            format!("; and {} more", self.more)
-        } else {
-            String::new()
-        };
+        let lines: Vec<String> =
+            self.found.iter().map(|fault| format!("{}: {}", fault.field, fault.problem)).collect();
+        let more = if self.more > 0 { format!("; and {} more", self.more) } else { String::new() };
         Refusal::of_fields(lines.join("; ") + &more, self.found)
     }
 }
@@ -87,15 +80,8 @@ pub fn read_time(time: &prost_types::Timestamp) -> Result<Timestamp, String> {
 /// Quotes a client's text for an error message, truncated if it is long.
 pub fn quoted(text: &str) -> String {
     const MAX_CHARS: usize = 64;
-    let more = if text.chars().nth(MAX_CHARS).is_some() {
-        "..."
-    } else {
-        ""
-    };
-    format!(
-        "{:?}{more}",
-        text.chars().take(MAX_CHARS).collect::<String>()
-    )
+    let more = if text.chars().nth(MAX_CHARS).is_some() { "..." } else { "" };
+    format!("{:?}{more}", text.chars().take(MAX_CHARS).collect::<String>())
 }
 
 /// A status with a `reason` in UPPER_SNAKE_CASE.
@@ -143,9 +129,7 @@ mod tests {
             assert!(refused.message().contains("recipients[5]"), "{refused}");
             let answer = Status::from(refused).into_http::<()>();
             let headers = answer.headers().iter();
-            let bytes: usize = headers
-                .map(|(name, value)| name.as_str().len() + value.len())
-                .sum();
+            let bytes: usize = headers.map(|(name, value)| name.as_str().len() + value.len()).sum();
             assert!(bytes < 8000, "{bytes}");
         }
     }

@@ -68,14 +68,8 @@ fn input_takes_the_short_and_the_standard_form() {
 fn the_parts_of_a_message_can_be_at_the_top_level() {
     let nested = json!({ "class": "bulk", "parts": { "to": ["ann@example.com"], "text": "Hi" } });
     let flat = json!({ "class": "bulk", "to": "ann@example.com", "text": "Hi" });
-    assert_eq!(
-        from_json::<SubmitRequest>(flat),
-        Ok(from_json(nested).unwrap())
-    );
-    for both in [
-        json!({ "raw": "aGk=", "to": "a" }),
-        json!({ "cc": "a", "raw": "aGk=" }),
-    ] {
+    assert_eq!(from_json::<SubmitRequest>(flat), Ok(from_json(nested).unwrap()));
+    for both in [json!({ "raw": "aGk=", "to": "a" }), json!({ "cc": "a", "raw": "aGk=" })] {
         let error = from_json::<SubmitRequest>(both).unwrap_err();
         assert!(error.problem.starts_with("cannot be combined"), "{error}");
     }
@@ -92,22 +86,13 @@ fn an_error_names_the_field_and_what_is_allowed() {
             json!({ "parts": { "headers": [{ "nam": "X" }] } }),
             r#"messages[1].parts.headers[0]: unknown field "nam"; use one of: name, value"#,
         ),
-        (
-            json!({ "parts": { "headers": {} } }),
-            "messages[1].parts.headers: must be an array",
-        ),
+        (json!({ "parts": { "headers": {} } }), "messages[1].parts.headers: must be an array"),
         (
             json!({ "parts": {}, "raw": "aGk=" }),
             "messages[1].raw: cannot be combined with the parts of a message",
         ),
-        (
-            json!({ "sender": 5 }),
-            "messages[1].sender: must be a string",
-        ),
-        (
-            json!({ "send_at": "soon" }),
-            "messages[1].send_at: must be a time such as",
-        ),
+        (json!({ "sender": 5 }), "messages[1].sender: must be a string"),
+        (json!({ "send_at": "soon" }), "messages[1].send_at: must be a time such as"),
         (json!("hello"), "messages[1]: must be an object"),
     ] {
         let read = from_json::<SubmitBatchRequest>(json!({ "messages": [{}, message] }));

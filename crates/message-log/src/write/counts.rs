@@ -17,13 +17,7 @@ const DELIVERY_TIMES: [i64; 11] = [1, 2, 5, 10, 30, 60, 300, 900, 3600, 21_600, 
 /// The tenant, the hour, the series, the provider and the source.
 type Key = (Tenant, Timestamp, i64, String, String);
 /// Many keys, as an array for each part.
-type KeyColumns<'a> = (
-    Vec<&'a str>,
-    Vec<Timestamp>,
-    Vec<i64>,
-    Vec<&'a str>,
-    Vec<&'a str>,
-);
+type KeyColumns<'a> = (Vec<&'a str>, Vec<Timestamp>, Vec<i64>, Vec<&'a str>, Vec<&'a str>);
 /// A measure and its detail.
 type Measure = (&'static str, Cow<'static, str>);
 
@@ -96,9 +90,7 @@ impl Changes {
         transaction
             .execute(
                 add,
-                &[
-                    tenants, hours, series, providers, sources, &measures, &details, &amounts,
-                ],
+                &[tenants, hours, series, providers, sources, &measures, &details, &amounts],
             )
             .await?;
         Ok(())

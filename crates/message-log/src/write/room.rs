@@ -52,12 +52,7 @@ const PARTS: [Part; 2] = [
         steps: &[CONTENT, DETAILS, WAITING],
         last_steps: &[CONTENT, DETAILS, WAITING, COUNTS],
     },
-    Part {
-        sixteenths: 1,
-        stores: &["audit"],
-        steps: &[AUDIT],
-        last_steps: &[AUDIT],
-    },
+    Part { sixteenths: 1, stores: &["audit"], steps: &[AUDIT], last_steps: &[AUDIT] },
 ];
 
 /// The result of a check of the size.
@@ -156,10 +151,7 @@ impl Writer {
     }
 
     async fn holdings(&self, part: &Part, last_check: Timestamp) -> Result<Vec<Holding>, LogError> {
-        let rows = self
-            .client
-            .query(HOLDINGS, &[&part.stores, &last_check])
-            .await?;
+        let rows = self.client.query(HOLDINGS, &[&part.stores, &last_check]).await?;
         let holdings = rows.iter().map(|row| {
             Ok(Holding {
                 tenant: row.try_get(0)?,

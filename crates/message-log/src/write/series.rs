@@ -28,9 +28,7 @@ struct Series<'a> {
 impl<'a> Series<'a> {
     fn of(details: &'a JobDetails, counted_tags: &[String]) -> Self {
         let all = &details.labels.tags;
-        let tags = counted_tags
-            .iter()
-            .filter_map(|name| all.get_key_value(name));
+        let tags = counted_tags.iter().filter_map(|name| all.get_key_value(name));
         Self {
             from_domain: &details.from_domain,
             campaign: &details.labels.campaign,
@@ -40,12 +38,7 @@ impl<'a> Series<'a> {
     }
 
     fn other(class: &'static str) -> Self {
-        Self {
-            from_domain: OTHER,
-            campaign: OTHER,
-            class,
-            tags: BTreeMap::new(),
-        }
+        Self { from_domain: OTHER, campaign: OTHER, class, tags: BTreeMap::new() }
     }
 
     /// A hash of the labels.
@@ -74,11 +67,7 @@ pub(super) async fn assign(
         let known = "SELECT ARRAY(SELECT id FROM series WHERE tenant = $1 AND day = $2)";
         let known = transaction.query_one(known, &[&tenant, &day]).await?;
         let mut known = HashSet::<i64>::from_iter(known.try_get::<_, Vec<i64>>(0)?);
-        let max = if rich_in_counts.contains(tenant) {
-            0
-        } else {
-            MAX_SERIES
-        };
+        let max = if rich_in_counts.contains(tenant) { 0 } else { MAX_SERIES };
         let (mut ids, mut new) = (HashMap::new(), (vec![], vec![], vec![], vec![], vec![]));
         for mail in rows {
             let wanted = Series::of(&mail.details, &counted_tags);
@@ -99,10 +88,7 @@ pub(super) async fn assign(
             let insert = "INSERT INTO series (tenant, day, id, from_domain, campaign, class, tags)
                 SELECT $1::text, $2::date, * FROM unnest($3::bigint[], $4::text[], $5::text[], $6::text[], $7::jsonb[])";
             transaction
-                .execute(
-                    insert,
-                    &[&tenant, &day, ids, domains, campaigns, classes, tags],
-                )
+                .execute(insert, &[&tenant, &day, ids, domains, campaigns, classes, tags])
                 .await?;
         }
     }

@@ -31,9 +31,7 @@ pub(super) fn share(size: i64, all: &[Holding]) -> i64 {
 /// The bytes that any tenant may keep, so that all fit into `size`. This matters if the limit was lowered, or if quiet
 /// tenants hold the reserve of another one.
 pub(super) fn ceiling(size: i64, all: &[Holding]) -> i64 {
-    highest(size, |ceiling| {
-        all.iter().map(|it| it.bytes.min(ceiling)).sum::<i64>() <= size
-    })
+    highest(size, |ceiling| all.iter().map(|it| it.bytes.min(ceiling)).sum::<i64>() <= size)
 }
 
 /// The highest number up to `max` that `fits`, or zero.
@@ -71,12 +69,7 @@ mod tests {
             ("beside a quiet one", &[9500], &[55_200], (9000, 66_000)),
             ("two floods", &[55_000, 40_000], &[], (30_000, 33_000)),
             ("beside a small one", &[70_000, 600], &[], (54_500, 65_400)),
-            (
-                "only its reserve",
-                &[2000],
-                &[55_000, 11_000],
-                (2750, 53_000),
-            ),
+            ("only its reserve", &[2000], &[55_000, 11_000], (2750, 53_000)),
         ] {
             let all = holdings(writing, quiet);
             let found = (share(66_000, &all), ceiling(66_000, &all));

@@ -113,11 +113,7 @@ impl Writer {
         bytes: i64,
         step: &Step,
     ) -> Result<Option<i64>, LogError> {
-        let Step {
-            store,
-            oldest,
-            remove,
-        } = step;
+        let Step { store, oldest, remove } = step;
         let remove = format!(
             "WITH found AS MATERIALIZED (
                SELECT * FROM (SELECT *, sum(bytes) OVER (ORDER BY at ROWS UNBOUNDED PRECEDING) AS running FROM ({oldest}) rows) sums
@@ -130,17 +126,13 @@ impl Writer {
         let rows = (bytes / MIN_ROW_BYTES + 1).min(MAX_ROWS);
         let transaction = tokio_postgres::Client::transaction(&mut self.client).await?;
         lock(&transaction).await?;
-        let found = transaction
-            .query_one(&remove, &[&tenant, &bytes, &rows])
-            .await?;
+        let found = transaction.query_one(&remove, &[&tenant, &bytes, &rows]).await?;
         let Some(until) = found.try_get::<_, Option<Timestamp>>(0)? else {
             return Ok(None);
         };
         let note = "UPDATE tenant_bytes SET removed_until = greatest(removed_until, $3)
                     WHERE tenant = $1 AND store = $2 RETURNING bytes";
-        let left = transaction
-            .query_one(note, &[&tenant, store, &until])
-            .await?;
+        let left = transaction.query_one(note, &[&tenant, store, &until]).await?;
         transaction.commit().await?;
         // Content that was added meanwhile can hide what was freed.
         let freed = found.try_get::<_, i64>(1)? - left.try_get::<_, i64>(0)?;

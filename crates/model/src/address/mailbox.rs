@@ -36,12 +36,9 @@ pub enum AuthorError {
 /// who may send, and which domain signs.
 pub fn author(from: &str) -> Result<Address, AuthorError> {
     match &mailboxes(&from.replace("\r\n", ""))[..] {
-        [Mailbox { address, .. }] => {
-            Address::accept(address).map_err(|problem| AuthorError::Address {
-                given: address.chars().take(64).collect(),
-                problem,
-            })
-        }
+        [Mailbox { address, .. }] => Address::accept(address).map_err(|problem| {
+            AuthorError::Address { given: address.chars().take(64).collect(), problem }
+        }),
         several => Err(AuthorError::Count(several.len())),
     }
 }
@@ -164,10 +161,7 @@ mod tests {
         for (text, expected) in [
             ("ann@x.example", "ann@x.example"),
             ("\"front desk\"@shop.example", "\"front desk\"@shop.example"),
-            (
-                "Shop <\"a,b>c@d\"@shop.example>",
-                "\"a,b>c@d\"@shop.example",
-            ),
+            ("Shop <\"a,b>c@d\"@shop.example>", "\"a,b>c@d\"@shop.example"),
             ("\"Lee, Ann <a@b>\" <ann@x.example>", "ann@x.example"),
             ("ann@x.example <ann@x.example>", "ann@x.example"),
             ("ann (at home, (a@b)) @ x.example (Ann)", "ann@x.example"),
@@ -191,11 +185,7 @@ mod tests {
             assert_eq!(addresses(text), ["a@x.example", "b@x.example"], "{text}");
         }
         for text in ["", " , ,", "ann", "<>", "undisclosed-recipients:;", "\"a@b"] {
-            assert_eq!(
-                addresses(text).len(),
-                usize::from(text == "\"a@b"),
-                "{text}"
-            );
+            assert_eq!(addresses(text).len(), usize::from(text == "\"a@b"), "{text}");
         }
     }
 

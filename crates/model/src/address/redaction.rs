@@ -4,9 +4,8 @@
 //! so every other copy loses its addresses before it is stored (ADR 58).
 
 /// An `@`, and its spellings in URLs, JSON and HTML.
-const AT_SIGNS: [&str; 8] = [
-    "@", "%40", "%2540", "\\u0040", "&#64;", "&#064;", "&#x40;", "&commat;",
-];
+const AT_SIGNS: [&str; 8] =
+    ["@", "%40", "%2540", "\\u0040", "&#64;", "&#064;", "&#x40;", "&commat;"];
 
 /// Replaces each address in `text` with `[address]`. In doubt, it removes too much.
 ///
@@ -55,10 +54,7 @@ mod tests {
             ("<\"ann lee\"@a.test> is full", "<[address]> is full"),
             ("jörg@bücher.test is full", "[address] is full"),
             ("ann%a.test@b.test@c.test: no", "[address]: no"),
-            (
-                r#"{"to":"ann@a.test","n":1}"#,
-                r#"{"to":"[address]","n":1}"#,
-            ),
+            (r#"{"to":"ann@a.test","n":1}"#, r#"{"to":"[address]","n":1}"#),
             (r#"{"to":"ann\u0040a.test"}"#, r#"{"to":"[address]"}"#),
             ("see /why?to=ann%40a.test&x=1", "see [address]&x=1"),
             ("<b>ann&#64;a.test</b>", "<b>[address]</b>"),

@@ -49,11 +49,7 @@ impl ApiKey {
     /// Whether it may be used from `client`.
     pub fn is_allowed_from(&self, client: IpAddr) -> bool {
         let client = client.to_canonical();
-        self.networks.is_empty()
-            || self
-                .networks
-                .iter()
-                .any(|network| network.contains(&client))
+        self.networks.is_empty() || self.networks.iter().any(|network| network.contains(&client))
     }
 
     /// Whether it has expired at `now`.
@@ -236,10 +232,7 @@ mod tests {
     fn a_key_expires_on_the_second() {
         let end = Timestamp::from_second(100).unwrap();
         let expires_at = Some(end);
-        let key = ApiKey {
-            expires_at,
-            ..key()
-        };
+        let key = ApiKey { expires_at, ..key() };
         assert!(key.has_expired(end));
         assert!(!key.has_expired(Timestamp::from_second(99).unwrap()));
     }
@@ -255,40 +248,22 @@ mod tests {
             expires_at: Some(second(100)),
             ..key()
         };
-        let same = ApiKey {
-            created_at: Some(second(50)),
-            ..own.clone()
-        };
+        let same = ApiKey { created_at: Some(second(50)), ..own.clone() };
         assert_eq!(own.may_manage(&same), Ok(()), "it may be replaced");
-        let narrower = ApiKey {
-            scopes: [Scope::Send].into(),
-            networks: net("192.0.2.7"),
-            ..same.clone()
-        };
+        let narrower =
+            ApiKey { scopes: [Scope::Send].into(), networks: net("192.0.2.7"), ..same.clone() };
         assert_eq!(own.may_manage(&narrower), Ok(()));
-        let reader = ApiKey {
-            scopes: [Scope::Read].into(),
-            ..same.clone()
-        };
+        let reader = ApiKey { scopes: [Scope::Read].into(), ..same.clone() };
         let refused = own.may_manage(&reader);
         assert_eq!(refused, Err(EscalationError::Scope(Scope::Read)));
         for networks in [Vec::new(), net("192.0.0.0/16")] {
-            let elsewhere = ApiKey {
-                networks,
-                ..same.clone()
-            };
+            let elsewhere = ApiKey { networks, ..same.clone() };
             let refused = own.may_manage(&elsewhere);
             assert_eq!(refused, Err(EscalationError::Networks));
         }
         for expires_at in [None, Some(second(101))] {
-            let longer = ApiKey {
-                expires_at,
-                ..same.clone()
-            };
-            assert_eq!(
-                own.may_manage(&longer),
-                Err(EscalationError::Expiry(second(100)))
-            );
+            let longer = ApiKey { expires_at, ..same.clone() };
+            assert_eq!(own.may_manage(&longer), Err(EscalationError::Expiry(second(100))));
         }
         assert_eq!(key().may_manage(&key()), Ok(()));
     }

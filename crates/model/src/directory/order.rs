@@ -189,8 +189,7 @@ impl Order {
     pub fn selects(&self, mail: &Selectable<'_>) -> bool {
         let holds = |hold: &Hold| {
             let cohort = Cohort::of(mail.campaign, mail.domain.as_str());
-            mail.in_line
-                .is_some_and(|(job, accepted_at)| hold.holds(job, accepted_at, cohort))
+            mail.in_line.is_some_and(|(job, accepted_at)| hold.holds(job, accepted_at, cohort))
         };
         self.selection.selects(mail) && self.hold.as_ref().is_none_or(holds)
     }
@@ -225,11 +224,9 @@ impl Order {
     pub fn key(&self) -> String {
         let key = order_key(self.action, &self.selection);
         match &self.hold {
-            Some(hold) => format!(
-                "{key}.{}-{}",
-                self.at.as_millisecond(),
-                hold.last.as_nanosecond()
-            ),
+            Some(hold) => {
+                format!("{key}.{}-{}", self.at.as_millisecond(), hold.last.as_nanosecond())
+            }
             None => key,
         }
     }
@@ -267,19 +264,11 @@ mod tests {
             ..Selection::default()
         };
         assert!(own.selects(&mail(&acme, None)) && !own.selects(&mail(&globex, None)));
-        let of_google = Selection {
-            provider: Some(google.clone()),
-            ..Selection::default()
-        };
+        let of_google = Selection { provider: Some(google.clone()), ..Selection::default() };
         assert!(of_google.selects(&mail(&globex, Some(&google))));
-        assert!(
-            !of_google.selects(&mail(&globex, None)),
-            "not known whose it is"
-        );
-        let [receipts, news] = Class::ALL.map(|class| Selection {
-            class: Some(class),
-            ..own.clone()
-        });
+        assert!(!of_google.selects(&mail(&globex, None)), "not known whose it is");
+        let [receipts, news] =
+            Class::ALL.map(|class| Selection { class: Some(class), ..own.clone() });
         assert!(news.selects(&mail(&acme, None)) && !receipts.selects(&mail(&acme, None)));
         assert!(news.id() != receipts.id() && news.id() != own.id());
         let of_older_builds = MessageId::derived(&[b"acme", b"spring", b"", b""]);
@@ -305,18 +294,12 @@ mod tests {
         };
         let suspended = order(Suspend, Administrator, 10, 100);
         for until in [21, 100, 500] {
-            assert_eq!(
-                order(Suspend, Tenant, 20, until).replacing(&suspended),
-                None
-            );
+            assert_eq!(order(Suspend, Tenant, 20, until).replacing(&suspended), None);
         }
         for (new, earlier) in [
             (order(Suspend, Tenant, 100, 101), &suspended),
             (order(Suspend, Administrator, 20, 21), &suspended),
-            (
-                order(Suspend, Tenant, 20, 21),
-                &order(Suspend, Tenant, 10, 100),
-            ),
+            (order(Suspend, Tenant, 20, 21), &order(Suspend, Tenant, 10, 100)),
         ] {
             assert_eq!(new.replacing(earlier), Some(new));
         }

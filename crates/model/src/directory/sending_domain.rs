@@ -130,9 +130,7 @@ impl FromStr for ReturnPathLabel {
         let is_valid = (1..=63).contains(&text.len())
             && text.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-')
             && text.trim_matches('-') == text;
-        is_valid
-            .then(|| Self(text.to_ascii_lowercase()))
-            .ok_or(LabelError)
+        is_valid.then(|| Self(text.to_ascii_lowercase())).ok_or(LabelError)
     }
 }
 

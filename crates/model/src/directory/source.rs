@@ -176,14 +176,7 @@ mod tests {
         for good in ["smtp.example.com:587", "postfix:25", "[2001:db8::1]:1080"] {
             assert_eq!(good.parse::<Endpoint>().unwrap().to_string(), good);
         }
-        for bad in [
-            "a.example",
-            "a.example:0",
-            ":25",
-            "::1:25",
-            "a\r\n:25",
-            "u@a:25",
-        ] {
+        for bad in ["a.example", "a.example:0", ":25", "::1:25", "a\r\n:25", "u@a:25"] {
             assert_eq!(bad.parse::<Endpoint>(), Err(EndpointError), "{bad:?}");
         }
     }

@@ -60,9 +60,6 @@ mod tests {
         let field = format!("X-Long: {}\r\n {}\r\n", "x".repeat(900), "y".repeat(900));
         let long = field.repeat(100);
         let given = header(long.as_bytes());
-        assert_eq!(
-            given.len(),
-            Failure::HEADER_LIMIT / field.len() * field.len()
-        );
+        assert_eq!(given.len(), Failure::HEADER_LIMIT / field.len() * field.len());
     }
 }

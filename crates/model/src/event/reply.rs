@@ -42,11 +42,7 @@ impl Reply {
         let text = text.trim();
         let mut shown = String::with_capacity(text.len().min(TEXT_LIMIT));
         shown.extend(text.chars().take(TEXT_LIMIT).map(visible));
-        Self {
-            code,
-            enhanced,
-            text: shown,
-        }
+        Self { code, enhanced, text: shown }
     }
 
     /// The three-digit code.

@@ -56,21 +56,14 @@ mod tests {
     use super::*;
 
     fn text(size: usize) -> Bytes {
-        b"Thank you for your order.\r\n"
-            .iter()
-            .copied()
-            .cycle()
-            .take(size)
-            .collect()
+        b"Thank you for your order.\r\n".iter().copied().cycle().take(size).collect()
     }
 
     /// Bytes without any pattern.
     fn noise(size: usize) -> Bytes {
         let mut state = 1_u64;
         let next = || {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 56) as u8
         };
         std::iter::repeat_with(next).take(size).collect()
@@ -97,12 +90,9 @@ mod tests {
         let content = text(10_000);
         let (bytes, packing) = Packing::pack(&content);
         let half = bytes.slice(..bytes.len() / 2);
-        for (bytes, size) in [
-            (&half, 10_000),
-            (&bytes, 9_999),
-            (&bytes, 10_001),
-            (&bytes, usize::MAX),
-        ] {
+        for (bytes, size) in
+            [(&half, 10_000), (&bytes, 9_999), (&bytes, 10_001), (&bytes, usize::MAX)]
+        {
             assert_eq!(packing.unpack(bytes, size), Err(UnpackError));
         }
     }

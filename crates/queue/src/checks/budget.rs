@@ -15,9 +15,5 @@ pub(crate) fn check(settings: &Settings, smallest_storage: u64) -> Result<(), Se
     if ready.0.saturating_add(events.0) <= smallest_storage / 2 {
         return Ok(());
     }
-    Err(SetupError::OverBudget {
-        ready,
-        events,
-        half: ByteSize(smallest_storage / 2),
-    })
+    Err(SetupError::OverBudget { ready, events, half: ByteSize(smallest_storage / 2) })
 }

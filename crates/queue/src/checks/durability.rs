@@ -143,12 +143,7 @@ impl Collector {
 
     /// The status of the cluster, or an error if no server answered.
     fn into_status(self) -> Result<ClusterStatus, SetupError> {
-        let Self {
-            mut status,
-            servers,
-            cluster_size,
-            can_write,
-        } = self;
+        let Self { mut status, servers, cluster_size, can_write } = self;
         status.write_error.take_if(|_| can_write);
         let (asked, size) = (servers.len(), cluster_size.max(1));
         match status.unreachable.take() {
@@ -179,10 +174,7 @@ impl Answer {
         }
         let needs_order = settings.replicas > 1 && !is_older(version, ORDERED_DISKS);
         if needs_order && !settings.ordered_disks {
-            return Err(SetupError::UnorderedDisks {
-                monitor,
-                version: version.clone(),
-            });
+            return Err(SetupError::UnorderedDisks { monitor, version: version.clone() });
         }
         if settings.replicas == 1 && is_older(version, WHOLE_BATCHES) {
             let version = version.clone();
@@ -194,9 +186,7 @@ impl Answer {
 
 /// Whether `version`, such as "2.14.6", comes before `first`.
 fn is_older(version: &str, first: [u32; 2]) -> bool {
-    let numbers = version
-        .split('.')
-        .map_while(|number| number.parse::<u32>().ok());
+    let numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
     numbers.take(2).lt(first)
 }
 
@@ -212,17 +202,13 @@ async fn ask_all(monitor: &str) -> Vec<Result<Answer, SetupError>> {
 
 /// Resolves an endpoint. The name of a headless service has an address for each server.
 async fn addresses(monitor: &str) -> Result<Vec<SocketAddr>, SetupError> {
-    let problem = |problem: String| SetupError::Monitor {
-        monitor: monitor.to_owned(),
-        problem,
-    };
+    let problem = |problem: String| SetupError::Monitor { monitor: monitor.to_owned(), problem };
     let authority = monitor
         .strip_prefix("http://")
         .ok_or_else(|| problem("write it as http://host:port".to_owned()))?
         .trim_end_matches('/');
-    let found = tokio::net::lookup_host(authority)
-        .await
-        .map_err(|error| problem(error.to_string()))?;
+    let found =
+        tokio::net::lookup_host(authority).await.map_err(|error| problem(error.to_string()))?;
     Ok(found.collect())
 }
 
@@ -230,17 +216,13 @@ async fn addresses(monitor: &str) -> Result<Vec<SocketAddr>, SetupError> {
 /// can keep a lock.
 async fn ask(monitor: &str, address: SocketAddr) -> Result<Answer, SetupError> {
     let status = async { tokio::try_join!(get(address, "/jsz"), get(address, "/varz")) };
-    let (status, health) = tokio::join!(
-        answer_of(monitor, status),
-        answer_of(monitor, get(address, "/healthz"))
-    );
+    let (status, health) =
+        tokio::join!(answer_of(monitor, status), answer_of(monitor, get(address, "/healthz")));
     let health: Healthz = parse(monitor, &health?)?;
     match status {
-        Ok((jsz, varz)) => Ok(Answer {
-            jsz: parse(monitor, &jsz)?,
-            varz: parse(monitor, &varz)?,
-            health,
-        }),
+        Ok((jsz, varz)) => {
+            Ok(Answer { jsz: parse(monitor, &jsz)?, varz: parse(monitor, &varz)?, health })
+        }
         Err(silent) => Err(health.write_error().map_or(silent, |problem| {
             let monitor = monitor.to_owned();
             SetupError::CannotWrite { monitor, problem }
@@ -277,15 +259,11 @@ async fn get(
     let stream = TcpStream::connect(address).await?;
     let (mut requests, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = hyper::Request::get(path)
-        .header("host", address.to_string())
-        .body(Empty::<Bytes>::new())?;
+    let request =
+        hyper::Request::get(path).header("host", address.to_string()).body(Empty::<Bytes>::new())?;
     let answer = async {
         let response = requests.send_request(request).await?;
-        Ok(Limited::new(response.into_body(), ANSWER_LIMIT)
-            .collect()
-            .await?
-            .to_bytes())
+        Ok(Limited::new(response.into_body(), ANSWER_LIMIT).collect().await?.to_bytes())
     };
     tokio::select! {
         answer = answer => answer,
@@ -343,23 +321,13 @@ mod tests {
             monitor: "http://a".to_owned(),
             problem: "no answer".to_owned(),
         };
-        let cannot_write = || SetupError::CannotWrite {
-            monitor: "http://b".to_owned(),
-            problem: FULL.to_owned(),
-        };
-        for missed in [
-            [silent(), cannot_write(), silent()],
-            [cannot_write(), silent(), silent()],
-        ] {
+        let cannot_write =
+            || SetupError::CannotWrite { monitor: "http://b".to_owned(), problem: FULL.to_owned() };
+        for missed in [[silent(), cannot_write(), silent()], [cannot_write(), silent(), silent()]] {
             let mut status = ClusterStatus::default();
-            missed
-                .into_iter()
-                .for_each(|error| status.record_unreachable(error));
+            missed.into_iter().for_each(|error| status.record_unreachable(error));
             let reported = status.unreachable;
-            assert!(
-                matches!(reported, Some(SetupError::CannotWrite { .. })),
-                "{reported:?}"
-            );
+            assert!(matches!(reported, Some(SetupError::CannotWrite { .. })), "{reported:?}");
         }
     }
 

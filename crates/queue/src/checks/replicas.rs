@@ -21,10 +21,7 @@ impl Queue {
     /// Checks the replicas of every stream.
     pub async fn replica_status(&self) -> Result<ReplicaStatus, QueueError> {
         let desired = self.replicas();
-        let mut status = ReplicaStatus {
-            desired,
-            ..ReplicaStatus::default()
-        };
+        let mut status = ReplicaStatus { desired, ..ReplicaStatus::default() };
         let mut streams = self.jetstream().streams();
         while let Some(stream) = streams.try_next().await.map_err(QueueError::from_request)? {
             status.streams += 1;

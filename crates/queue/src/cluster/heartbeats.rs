@@ -98,10 +98,7 @@ mod tests {
     fn every_key_has_one_owner() {
         let ids = ["a", "b", "c"].map(Bytes::from);
         let last_seen = BTreeMap::from(ids.clone().map(|id| (id, Instant::now())));
-        let processes = ids.map(|own_id| Running {
-            own_id,
-            last_seen: last_seen.clone(),
-        });
+        let processes = ids.map(|own_id| Running { own_id, last_seen: last_seen.clone() });
         for key in 0..100 {
             assert_eq!(processes.iter().filter(|one| one.owns(&[key])).count(), 1);
         }

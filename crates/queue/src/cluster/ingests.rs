@@ -16,10 +16,7 @@ pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output
     let report = move |running: &Running| {
         count.send_replace(u32::try_from(running.count()).unwrap_or(u32::MAX));
     };
-    (
-        counted,
-        heartbeats::exchange(client, SUBJECT, READS_COMPRESSED, HEARTBEAT_TTL, report),
-    )
+    (counted, heartbeats::exchange(client, SUBJECT, READS_COMPRESSED, HEARTBEAT_TTL, report))
 }
 
 impl Queue {

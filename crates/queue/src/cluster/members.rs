@@ -96,10 +96,7 @@ impl Members {
     /// Deletes this worker's heartbeat, so that the others need not wait for it to expire.
     pub async fn leave(&self) {
         let left = match self.jetstream.get_key_value(WORKERS).await {
-            Ok(store) => store
-                .delete(self.key())
-                .await
-                .map_err(QueueError::from_request),
+            Ok(store) => store.delete(self.key()).await.map_err(QueueError::from_request),
             Err(error) => Err(QueueError::from_request(error)),
         };
         if let Err(error) = left {
@@ -165,10 +162,7 @@ impl Members {
             num_replicas: self.replicas,
             ..kv::Config::default()
         };
-        self.jetstream
-            .create_or_update_key_value(config)
-            .await
-            .map_err(QueueError::from_request)
+        self.jetstream.create_or_update_key_value(config).await.map_err(QueueError::from_request)
     }
 
     fn key(&self) -> String {

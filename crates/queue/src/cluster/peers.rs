@@ -79,10 +79,7 @@ fn log_differences(
     last_logged: &mut HashMap<String, Instant>,
 ) {
     for (setting, here, there) in differences(own, other) {
-        if last_logged
-            .get(setting)
-            .is_some_and(|last| last.elapsed() < LOG_INTERVAL)
-        {
+        if last_logged.get(setting).is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
             continue;
         }
         last_logged.insert(setting.to_owned(), Instant::now());

@@ -140,11 +140,7 @@ impl Collector {
         let known: BTreeSet<&String> = self.alive.iter().chain(self.missing.keys()).collect();
         let workers = known.iter().filter(|worker| self.has_all_of(worker));
         let workers = workers.count();
-        Answers {
-            workers,
-            silent: known.len().max(1) - workers,
-            parts: self.parts,
-        }
+        Answers { workers, silent: known.len().max(1) - workers, parts: self.parts }
     }
 }
 
@@ -187,9 +183,6 @@ mod tests {
         collector.add(answer("c", "a b c d", 1));
         assert!(!collector.is_complete());
         let answers = collector.into_answers();
-        assert_eq!(
-            (answers.workers, answers.silent, answers.parts.len()),
-            (3, 1, 4)
-        );
+        assert_eq!((answers.workers, answers.silent, answers.parts.len()), (3, 1, 4));
     }
 }

@@ -35,9 +35,7 @@ impl WebhookTest {
 impl Queue {
     /// Has the webhook with this record tested, and returns the result. `None`: no events service is running.
     pub async fn test_webhook(&self, webhook: Bytes) -> Result<Option<Bytes>, QueueError> {
-        let request = Request::new()
-            .payload(webhook)
-            .timeout(Some(ANSWER_TIMEOUT));
+        let request = Request::new().payload(webhook).timeout(Some(ANSWER_TIMEOUT));
         match self.client().send_request(SUBJECT, request).await {
             Ok(answer) => Ok(Some(answer.payload)),
             Err(error) if error.kind() == RequestErrorKind::NoResponders => Ok(None),

@@ -97,9 +97,6 @@ impl Backlogs {
 }
 
 async fn stream_state(jetstream: &jetstream::Context, stream: &str) -> Result<State, QueueError> {
-    let stream = jetstream
-        .get_stream(stream)
-        .await
-        .map_err(QueueError::from_request)?;
+    let stream = jetstream.get_stream(stream).await.map_err(QueueError::from_request)?;
     Ok(stream.cached_info().state.clone())
 }

@@ -12,10 +12,7 @@ use crate::nats::browse::{PageSize, browse};
 use crate::{Lane, Publisher, QueueError, Stage};
 
 /// The limits of one read request.
-pub(crate) const PAGE_SIZE: PageSize = PageSize {
-    messages: 200,
-    bytes: 8 << 20,
-};
+pub(crate) const PAGE_SIZE: PageSize = PageSize { messages: 200, bytes: 8 << 20 };
 /// How many schedules are republished concurrently.
 const CONCURRENCY: usize = 16;
 
@@ -105,9 +102,7 @@ impl Publisher {
     fn lanes_of(&self, stage: Stage) -> Vec<(&Lane, Class)> {
         let lanes = self.lanes.lanes();
         let lanes = lanes.filter(|lane| lane.stages().contains(&stage));
-        lanes
-            .flat_map(|lane| Class::ALL.map(|class| (lane, class)))
-            .collect()
+        lanes.flat_map(|lane| Class::ALL.map(|class| (lane, class))).collect()
     }
 
     /// Makes the selected jobs of one schedule due at `at`. Other jobs of a batch keep their time.
@@ -121,11 +116,8 @@ impl Publisher {
         began: Instant,
     ) -> Result<u64, QueueError> {
         let jobs = jobs_of(schedule);
-        let selected: Vec<JobId> = jobs
-            .iter()
-            .filter(|(_, job)| is_selected(job))
-            .map(|(id, _)| *id)
-            .collect();
+        let selected: Vec<JobId> =
+            jobs.iter().filter(|(_, job)| is_selected(job)).map(|(id, _)| *id).collect();
         if selected.is_empty() || is_due(schedule, at) {
             return Ok(selected.len() as u64);
         }

@@ -30,11 +30,8 @@ use crate::{Batching, Lane, LaneMap, QueueError, Stage};
 pub(crate) const REPEATED: &str = "Postrider-Repeated";
 
 /// The delay before each retry of an unacknowledged publish.
-const RETRY_DELAYS: [Duration; 3] = [
-    Duration::from_millis(100),
-    Duration::from_millis(500),
-    Duration::from_millis(1500),
-];
+const RETRY_DELAYS: [Duration; 3] =
+    [Duration::from_millis(100), Duration::from_millis(500), Duration::from_millis(1500)];
 
 /// Unpacking a due batch purges its index. This limits the purges that nats-server gets at once.
 const UNPACK_CONCURRENCY: usize = 8;
@@ -63,10 +60,8 @@ impl Publisher {
     pub(crate) fn new(jetstream: jetstream::Context, lanes: LaneMap) -> Self {
         let average =
             |lane: &Lane, class| (lane.stream(class, Stage::Ready), JobsPerMessage::of(1));
-        let jobs_per_message = lanes
-            .lanes()
-            .flat_map(|lane| Class::ALL.map(|class| average(lane, class)))
-            .collect();
+        let jobs_per_message =
+            lanes.lanes().flat_map(|lane| Class::ALL.map(|class| average(lane, class))).collect();
         let index_cache =
             |lane: &Lane, class| (lane.stream(class, Stage::Deferred), IndexCache::default());
         let index_caches = lanes

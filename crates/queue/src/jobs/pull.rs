@@ -85,11 +85,7 @@ impl Pulled {
     pub(crate) fn share(self, jobs: &[(JobId, Bytes)], requeuer: Requeuer) -> Vec<Self> {
         let own = jobs.iter().map(|(_, job)| Bytes::copy_from_slice(job));
         let jobs = self.lease.share(own.collect(), requeuer).into_iter();
-        let jobs = jobs.map(|(payload, lease)| Self {
-            payload,
-            lease,
-            ..self
-        });
+        let jobs = jobs.map(|(payload, lease)| Self { payload, lease, ..self });
         jobs.collect()
     }
 }
@@ -201,9 +197,7 @@ impl Puller {
             }
         });
         Ok(jobs.filter_map(move |message| async move {
-            message
-                .and_then(|message| self.lease(message, connection, began))
-                .transpose()
+            message.and_then(|message| self.lease(message, connection, began)).transpose()
         }))
     }
 
@@ -340,9 +334,7 @@ impl PullRequest {
             was_cut_off: false,
             consumer_is_gone: false,
         };
-        let sent = client
-            .publish_with_reply(subject, inbox, request.into())
-            .await;
+        let sent = client.publish_with_reply(subject, inbox, request.into()).await;
         sent.map_err(QueueError::from_request)?;
         Ok(batch)
     }

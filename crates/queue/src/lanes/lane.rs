@@ -69,11 +69,7 @@ impl Lane {
     }
 
     fn new(group: &EgressGroup, key: String, kind: Kind) -> Self {
-        Self {
-            group: group.clone(),
-            key,
-            kind,
-        }
+        Self { group: group.clone(), key, kind }
     }
 
     /// Its name within the egress group: "h0", "o0" for an overflow lane, "gmail-0" for a provider's own.
@@ -188,20 +184,11 @@ mod tests {
     #[test]
     fn a_lane_names_its_streams_and_subjects() {
         let lane = Lane::hashed(&EgressGroup::default(), 0);
-        assert_eq!(
-            lane.stream(Class::Transactional, Stage::Ready),
-            "T-default-h0"
-        );
+        assert_eq!(lane.stream(Class::Transactional, Stage::Ready), "T-default-h0");
         assert_eq!(lane.stream(Class::Bulk, Stage::Deferred), "DB-default-h0");
         let domain = "d1.example".parse().unwrap();
-        assert_eq!(
-            lane.ready_subject(Class::Bulk, &domain),
-            "q.b.default.h0.d1_example"
-        );
-        assert_eq!(
-            lane.due_subject(Class::Transactional, &domain),
-            "dr.t.default.h0.d1_example"
-        );
+        assert_eq!(lane.ready_subject(Class::Bulk, &domain), "q.b.default.h0.d1_example");
+        assert_eq!(lane.due_subject(Class::Transactional, &domain), "dr.t.default.h0.d1_example");
         let job = JobId::fresh();
         assert_eq!(
             lane.schedule_subject(Class::Bulk, &domain, job),
@@ -215,18 +202,12 @@ mod tests {
         let lane = Lane::own(&EgressGroup::default(), &name, 1, &owner);
         assert_eq!(lane.owner(), Some(&owner));
         assert_eq!(lane.stages(), Stage::ALL);
-        assert_eq!(
-            lane.stream(Class::Bulk, Stage::Deferred),
-            "DB-default-gmail-1"
-        );
+        assert_eq!(lane.stream(Class::Bulk, Stage::Deferred), "DB-default-gmail-1");
         assert_eq!(
             lane.ready_subject(Class::Transactional, &owner),
             "q.t.default.gmail-1.gmail_com"
         );
-        assert_eq!(
-            lane.due_subject(Class::Bulk, &owner),
-            "dr.b.default.gmail-1.gmail_com"
-        );
+        assert_eq!(lane.due_subject(Class::Bulk, &owner), "dr.b.default.gmail-1.gmail_com");
     }
 
     #[test]

@@ -30,12 +30,8 @@ impl LaneMap {
     pub fn new(group: &EgressGroup, hashed: u32, own: &[OwnLanes]) -> Self {
         let hashed = hashed.max(1);
         let mut map = Self {
-            hashed: (0..hashed)
-                .map(|number| Lane::hashed(group, number))
-                .collect(),
-            overflow: (0..hashed.div_ceil(2))
-                .map(|number| Lane::overflow(group, number))
-                .collect(),
+            hashed: (0..hashed).map(|number| Lane::hashed(group, number)).collect(),
+            overflow: (0..hashed.div_ceil(2)).map(|number| Lane::overflow(group, number)).collect(),
             own: Vec::new(),
             owners: HashMap::new(),
         };
@@ -51,10 +47,8 @@ impl LaneMap {
         };
         let lane = |number| Lane::own(group, &provider.name, number, owner);
         let domains = provider.domains.iter().cloned();
-        self.owners
-            .extend(domains.map(|domain| (domain, self.own.len())));
-        self.own
-            .push((0..provider.lanes.max(1)).map(lane).collect());
+        self.owners.extend(domains.map(|domain| (domain, self.own.len())));
+        self.own.push((0..provider.lanes.max(1)).map(lane).collect());
     }
 
     /// The lane of a job: one of its provider's own lanes if there are any, or else a hashed lane.
@@ -113,12 +107,7 @@ fn current_and_former<'a>(lanes: &'a [Lane], key: &str) -> Vec<&'a Lane> {
 
 /// The rendezvous weight of `node` for `key`. It is the same in every build and on every machine.
 pub(crate) fn weight(node: &str, key: &str) -> [u8; 32] {
-    Sha256::new()
-        .chain_update(node)
-        .chain_update(b"/")
-        .chain_update(key)
-        .finalize()
-        .into()
+    Sha256::new().chain_update(node).chain_update(b"/").chain_update(key).finalize().into()
 }
 
 #[cfg(test)]
@@ -135,9 +124,7 @@ mod tests {
     fn with_own(lanes: u32) -> LaneMap {
         let own = OwnLanes {
             name: "gmail".parse().unwrap(),
-            domains: ["gmail.com", "googlemail.com"]
-                .map(|name| name.parse().unwrap())
-                .into(),
+            domains: ["gmail.com", "googlemail.com"].map(|name| name.parse().unwrap()).into(),
             lanes,
         };
         LaneMap::new(&EgressGroup::default(), 4, &[own])
@@ -206,11 +193,8 @@ mod tests {
 
     #[test]
     fn candidate_lanes_include_former_lanes() {
-        let (now, then, at_first) = (
-            with_own(5),
-            with_own(2),
-            LaneMap::new(&EgressGroup::default(), 4, &[]),
-        );
+        let (now, then, at_first) =
+            (with_own(5), with_own(2), LaneMap::new(&EgressGroup::default(), 4, &[]));
         let mut has_moved = HashSet::new();
         for _ in 0..100 {
             let job = JobId::fresh();

@@ -71,14 +71,9 @@ mod tests {
             assert_eq!(good.parse::<LaneName>().unwrap().to_string(), good);
         }
         let long = "x".repeat(MAX_LENGTH + 1);
-        for bad in [
-            "", "Gmail", "1and1", "g-mail", "g.mail", "*", ">", "gmäil", "g mail", &long,
-        ] {
+        for bad in ["", "Gmail", "1and1", "g-mail", "g.mail", "*", ">", "gmäil", "g mail", &long] {
             let refused = bad.parse::<LaneName>();
-            assert!(
-                matches!(refused, Err(LaneNameError::Characters(_))),
-                "{bad:?}"
-            );
+            assert!(matches!(refused, Err(LaneNameError::Characters(_))), "{bad:?}");
         }
     }
 

@@ -40,9 +40,7 @@ fn spread<'a>(lanes: &[&'a Lane], worker: &str, workers: &BTreeSet<String>) -> V
             assigned.push((*lane, assignee.as_str()));
         }
     }
-    let own = assigned
-        .into_iter()
-        .filter(|(_, assignee)| *assignee == worker);
+    let own = assigned.into_iter().filter(|(_, assignee)| *assignee == worker);
     own.map(|(lane, _)| lane).collect()
 }
 
@@ -115,11 +113,7 @@ mod tests {
                 let least = assignment.iter().map(Vec::len).min().unwrap();
                 assert!(most - least <= 1, "{assignment:?}");
                 if count <= lanes {
-                    assert_eq!(
-                        assignment.iter().flatten().count(),
-                        lanes,
-                        "one worker a lane"
-                    );
+                    assert_eq!(assignment.iter().flatten().count(), lanes, "one worker a lane");
                 }
             }
         }

@@ -22,11 +22,8 @@ use crate::QueueError;
 
 /// Under load, 256 jobs include several for each domain, and these share a message. Larger batches
 /// save nothing more. A batch does not wait for more jobs.
-pub(crate) const BATCH_LIMITS: BatchLimits = BatchLimits {
-    items: 256,
-    bytes: 4 << 20,
-    linger: Duration::ZERO,
-};
+pub(crate) const BATCH_LIMITS: BatchLimits =
+    BatchLimits { items: 256, bytes: 4 << 20, linger: Duration::ZERO };
 
 /// Fewer messages are published separately and concurrently. A single nats-server creates and syncs a store for each
 /// atomic batch, which costs as much CPU as about ten messages.
@@ -45,11 +42,7 @@ impl Entry {
     pub(crate) fn once(subject: String, id: &str, payload: Bytes) -> Self {
         let mut headers = HeaderMap::new();
         headers.insert(NATS_MESSAGE_ID, id);
-        Self {
-            subject,
-            headers,
-            payload,
-        }
+        Self { subject, headers, payload }
     }
 }
 
@@ -100,15 +93,8 @@ pub(crate) async fn publish_one(
     jetstream: &jetstream::Context,
     entry: &Entry,
 ) -> Result<(), QueueError> {
-    let Entry {
-        subject,
-        headers,
-        payload,
-    } = entry.clone();
-    jetstream
-        .publish_with_headers(subject, headers, payload)
-        .await?
-        .await?;
+    let Entry { subject, headers, payload } = entry.clone();
+    jetstream.publish_with_headers(subject, headers, payload).await?.await?;
     Ok(())
 }
 

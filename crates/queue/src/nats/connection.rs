@@ -117,10 +117,7 @@ impl LastConnection {
 
 impl Connections {
     pub(crate) fn of(client: Client) -> Self {
-        let connections = Self {
-            client,
-            last: Arc::default(),
-        };
+        let connections = Self { client, last: Arc::default() };
         connections.first_to_same_server();
         connections
     }
@@ -151,9 +148,7 @@ impl Connections {
         if self.first_to_same_server().is_none() {
             return true;
         }
-        self.lock()
-            .started_by
-            .is_some_and(|since| stored_at < since)
+        self.lock().started_by.is_some_and(|since| stored_at < since)
     }
 
     fn lock(&self) -> MutexGuard<'_, LastConnection> {
@@ -167,10 +162,7 @@ impl Connections {
             return Some(last.first);
         }
         let info = self.client.server_info();
-        let peer = Peer {
-            server: info.server_id,
-            client: info.client_id,
-        };
+        let peer = Peer { server: info.server_id, client: info.client_id };
         // The client may have reconnected between the two reads.
         (self.current() == Some(current))
             .then(|| last.first_to_same_server(current, peer, Instant::now()))?
@@ -226,11 +218,7 @@ mod tests {
             last.first_to_same_server(Connection(connection), peer, Instant::now())
         };
         assert_eq!(observe(1, "first", 8), Some(Connection(1)));
-        assert_eq!(
-            observe(3, "first", 9),
-            None,
-            "the server info may belong to connection 2"
-        );
+        assert_eq!(observe(3, "first", 9), None, "the server info may belong to connection 2");
         tokio::time::advance(SERVER_INFO_DELAY / 2).await;
         assert_eq!(observe(3, "second", 5), None);
         tokio::time::advance(SERVER_INFO_DELAY).await;

@@ -27,10 +27,8 @@ pub(crate) async fn options(settings: &Settings, name: &str) -> Result<ConnectOp
         return Ok(options);
     };
     let options = options.credentials_file(file).await;
-    options.map_err(|error| SetupError::Credentials {
-        file: file.clone(),
-        problem: error.to_string(),
-    })
+    options
+        .map_err(|error| SetupError::Credentials { file: file.clone(), problem: error.to_string() })
 }
 
 /// Connects to one of the servers.
@@ -46,10 +44,7 @@ pub(crate) async fn dial(
             ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => {
                 SetupError::Login { servers }
             }
-            _ => SetupError::Connect {
-                servers,
-                problem: error.to_string(),
-            },
+            _ => SetupError::Connect { servers, problem: error.to_string() },
         }
     })
 }
@@ -68,9 +63,7 @@ pub(crate) async fn dedicated_connection(
     settings: &Settings,
     name: &str,
 ) -> Result<jetstream::Context, QueueError> {
-    let options = options(settings, name)
-        .await
-        .map_err(QueueError::from_request)?;
+    let options = options(settings, name).await.map_err(QueueError::from_request)?;
     let client = dial(options, settings).await;
     Ok(jetstream_over(client.map_err(QueueError::from_request)?))
 }
@@ -146,10 +139,7 @@ fn login(servers: &[String]) -> Option<(String, String)> {
     let addresses = servers.iter().filter_map(|server| server.parse().ok());
     let mut logins = addresses.filter_map(|address: ServerAddr| {
         let password = address.password().unwrap_or_default();
-        Some((
-            percent_decoded(address.username()?),
-            percent_decoded(password),
-        ))
+        Some((percent_decoded(address.username()?), percent_decoded(password)))
     });
     logins.next()
 }
@@ -187,10 +177,7 @@ mod tests {
             ("nats-1", Ok(())),
             ("tls://user:p%40ss@nats-1", Ok(())),
             ("nats://u:p@ss@nats-1", Err(AddressError::SpecialCharacter)),
-            (
-                "nats://u:p@ss/w:rd#1@n",
-                Err(AddressError::SpecialCharacter),
-            ),
+            ("nats://u:p@ss/w:rd#1@n", Err(AddressError::SpecialCharacter)),
             ("nats://u:p/w@nats-1", Err(AddressError::SpecialCharacter)),
             ("nats://user@nats-1", Err(AddressError::HalfLogin)),
             ("nats://user:@nats-1", Err(AddressError::HalfLogin)),
@@ -213,11 +200,7 @@ mod tests {
             "nats-1:8222",
             "http://nats-1:8222/varz",
         ] {
-            assert_eq!(
-                check_monitor(monitor),
-                Err(AddressError::Monitor),
-                "{monitor}"
-            );
+            assert_eq!(check_monitor(monitor), Err(AddressError::Monitor), "{monitor}");
         }
     }
 }

@@ -94,10 +94,8 @@ impl<T: Item> Group<T> {
             }
             let batch = self.take();
             self.is_busy.store(batch.len() > 1, Ordering::Relaxed);
-            let (items, waiting): (Vec<T>, Vec<_>) = batch
-                .into_iter()
-                .map(|Waiter { item, outcome }| (item, outcome))
-                .unzip();
+            let (items, waiting): (Vec<T>, Vec<_>) =
+                batch.into_iter().map(|Waiter { item, outcome }| (item, outcome)).unzip();
             for (waiter, outcome) in waiting.into_iter().zip(store(items).await) {
                 // The caller may have stopped waiting. This does not undo the commit.
                 let _ = waiter.send(outcome);

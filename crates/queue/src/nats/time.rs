@@ -123,14 +123,7 @@ mod tests {
     #[test]
     fn only_a_clock_that_is_wrong_is_corrected() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();
-        for (theirs, expected) in [
-            (0, 0),
-            (2, 0),
-            (-1, 0),
-            (7200, 7200),
-            (-7200, -7200),
-            (4, 4),
-        ] {
+        for (theirs, expected) in [(0, 0), (2, 0), (-1, 0), (7200, 7200), (-7200, -7200), (4, 4)] {
             let off = correction(at(theirs), at(0), Duration::ZERO);
             assert_eq!(off, Some(SignedDuration::from_secs(expected)), "{theirs}");
         }

@@ -47,10 +47,8 @@ impl Blobs {
         jetstream: &jetstream::Context,
         shares: Arc<Shares>,
     ) -> Result<Self, QueueError> {
-        let waiting = jetstream
-            .get_stream_no_info(WAITING_BODIES)
-            .await
-            .map_err(QueueError::from_request)?;
+        let waiting =
+            jetstream.get_stream_no_info(WAITING_BODIES).await.map_err(QueueError::from_request)?;
         Ok(Self {
             jetstream: jetstream.clone(),
             large: LargeBodies::open(jetstream, shares).await?,
@@ -145,8 +143,6 @@ impl Blobs {
             Err(error) => return Err(QueueError::from_request(error)),
         }
         let message = self.waiting.get_last_raw_message_by_subject(subject).await;
-        message
-            .map(|message| message.payload)
-            .map_err(QueueError::from_request)
+        message.map(|message| message.payload).map_err(QueueError::from_request)
     }
 }

@@ -44,10 +44,7 @@ impl Canceller {
         jetstream: &jetstream::Context,
         publisher: Publisher,
     ) -> Result<Self, QueueError> {
-        let store = jetstream
-            .get_key_value(CANCELLED)
-            .await
-            .map_err(QueueError::from_request)?;
+        let store = jetstream.get_key_value(CANCELLED).await.map_err(QueueError::from_request)?;
         Ok(Self { store, publisher })
     }
 
@@ -60,8 +57,7 @@ impl Canceller {
     /// they become due.
     pub async fn cancel_unknown(&self, tenant: &Tenant, id: MessageId) -> Result<(), QueueError> {
         self.put(message_key(tenant, id)).await?;
-        self.put(job_key(tenant, JobId::from_bytes(*id.as_bytes())))
-            .await
+        self.put(job_key(tenant, JobId::from_bytes(*id.as_bytes()))).await
     }
 
     /// Stores the cancellation of `job`, and makes the job due if it was waiting at `since`. If you cancel many jobs,
@@ -80,11 +76,7 @@ impl Canceller {
     }
 
     async fn put(&self, key: String) -> Result<(), QueueError> {
-        self.store
-            .put(key, "".into())
-            .await
-            .map(drop)
-            .map_err(QueueError::from_request)
+        self.store.put(key, "".into()).await.map(drop).map_err(QueueError::from_request)
     }
 }
 
@@ -110,11 +102,8 @@ impl Cancellations {
         jetstream: jetstream::Context,
         retention: Duration,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
-        let cancellations = Self {
-            cache: Arc::default(),
-            loaded: watch::Sender::new(false),
-            retention,
-        };
+        let cancellations =
+            Self { cache: Arc::default(), loaded: watch::Sender::new(false), retention };
         (cancellations.clone(), cancellations.run(jetstream))
     }
 
@@ -196,10 +185,7 @@ struct CancellationCache {
 
 impl Default for CancellationCache {
     fn default() -> Self {
-        Self {
-            keys: HashMap::new(),
-            sweep_at: FIRST_SWEEP,
-        }
+        Self { keys: HashMap::new(), sweep_at: FIRST_SWEEP }
     }
 }
 
@@ -208,8 +194,7 @@ impl CancellationCache {
     fn insert(&mut self, key: String, now: Instant, retention: Duration) {
         self.keys.insert(key, now);
         if self.keys.len() >= self.sweep_at {
-            self.keys
-                .retain(|_, since| now.saturating_duration_since(*since) < retention);
+            self.keys.retain(|_, since| now.saturating_duration_since(*since) < retention);
             // A sweep visits every key and seldom removes any, so wait until the size has doubled.
             self.sweep_at = FIRST_SWEEP.max(2 * self.keys.len());
         }
@@ -222,11 +207,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn expired_cancellations_are_removed() {
-        let (mut cache, retention, mut now) = (
-            CancellationCache::default(),
-            Duration::from_secs(60),
-            Instant::now(),
-        );
+        let (mut cache, retention, mut now) =
+            (CancellationCache::default(), Duration::from_secs(60), Instant::now());
         for number in 0..100_000 {
             now += Duration::from_millis(10);
             cache.insert(number.to_string(), now, retention);
@@ -239,11 +221,8 @@ mod tests {
     /// This happens when the bucket is reloaded after an outage.
     #[test]
     fn inserting_known_keys_causes_no_sweep() {
-        let (mut cache, now, retention) = (
-            CancellationCache::default(),
-            Instant::now(),
-            Duration::from_secs(60),
-        );
+        let (mut cache, now, retention) =
+            (CancellationCache::default(), Instant::now(), Duration::from_secs(60));
         let many = 64 * FIRST_SWEEP;
         for number in 0..many {
             cache.insert(number.to_string(), now, retention);

@@ -75,10 +75,8 @@ impl Contents {
             free: u64::try_from(subjects.info.config.max_bytes).unwrap_or(u64::MAX),
             held: HashMap::new(),
         };
-        while let Some((subject, count)) = subjects
-            .try_next()
-            .await
-            .map_err(QueueError::from_request)?
+        while let Some((subject, count)) =
+            subjects.try_next().await.map_err(QueueError::from_request)?
         {
             if let Some((tenant, bytes)) = read_subject(&subject) {
                 room.take(tenant, count as u64 * bytes);

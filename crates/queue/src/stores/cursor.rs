@@ -32,10 +32,7 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (sequence, created_at) = text.split_once('@').unwrap_or_default();
-        Ok(Self {
-            created_at: created_at.parse()?,
-            sequence: sequence.parse()?,
-        })
+        Ok(Self { created_at: created_at.parse()?, sequence: sequence.parse()? })
     }
 }
 

@@ -98,10 +98,7 @@ type Records<T> = BTreeMap<String, (u64, Option<Record<T>>)>;
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {
-        Self {
-            created_at: None,
-            records: Records::new(),
-        }
+        Self { created_at: None, records: Records::new() }
     }
 }
 
@@ -188,9 +185,7 @@ impl<T: Send + Sync + 'static> Directory<T> {
     pub fn list(&self, prefix: &str) -> Vec<(String, Record<T>)> {
         let cache = self.cache.read();
         let found = with_prefix(&cache.records, prefix);
-        found
-            .map(|(key, record)| (key.clone(), record.clone()))
-            .collect()
+        found.map(|(key, record)| (key.clone(), record.clone())).collect()
     }
 
     /// Stores a record, and returns its revision. It replaces the record with the revision `based_on`, or creates a
@@ -255,9 +250,7 @@ impl<T: Send + Sync + 'static> Directory<T> {
     pub fn forget(&self, has_expired: impl Fn(&T) -> bool) -> usize {
         let records = &mut self.cache.write().records;
         records.retain(|_, (_, record)| {
-            let value = record
-                .as_ref()
-                .and_then(|record| record.value.as_ref().ok());
+            let value = record.as_ref().and_then(|record| record.value.as_ref().ok());
             value.is_some_and(|value| !has_expired(value))
         });
         records.len()
@@ -285,9 +278,7 @@ impl<T: Send + Sync + 'static> Directory<T> {
         let (store, mut entries, bucket) =
             with_timeout(READ_TIMEOUT, open(&self.jetstream, self.bucket)).await??;
         let created_at = creation_time(&bucket);
-        self.cache
-            .write()
-            .clear_if_recreated(self.bucket, created_at);
+        self.cache.write().clear_if_recreated(self.bucket, created_at);
         let mut read = Read::default();
         let mut is_current = bucket.state.messages == 0;
         while !is_current {
@@ -371,10 +362,7 @@ fn with_prefix<'a, T>(
 /// Purges `markers`, but no record that has replaced one of them. After an error, the rest is left to the next read.
 async fn purge(store: &Store, markers: Vec<(String, u64)>) {
     for (key, revision) in markers {
-        let purge = store
-            .stream
-            .purge()
-            .filter(format!("{}{key}", store.prefix));
+        let purge = store.stream.purge().filter(format!("{}{key}", store.prefix));
         if let Err(error) = purge.sequence(revision + 1).await {
             return tracing::debug!(bucket = store.name, %error, "old markers not purged");
         }
@@ -434,10 +422,7 @@ mod tests {
         cache.clear_if_recreated("directory", 1);
         assert!(cache.apply("acme.example".into(), 500, record()));
         cache.clear_if_recreated("directory", 1);
-        assert!(
-            !cache.apply("acme.example".into(), 499, None),
-            "a stale revision"
-        );
+        assert!(!cache.apply("acme.example".into(), 499, None), "a stale revision");
         cache.clear_if_recreated("directory", 2);
         assert!(with_prefix(&cache.records, "acme").next().is_none());
         assert!(cache.apply("acme.example".into(), 1, record()));

@@ -67,10 +67,7 @@ impl EventRecorder {
         encode: Encode,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (entries, incoming) = mpsc::channel(4 * BATCH_EVENTS);
-        (
-            Self { entries },
-            publish_batches(jetstream, encode, incoming),
-        )
+        (Self { entries }, publish_batches(jetstream, encode, incoming))
     }
 
     /// Submits an encoded event. The returned receiver resolves when JetStream has stored it.
@@ -112,11 +109,7 @@ async fn publish_batches(
 ) {
     let batches = futures_util::stream::unfold((incoming, LINGER), async |(mut incoming, time)| {
         let batch = gather(&mut incoming, time).await?;
-        let next = if batch.events.len() < BUSY_EVENTS {
-            LINGER
-        } else {
-            BUSY_LINGER
-        };
+        let next = if batch.events.len() < BUSY_EVENTS { LINGER } else { BUSY_LINGER };
         Some((batch, (incoming, next)))
     });
     let compression = Compression::default();
@@ -206,11 +199,7 @@ pub struct EventReader {
 
 impl EventReader {
     pub(crate) fn new(jetstream: jetstream::Context) -> Self {
-        Self {
-            jetstream,
-            start: None,
-            max_read_bytes: MAX_READ_BYTES,
-        }
+        Self { jetstream, start: None, max_read_bytes: MAX_READ_BYTES }
     }
 
     /// Whether the stream still has all events after a cursor. Always true if `since` is no cursor.
@@ -226,10 +215,7 @@ impl EventReader {
     /// The position after the last stored batch.
     pub async fn end(&self) -> Result<Cursor, QueueError> {
         let events = self.stream_info().await?;
-        Ok(Cursor {
-            created_at: creation_time(&events),
-            sequence: events.state.last_sequence,
-        })
+        Ok(Cursor { created_at: creation_time(&events), sequence: events.state.last_sequence })
     }
 
     /// When the oldest event was stored. `None` if the stream still has every event.
@@ -239,9 +225,7 @@ impl EventReader {
             0 => state.last_timestamp,
             _ => state.first_timestamp,
         };
-        (state.first_sequence > 1)
-            .then(|| timestamp(oldest))
-            .transpose()
+        (state.first_sequence > 1).then(|| timestamp(oldest)).transpose()
     }
 
     /// Makes [`project`](Self::project) skip the batches before `time`, if it is the first reader with its name.
@@ -254,10 +238,7 @@ impl EventReader {
     /// Makes [`project`](Self::project) apply up to `max_read_bytes` at once while it is behind.
     #[must_use]
     pub fn catching_up_by(self, max_read_bytes: usize) -> Self {
-        Self {
-            max_read_bytes,
-            ..self
-        }
+        Self { max_read_bytes, ..self }
     }
 
     async fn stream_info(&self) -> Result<Info, QueueError> {
@@ -286,19 +267,14 @@ impl EventReader {
         let last = self.stream_info().await?.state.last_sequence;
         // Stop at a sequence, not after `pending` batches: some may expire before they are read.
         let batches = (Box::pin(batches), pending > 0);
-        Ok(stream::unfold(
-            batches,
-            move |(mut batches, has_more)| async move {
-                if !has_more {
-                    return None;
-                }
-                let batch: Result<RecordedBatch, QueueError> = batches.next().await?;
-                let is_last = batch
-                    .as_ref()
-                    .is_ok_and(|batch| batch.cursor.sequence >= last);
-                Some((batch, (batches, !is_last)))
-            },
-        ))
+        Ok(stream::unfold(batches, move |(mut batches, has_more)| async move {
+            if !has_more {
+                return None;
+            }
+            let batch: Result<RecordedBatch, QueueError> = batches.next().await?;
+            let is_last = batch.as_ref().is_ok_and(|batch| batch.cursor.sequence >= last);
+            Some((batch, (batches, !is_last)))
+        }))
     }
 
     /// Returns the batches from `since`, and how many of them are stored now.
@@ -306,20 +282,12 @@ impl EventReader {
         &self,
         since: Since,
     ) -> Result<
-        (
-            impl Stream<Item = Result<RecordedBatch, QueueError>> + Send + use<>,
-            u64,
-        ),
+        (impl Stream<Item = Result<RecordedBatch, QueueError>> + Send + use<>, u64),
         QueueError,
     > {
         let events = self.stream_info().await?;
         let (created_at, last) = (creation_time(&events), events.state.last_sequence);
-        let after = |sequence| {
-            Since::Cursor(Cursor {
-                created_at,
-                sequence,
-            })
-        };
+        let after = |sequence| Since::Cursor(Cursor { created_at, sequence });
         let since = match since {
             Since::Now => after(last),
             Since::Cursor(seen) => after(seen.sequence.min(last)),
@@ -337,19 +305,13 @@ impl EventReader {
             .await
             .map_err(QueueError::from_request)?;
         let pending = consumer.cached_info().num_pending;
-        let messages = consumer
-            .messages()
-            .await
-            .map_err(QueueError::from_request)?;
+        let messages = consumer.messages().await.map_err(QueueError::from_request)?;
         let batches = messages.map(move |message| {
             let message = message.map_err(QueueError::from_request)?;
             let info = message.info().map_err(QueueError::from_request)?;
             let (sequence, stored_at) = (info.stream_sequence, timestamp(info.published)?);
             Ok(RecordedBatch {
-                cursor: Cursor {
-                    created_at,
-                    sequence,
-                },
+                cursor: Cursor { created_at, sequence },
                 stored_at,
                 payload: decompress_events(message.message.payload),
             })
@@ -365,11 +327,7 @@ impl EventReader {
             EVENTS.to_owned(),
             created_at,
         )));
-        let end = async {
-            Err(QueueError::from_request(
-                "the nats-server has lost its events",
-            ))
-        };
+        let end = async { Err(QueueError::from_request("the nats-server has lost its events")) };
         Ok((batches.chain(stream::once(end)), pending))
     }
 
@@ -413,23 +371,13 @@ impl EventReader {
         };
         let before = self.stream_info().await?;
         let consumer: PullConsumer = match self.start {
-            None => {
-                self.jetstream
-                    .create_consumer_on_stream(config, EVENTS)
-                    .await
-            }
+            None => self.jetstream.create_consumer_on_stream(config, EVENTS).await,
             // The start of an existing consumer cannot be changed.
             Some(start) => {
                 let deliver_policy = deliver_policy(Since::Time(start))?;
-                let config = pull::Config {
-                    deliver_policy,
-                    ..config
-                };
+                let config = pull::Config { deliver_policy, ..config };
                 let events = self.jetstream.get_stream(EVENTS).await;
-                events
-                    .map_err(QueueError::from_request)?
-                    .get_or_create_consumer(name, config)
-                    .await
+                events.map_err(QueueError::from_request)?.get_or_create_consumer(name, config).await
             }
         }
         .map_err(QueueError::from_request)?;
@@ -443,10 +391,7 @@ impl EventReader {
 async fn acknowledge(batches: Vec<jetstream::Message>, is_applied: bool) -> Result<(), QueueError> {
     let kind = if is_applied { AckKind::Ack } else { REDELIVER };
     for batch in batches {
-        batch
-            .ack_with(kind)
-            .await
-            .map_err(QueueError::from_request)?;
+        batch.ack_with(kind).await.map_err(QueueError::from_request)?;
     }
     Ok(())
 }
@@ -454,10 +399,7 @@ async fn acknowledge(batches: Vec<jetstream::Message>, is_applied: bool) -> Resu
 /// Returns the prefetched batches. Otherwise other readers would get them only after `ack_wait`.
 async fn give_back_unread(mut messages: pull::Stream) -> Result<(), QueueError> {
     while let Some(Some(Ok(batch))) = messages.next().now_or_never() {
-        batch
-            .ack_with(REDELIVER)
-            .await
-            .map_err(QueueError::from_request)?;
+        batch.ack_with(REDELIVER).await.map_err(QueueError::from_request)?;
     }
     Ok(())
 }
@@ -497,9 +439,9 @@ fn total_bytes(batches: &[jetstream::Message]) -> usize {
 fn deliver_policy(since: Since) -> Result<DeliverPolicy, QueueError> {
     Ok(match since {
         Since::Now => DeliverPolicy::New,
-        Since::Cursor(seen) => DeliverPolicy::ByStartSequence {
-            start_sequence: seen.sequence.saturating_add(1),
-        },
+        Since::Cursor(seen) => {
+            DeliverPolicy::ByStartSequence { start_sequence: seen.sequence.saturating_add(1) }
+        }
         Since::Time(at) => {
             // The nats-server counts nanoseconds in 64 bits, which overflow in 2262.
             let nanoseconds = at.as_nanosecond().clamp(0, i64::MAX.into());

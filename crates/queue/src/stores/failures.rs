@@ -37,10 +37,8 @@ const PREFETCH: usize = 64;
 /// Failures that wait for the hourly limit of bounce mail stay pending. They must not block others.
 const MAX_ACK_PENDING: i64 = 200_000;
 /// nats-server's answers if a message to delete does not exist.
-pub(super) const NOT_STORED: [ErrorCode; 2] = [
-    ErrorCode::SEQUENCE_NOT_FOUND,
-    ErrorCode::STREAM_MESSAGE_DELETE_FAILED,
-];
+pub(super) const NOT_STORED: [ErrorCode; 2] =
+    [ErrorCode::SEQUENCE_NOT_FOUND, ErrorCode::STREAM_MESSAGE_DELETE_FAILED];
 
 /// A full stream refuses new failures. It never discards one that it has stored.
 pub(crate) fn stream(settings: &Settings) -> Config {
@@ -85,11 +83,7 @@ impl Failures {
         publisher: Publisher,
         settings: &Settings,
     ) -> Self {
-        Self {
-            jetstream,
-            publisher,
-            ack_wait: settings.ack_wait + GROUPING_DELAY,
-        }
+        Self { jetstream, publisher, ack_wait: settings.ack_wait + GROUPING_DELAY }
     }
 
     /// Stores a failure of `message`, once for each `id`. Once this returns it is synced on a quorum.
@@ -126,10 +120,7 @@ impl Failures {
         let created = self.jetstream.create_consumer_on_stream(config, FAILURES);
         let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
         let messages = consumer.stream().max_messages_per_batch(PREFETCH);
-        let messages = messages
-            .messages()
-            .await
-            .map_err(QueueError::from_request)?;
+        let messages = messages.messages().await.map_err(QueueError::from_request)?;
         Ok(messages.then(|message| async move {
             let pulled = PulledFailure::new(message.map_err(QueueError::from_request)?)?;
             tokio::time::sleep(pulled.remaining_delay()).await;
@@ -145,10 +136,9 @@ impl Failures {
             let next = failures.last().map_or(1, |last| last.number + 1);
             let found = stream.get_first_raw_message_by_subject(&subject, next);
             match found.await {
-                Ok(found) => failures.push(StoredFailure {
-                    number: found.sequence,
-                    payload: found.payload,
-                }),
+                Ok(found) => {
+                    failures.push(StoredFailure { number: found.sequence, payload: found.payload })
+                }
                 Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => {
                     return Ok(failures);
                 }

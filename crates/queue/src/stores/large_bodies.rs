@@ -142,8 +142,7 @@ impl LargeBodies {
         };
         self.shares.reserve(&body.tenant, body.bytes, count).await?;
         let writing = async {
-            self.write(body.subject(), HeaderMap::new(), Bytes::new())
-                .await?;
+            self.write(body.subject(), HeaderMap::new(), Bytes::new()).await?;
             self.objects.put(&body.name, content).await
         };
         let Err(error) = writing.await else {
@@ -201,10 +200,7 @@ impl LargeBodies {
         let records = HashSet::<String>::from_iter(subjects(&self.records, &filter).await?);
         let has_ended =
             |id: &[u8; 16]| records.contains(&end_subject(tenant, message, JobId::from_bytes(*id)));
-        for body in records
-            .iter()
-            .filter_map(|one| LargeBody::from_subject(one))
-        {
+        for body in records.iter().filter_map(|one| LargeBody::from_subject(one)) {
             let Some(record) = last(&self.records, &body.subject()).await? else {
                 continue;
             };
@@ -236,11 +232,7 @@ impl LargeBodies {
         headers: HeaderMap,
         payload: Bytes,
     ) -> Result<(), QueueError> {
-        let record = Entry {
-            subject,
-            headers,
-            payload,
-        };
+        let record = Entry { subject, headers, payload };
         commit::publish_one(&self.jetstream, &record).await
     }
 }

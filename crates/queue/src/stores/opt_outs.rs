@@ -43,10 +43,7 @@ impl OptOuts {
     ) -> Result<bool, QueueError> {
         let stream = self.jetstream.get_stream_no_info(OPT_OUTS).await;
         let stream = stream.map_err(QueueError::from_request)?;
-        match stream
-            .direct_get_last_for_subject(subject(tenant, recipient))
-            .await
-        {
+        match stream.direct_get_last_for_subject(subject(tenant, recipient)).await {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == DirectGetErrorKind::NotFound => Ok(false),
             Err(error) => Err(QueueError::from_request(error)),
@@ -55,10 +52,7 @@ impl OptOuts {
 
     /// How many opt-outs the tenant has.
     pub async fn count(&self, tenant: &Tenant) -> Result<u64, QueueError> {
-        let one = PageSize {
-            messages: 1,
-            bytes: 1 << 10,
-        };
+        let one = PageSize { messages: 1, bytes: 1 << 10 };
         let (read, more) = read_page(&self.jetstream, OPT_OUTS, &subjects(tenant), 1, one).await?;
         Ok(read.len() as u64 + more)
     }

@@ -25,8 +25,7 @@ impl Directory<DirectoryRecord> {
 
     /// Whether the tenant that had this name at `time` has been removed since.
     pub fn was_removed_since(&self, tenant: &Tenant, time: Timestamp) -> bool {
-        self.removal(tenant)
-            .is_some_and(|removal| removal.covers(time))
+        self.removal(tenant).is_some_and(|removal| removal.covers(time))
     }
 
     /// The name that stands for `tenant` in counters and return paths: its own, unless a removed tenant had it.

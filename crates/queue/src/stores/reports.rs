@@ -57,10 +57,7 @@ pub(crate) fn streams(settings: &Settings) -> [Config; 2] {
         ..Config::default()
     };
     [
-        Config {
-            retention: RetentionPolicy::WorkQueue,
-            ..stream(REPORTS, REPORTS_SHARE)
-        },
+        Config { retention: RetentionPolicy::WorkQueue, ..stream(REPORTS, REPORTS_SHARE) },
         Config {
             // Earlier versions stored all mail under the first subject.
             subjects: vec![subject(UNREAD), format!("{}.>", subject(UNREAD))],
@@ -79,11 +76,7 @@ fn unread_subject(client: Option<IpAddr>, bytes: usize) -> String {
     let network = client.map_or("none".to_owned(), |client| {
         client_network(client).to_string().replace(['.', ':'], "-")
     });
-    format!(
-        "{}.{network}.{}",
-        subject(UNREAD),
-        bytes.next_power_of_two()
-    )
+    format!("{}.{network}.{}", subject(UNREAD), bytes.next_power_of_two())
 }
 
 /// Stores and delivers reports. Cheap to clone.
@@ -102,12 +95,7 @@ impl Reports {
         publisher: Publisher,
         settings: &Settings,
     ) -> Self {
-        Self {
-            jetstream,
-            publisher,
-            ack_wait: settings.ack_wait,
-            making_room: Arc::default(),
-        }
+        Self { jetstream, publisher, ack_wait: settings.ack_wait, making_room: Arc::default() }
     }
 
     /// Stores a report. Once this returns it is synced on a quorum.
@@ -149,17 +137,11 @@ impl Reports {
         }
         let average = info.state.bytes / info.state.messages.max(1);
         let size_in = |subject: &str| {
-            let size = subject
-                .rsplit('.')
-                .next()
-                .and_then(|size| size.parse().ok());
+            let size = subject.rsplit('.').next().and_then(|size| size.parse().ok());
             size.unwrap_or(average)
         };
         let subjects = stream.info_with_subjects(">").await;
-        let subjects = subjects
-            .map_err(QueueError::from_request)?
-            .try_collect()
-            .await;
+        let subjects = subjects.map_err(QueueError::from_request)?.try_collect().await;
         let mut subjects: Vec<(String, usize)> = subjects.map_err(QueueError::from_request)?;
         subjects.sort_by_cached_key(|(subject, count)| Reverse(size_in(subject) * *count as u64));
         for (subject, count) in subjects {
@@ -221,10 +203,7 @@ impl Reports {
         let created = self.jetstream.create_consumer_on_stream(config, REPORTS);
         let consumer: PullConsumer = created.await.map_err(QueueError::from_request)?;
         let messages = consumer.stream().max_messages_per_batch(PREFETCH);
-        let messages = messages
-            .messages()
-            .await
-            .map_err(QueueError::from_request)?;
+        let messages = messages.messages().await.map_err(QueueError::from_request)?;
         Ok(messages.map(|message| {
             let message = message.map_err(QueueError::from_request)?;
             Ok(PulledReport { message })
@@ -252,10 +231,7 @@ impl PulledReport {
 
     /// Removes the report, after its event was recorded.
     pub async fn settle(self) -> Result<(), QueueError> {
-        self.message
-            .double_ack()
-            .await
-            .map_err(QueueError::from_request)
+        self.message.double_ack().await.map_err(QueueError::from_request)
     }
 
     /// Returns the report, so that another process can read it at once.

@@ -95,13 +95,7 @@ pub(crate) async fn set_up(
     ensure_stream(jetstream, large_bodies::stream(max_age, settings)).await?;
     let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
     ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
-    ensure_bucket(
-        jetstream,
-        ERASURES,
-        erasures::age(max_age, settings),
-        settings,
-    )
-    .await?;
+    ensure_bucket(jetstream, ERASURES, erasures::age(max_age, settings), settings).await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
     ensure_stream(jetstream, opt_outs::stream(settings)).await?;
     for bucket in [DIRECTORY, GUARD, ORDERS, ENDPOINTS, WARM_UPS] {
@@ -218,10 +212,7 @@ async fn ensure_stream(jetstream: &jetstream::Context, config: Config) -> Result
         check_replicas(&what, existing.num_replicas, config.num_replicas)?;
     }
     let result = jetstream.create_or_update_stream(config).await;
-    result.map(drop).map_err(|error| SetupError::Asset {
-        what,
-        problem: error.to_string(),
-    })
+    result.map(drop).map_err(|error| SetupError::Asset { what, problem: error.to_string() })
 }
 
 /// The `max_age` of a stream with data of waiting jobs. It never decreases, because another process
@@ -245,10 +236,9 @@ async fn config_of(
     match jetstream.get_stream(stream).await {
         Ok(existing) => Ok(Some(existing.cached_info().config.clone())),
         Err(error) if is_missing(&error) => Ok(None),
-        Err(error) => Err(SetupError::Asset {
-            what: format!("stream {stream}"),
-            problem: error.to_string(),
-        }),
+        Err(error) => {
+            Err(SetupError::Asset { what: format!("stream {stream}"), problem: error.to_string() })
+        }
     }
 }
 
@@ -264,11 +254,7 @@ fn check_replicas(what: &str, existing: usize, wanted: usize) -> Result<(), Setu
     if wanted >= existing {
         return Ok(());
     }
-    Err(SetupError::FewerReplicas {
-        what: what.to_owned(),
-        existing,
-        wanted,
-    })
+    Err(SetupError::FewerReplicas { what: what.to_owned(), existing, wanted })
 }
 
 /// Fails if a lane that is no longer configured still contains mail. No worker would pull it.
@@ -281,18 +267,12 @@ async fn check_orphans(
     let prefixes = ["T", "B", "DT", "DB"].map(|kind| format!("{kind}-{}-", settings.egress_group));
     let mut streams = jetstream.streams();
     while let Some(stream) = streams.next().await {
-        let asset = |problem| SetupError::Asset {
-            what: "the list of streams".to_owned(),
-            problem,
-        };
+        let asset = |problem| SetupError::Asset { what: "the list of streams".to_owned(), problem };
         let stream = stream.map_err(|error| asset(error.to_string()))?;
         let (name, messages) = (stream.config.name, stream.state.messages);
         let is_lane = prefixes.iter().any(|prefix| name.starts_with(prefix));
         if is_lane && messages > 0 && !known.contains(&name) {
-            return Err(SetupError::OrphanedLane {
-                stream: name,
-                messages,
-            });
+            return Err(SetupError::OrphanedLane { stream: name, messages });
         }
     }
     Ok(())
@@ -355,11 +335,7 @@ pub(crate) async fn has_one_lane(
 }
 
 fn lane_streams(lane: &Lane) -> Vec<String> {
-    let names = |class| {
-        lane.stages()
-            .iter()
-            .map(move |stage| lane.stream(class, *stage))
-    };
+    let names = |class| lane.stages().iter().map(move |stage| lane.stream(class, *stage));
     Class::ALL.into_iter().flat_map(names).collect()
 }
 
@@ -383,10 +359,7 @@ async fn ensure_bucket(
         ..kv::Config::default()
     };
     let result = jetstream.create_or_update_key_value(config).await;
-    result.map(drop).map_err(|error| SetupError::Asset {
-        what,
-        problem: error.to_string(),
-    })
+    result.map(drop).map_err(|error| SetupError::Asset { what, problem: error.to_string() })
 }
 
 /// Creates the object store of large bodies. There is no call that updates an object store, so an
@@ -404,10 +377,7 @@ async fn ensure_object_store(
         num_replicas: settings.replicas,
         ..object_store::Config::default()
     };
-    let asset = |problem: String| SetupError::Asset {
-        what: format!("bucket {BODIES}"),
-        problem,
-    };
+    let asset = |problem: String| SetupError::Asset { what: format!("bucket {BODIES}"), problem };
     let Err(refused) = jetstream.create_object_store(config).await else {
         return Ok(());
     };
@@ -415,17 +385,9 @@ async fn ensure_object_store(
         return Err(asset(refused.to_string()));
     };
     let mut config = existing.cached_info().config.clone();
-    check_replicas(
-        &format!("bucket {BODIES}"),
-        config.num_replicas,
-        settings.replicas,
-    )?;
+    check_replicas(&format!("bucket {BODIES}"), config.num_replicas, settings.replicas)?;
     // Another process may be configured with a longer message lifetime.
     config.max_age = config.max_age.max(max_age);
     config.num_replicas = settings.replicas;
-    jetstream
-        .update_stream(config)
-        .await
-        .map(drop)
-        .map_err(|error| asset(error.to_string()))
+    jetstream.update_stream(config).await.map(drop).map_err(|error| asset(error.to_string()))
 }

@@ -127,10 +127,9 @@ impl SuppressionStore {
     /// Reads the latest record of `subject`.
     async fn last(&self, subject: &str) -> Result<Option<StoredShard>, QueueError> {
         match self.stream.direct_get_last_for_subject(subject).await {
-            Ok(message) => Ok(Some(StoredShard {
-                revision: message.sequence,
-                bytes: message.payload,
-            })),
+            Ok(message) => {
+                Ok(Some(StoredShard { revision: message.sequence, bytes: message.payload }))
+            }
             Err(error) if error.kind() == DirectGetErrorKind::NotFound => Ok(None),
             Err(error) => Err(QueueError::from_request(error)),
         }
@@ -141,11 +140,7 @@ impl SuppressionStore {
 pub(super) fn entry(subject: &str, payload: Bytes, based_on: u64) -> Entry {
     let mut headers = HeaderMap::new();
     headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, based_on.to_string());
-    Entry {
-        subject: subject.to_owned(),
-        headers,
-        payload,
-    }
+    Entry { subject: subject.to_owned(), headers, payload }
 }
 
 /// Passes all stored shards to `on_update`, and then every change, forever.
@@ -194,16 +189,11 @@ async fn read(
     if position.created_at != Some(created_at) || position.sequence > info.state.last_sequence {
         let secret = SuppressionStore::open(jetstream).await?.secret().await?;
         on_update(SuppressionUpdate::Reset { secret });
-        *position = ReadPosition {
-            created_at: Some(created_at),
-            sequence: 0,
-        };
+        *position = ReadPosition { created_at: Some(created_at), sequence: 0 };
     }
     let config = OrderedConfig {
         filter_subject: format!("{SHARD}*"),
-        deliver_policy: DeliverPolicy::ByStartSequence {
-            start_sequence: position.sequence + 1,
-        },
+        deliver_policy: DeliverPolicy::ByStartSequence { start_sequence: position.sequence + 1 },
         max_batch: READ_AHEAD,
         ..OrderedConfig::default()
     };
@@ -215,10 +205,7 @@ async fn read(
     if is_current {
         on_update(SuppressionUpdate::CaughtUp);
     }
-    let messages = consumer
-        .messages()
-        .await
-        .map_err(QueueError::from_request)?;
+    let messages = consumer.messages().await.map_err(QueueError::from_request)?;
     let is_gone = recreated(jetstream.clone(), SUPPRESSIONS.to_owned(), created_at);
     let mut messages = messages.take_until(Box::pin(is_gone));
     loop {
@@ -227,19 +214,14 @@ async fn read(
             false => with_timeout(READ_TIMEOUT, messages.next()).await?,
         };
         let Some(message) = next else {
-            return Err(QueueError::from_request(
-                "the nats-server has lost the suppression list",
-            ));
+            return Err(QueueError::from_request("the nats-server has lost the suppression list"));
         };
         let message = message.map_err(QueueError::from_request)?;
         let info = message.info().map_err(QueueError::from_request)?;
         let (sequence, pending) = (info.stream_sequence, info.pending);
         let number = message.subject.rsplit('.').next().map(str::parse);
         if let Some(Ok(number)) = number {
-            let stored = StoredShard {
-                revision: sequence,
-                bytes: message.message.payload,
-            };
+            let stored = StoredShard { revision: sequence, bytes: message.message.payload };
             on_update(SuppressionUpdate::Shard { number, stored });
         }
         position.sequence = position.sequence.max(sequence);

@@ -40,10 +40,7 @@ const MIN_STREAM_BYTES: u64 = 1 << 20;
 pub(super) const MAX_AGE: Duration = Duration::from_secs(3 * 86_400);
 /// More than nats-server adds to a stored request: its subject and its header.
 const HEADER_BYTES: usize = 256;
-const PAGE: PageSize = PageSize {
-    messages: 32,
-    bytes: 1 << 20,
-};
+const PAGE: PageSize = PageSize { messages: 32, bytes: 1 << 20 };
 /// Announces new requests to the process that owns their webhook. These messages are not stored.
 const NOTICES: &str = "webhooks.added";
 const CHECKPOINT: &str = "hook.checkpoint";
@@ -146,10 +143,8 @@ impl Outboxes {
     /// Stores requests, and announces them. After an error, any of them may be stored.
     pub async fn add(&self, outbox: &Outbox, requests: &[Bytes]) -> Result<(), QueueError> {
         let entry = |payload: &Bytes| Entry {
-            subject: outbox.subject(&format!(
-                "request.{}",
-                OutboxSize::counted_bytes(payload.len())
-            )),
+            subject: outbox
+                .subject(&format!("request.{}", OutboxSize::counted_bytes(payload.len()))),
             headers: HeaderMap::new(),
             payload: payload.clone(),
         };
@@ -157,12 +152,8 @@ impl Outboxes {
         for batch in entries.chunks(commit::BATCH_LIMITS.items) {
             // nats-server limits the atomic batches in progress, and does not say why one has failed.
             if batch.len() < MIN_BATCH || commit::store_all(&self.jetstream, batch).await.is_err() {
-                try_join_all(
-                    batch
-                        .iter()
-                        .map(|entry| commit::publish_one(&self.jetstream, entry)),
-                )
-                .await?;
+                try_join_all(batch.iter().map(|entry| commit::publish_one(&self.jetstream, entry)))
+                    .await?;
             }
         }
         let (client, id) = (self.jetstream.client(), outbox.webhook.to_string());
@@ -191,10 +182,9 @@ impl Outboxes {
     ) -> Result<(Vec<WaitingRequest>, bool), QueueError> {
         let subjects = outbox.subject("request.*");
         let (page, next) = browse(&self.jetstream, WEBHOOKS, &subjects, after + 1, PAGE).await?;
-        let requests = page.into_iter().map(|message| WaitingRequest {
-            number: message.sequence,
-            payload: message.payload,
-        });
+        let requests = page
+            .into_iter()
+            .map(|message| WaitingRequest { number: message.sequence, payload: message.payload });
         Ok((requests.collect(), next.is_some()))
     }
 
@@ -225,10 +215,7 @@ impl Outboxes {
         match stream.get_first_raw_message_by_subject(subjects, 1).await {
             Ok(found) => {
                 let (number, payload) = (found.sequence, found.payload);
-                Ok(Some((
-                    WaitingRequest { number, payload },
-                    timestamp(found.time)?,
-                )))
+                Ok(Some((WaitingRequest { number, payload }, timestamp(found.time)?)))
             }
             Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => Ok(None),
             Err(error) => Err(QueueError::from_request(error)),
@@ -267,10 +254,8 @@ impl Outboxes {
             last_number: subjects.info.state.last_sequence,
             outboxes: HashMap::new(),
         };
-        while let Some((subject, count)) = subjects
-            .try_next()
-            .await
-            .map_err(QueueError::from_request)?
+        while let Some((subject, count)) =
+            subjects.try_next().await.map_err(QueueError::from_request)?
         {
             if let Some((outbox, bytes)) = Outbox::of(&subject) {
                 let size = sizes.outboxes.entry(outbox).or_default();
@@ -288,8 +273,7 @@ impl Outboxes {
 
     /// Replaces the list of a webhook's attempts.
     pub async fn set_attempts(&self, outbox: &Outbox, payload: Bytes) -> Result<(), QueueError> {
-        self.replace(outbox.subject("attempts"), HeaderMap::new(), payload)
-            .await
+        self.replace(outbox.subject("attempts"), HeaderMap::new(), payload).await
     }
 
     /// The last checkpoint. Empty if there is none.
@@ -305,12 +289,7 @@ impl Outboxes {
     }
 
     async fn last(&self, subject: &str) -> Result<Bytes, QueueError> {
-        match self
-            .open()
-            .await?
-            .get_last_raw_message_by_subject(subject)
-            .await
-        {
+        match self.open().await?.get_last_raw_message_by_subject(subject).await {
             Ok(found) => Ok(found.payload),
             Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => {
                 Ok(Bytes::new())
@@ -326,11 +305,7 @@ impl Outboxes {
         payload: Bytes,
     ) -> Result<(), QueueError> {
         headers.insert("Nats-Rollup", "sub");
-        let entry = Entry {
-            subject,
-            headers,
-            payload,
-        };
+        let entry = Entry { subject, headers, payload };
         commit::publish_one(&self.jetstream, &entry).await
     }
 

@@ -21,11 +21,7 @@ impl History {
         let key = self.inner.keys.engagement(job);
         let mut count = redis::pipe();
         count.cmd("HINCRBY").arg(&key).arg(counter).arg(1);
-        count
-            .cmd("PEXPIRE")
-            .arg(&key)
-            .arg(milliseconds(ttl))
-            .ignore();
+        count.cmd("PEXPIRE").arg(&key).arg(milliseconds(ttl)).ignore();
         let (count,): (u64,) = self.inner.link.run(&count).await?;
         Ok(count)
     }
@@ -37,18 +33,11 @@ impl History {
         link: &[u8],
         at: Timestamp,
     ) -> Result<(), HistoryError> {
-        let (key, at, ttl) = (
-            self.inner.keys.clicks(job),
-            at.as_millisecond(),
-            milliseconds(CLICK_TTL),
-        );
+        let (key, at, ttl) =
+            (self.inner.keys.clicks(job), at.as_millisecond(), milliseconds(CLICK_TTL));
         let mut note = redis::pipe();
         note.cmd("ZADD").arg(&key).arg(at).arg(link).ignore();
-        note.cmd("ZREMRANGEBYSCORE")
-            .arg(&key)
-            .arg(0)
-            .arg(at.saturating_sub_unsigned(ttl))
-            .ignore();
+        note.cmd("ZREMRANGEBYSCORE").arg(&key).arg(0).arg(at.saturating_sub_unsigned(ttl)).ignore();
         note.cmd("PEXPIRE").arg(&key).arg(ttl).ignore();
         self.inner.link.run(&note).await
     }
@@ -63,9 +52,7 @@ impl History {
         let (at, within) = (at.as_millisecond(), milliseconds(within));
         let mut count = redis::pipe();
         count.cmd("ZCOUNT").arg(self.inner.keys.clicks(job));
-        count
-            .arg(at.saturating_sub_unsigned(within))
-            .arg(at.saturating_add_unsigned(within));
+        count.arg(at.saturating_sub_unsigned(within)).arg(at.saturating_add_unsigned(within));
         let (count,): (usize,) = self.inner.link.run(&count).await?;
         Ok(count)
     }

@@ -31,11 +31,7 @@ const COMMON_TEXT: &[u8] = b"\
 pub(super) fn pack(tenant: &Tenant, job: JobId, fields: &Fields) -> Vec<u8> {
     let mut plain = Vec::new();
     // The message's id goes first, because LZ4 does not compress the end of a block.
-    for part in fields
-        .iter()
-        .rev()
-        .flat_map(|(field, value)| [field, value])
-    {
+    for part in fields.iter().rev().flat_map(|(field, value)| [field, value]) {
         plain.put_u32(part.len() as u32);
         plain.put_slice(part);
     }
@@ -57,9 +53,7 @@ pub(super) fn unpack(tenant: &Tenant, job: JobId, value: &[u8]) -> Result<Fields
         }
         Some(fields)
     };
-    read().ok_or(HistoryError::Unreadable(
-        "a timeline cannot be decompressed",
-    ))
+    read().ok_or(HistoryError::Unreadable("a timeline cannot be decompressed"))
 }
 
 fn next_part(plain: &mut Bytes) -> Option<Bytes> {

@@ -68,25 +68,17 @@ pub(super) fn timeline(fields: Fields) -> Result<Option<Timeline>, HistoryError>
 
 /// A member of a message's sorted set.
 pub(super) fn job_id(member: &str) -> Result<JobId, HistoryError> {
-    member
-        .parse()
-        .map_err(|_| HistoryError::Unreadable("a message's job is not an id"))
+    member.parse().map_err(|_| HistoryError::Unreadable("a message's job is not an id"))
 }
 
 fn message_id(value: &[u8]) -> Result<MessageId, HistoryError> {
-    let bytes = value
-        .try_into()
-        .map_err(|_| HistoryError::Unreadable("a job's message is not an id"))?;
+    let bytes =
+        value.try_into().map_err(|_| HistoryError::Unreadable("a job's message is not an id"))?;
     Ok(MessageId::from_bytes(bytes))
 }
 
 fn stored(field: Bytes, value: Bytes) -> Result<StoredEvent, HistoryError> {
-    let (order, _) = value
-        .split_first_chunk()
-        .ok_or(HistoryError::Unreadable("an event without its time"))?;
-    Ok(StoredEvent {
-        order: i64::from_be_bytes(*order),
-        field,
-        event: value.slice(8..),
-    })
+    let (order, _) =
+        value.split_first_chunk().ok_or(HistoryError::Unreadable("an event without its time"))?;
+    Ok(StoredEvent { order: i64::from_be_bytes(*order), field, event: value.slice(8..) })
 }

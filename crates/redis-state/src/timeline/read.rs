@@ -58,17 +58,14 @@ impl History {
             read.hgetall(keys.job(tenant, *job));
         }
         let all: Vec<Value> = self.inner.link.run(&read).await?;
-        let decoded = jobs
-            .iter()
-            .zip(all.as_chunks().0)
-            .map(|(job, [packed, hash])| {
-                let mut fields: Fields = parse(hash)?;
-                if let Some(packed) = parse::<Option<Bytes>>(packed)? {
-                    fields.extend(early::unpack(tenant, *job, &packed)?);
-                }
-                let timeline = encoding::timeline(fields)?;
-                Ok(timeline.map(|timeline| (*job, timeline)))
-            });
+        let decoded = jobs.iter().zip(all.as_chunks().0).map(|(job, [packed, hash])| {
+            let mut fields: Fields = parse(hash)?;
+            if let Some(packed) = parse::<Option<Bytes>>(packed)? {
+                fields.extend(early::unpack(tenant, *job, &packed)?);
+            }
+            let timeline = encoding::timeline(fields)?;
+            Ok(timeline.map(|timeline| (*job, timeline)))
+        });
         decoded.filter_map(Result::transpose).collect()
     }
 

@@ -61,10 +61,7 @@ impl History {
     fn index(&self, commands: &mut Pipeline, entries: &[&TimelineEntry]) {
         let is_listed = |entry: &&TimelineEntry| entry.job != entry.message.first_job_id();
         let entries: Vec<&TimelineEntry> = entries.iter().copied().filter(is_listed).collect();
-        let Some(TimelineEntry {
-            tenant, message, ..
-        }) = entries.first()
-        else {
+        let Some(TimelineEntry { tenant, message, .. }) = entries.first() else {
             return;
         };
         let key = self.inner.keys.message(tenant, *message);
@@ -98,11 +95,7 @@ impl History {
         read.cmd("MGET").arg(&keys);
         let (stored,): (Vec<Option<Bytes>>,) = self.inner.link.run(&read).await?;
         let mut write = redis::pipe();
-        write
-            .cmd("EVAL")
-            .arg(REPLACE_ALL)
-            .arg(keys.len())
-            .arg(&keys);
+        write.cmd("EVAL").arg(REPLACE_ALL).arg(keys.len()).arg(&keys);
         for (entries, stored) in jobs.iter().zip(&stored) {
             let stored = stored.as_deref().unwrap_or_default();
             write.arg(stored).arg(with_entries(stored, entries));
@@ -129,9 +122,7 @@ impl History {
         }
         commands.add_command(write).ignore();
         // An attempt leaves two events at most.
-        let is_long = entries
-            .iter()
-            .any(|entry| entry.attempt as usize >= KEPT_AT_EACH_END);
+        let is_long = entries.iter().any(|entry| entry.attempt as usize >= KEPT_AT_EACH_END);
         is_long.then(|| {
             commands.cmd("HLEN").arg(&key);
             key
@@ -146,9 +137,7 @@ impl History {
             (last.attempt > early::LAST_ATTEMPT).then(|| keys.early_events(&last.tenant, last.job));
         for key in early.into_iter().chain([keys.job(&last.tenant, last.job)]) {
             let mut expire = command("PEXPIRE", 3, 32 + key.len());
-            expire
-                .arg(key)
-                .arg(self.ttl_millis(entries.iter().copied()));
+            expire.arg(key).arg(self.ttl_millis(entries.iter().copied()));
             commands.add_command(expire).ignore();
         }
     }
@@ -185,12 +174,7 @@ impl History {
 /// Adds `entries`, which belong to one job, to its `stored` early events. An unreadable value is replaced, so that it
 /// does not stop the events of other jobs.
 fn with_entries(stored: &[u8], entries: &[&TimelineEntry]) -> Vec<u8> {
-    let TimelineEntry {
-        tenant,
-        message,
-        job,
-        ..
-    } = entries[0];
+    let TimelineEntry { tenant, message, job, .. } = entries[0];
     let mut fields: Fields = early::unpack(tenant, *job, stored).unwrap_or_default();
     fields.insert(MESSAGE.into(), Bytes::copy_from_slice(message.as_bytes()));
     let id = job.to_string();

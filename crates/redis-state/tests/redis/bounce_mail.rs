@@ -15,33 +15,16 @@ async fn a_message_causes_one_bounce_mail_an_hour() {
     let server = RedisServer::start();
     let (one, another) = (history(&server), history(&server));
     let (message, other) = (MessageId::fresh(), MessageId::fresh());
-    let expected = |until| BounceMailClaim {
-        until,
-        next_in: HOUR,
-    };
+    let expected = |until| BounceMailClaim { until, next_in: HOUR };
     let rounded = |claim: BounceMailClaim| BounceMailClaim {
         // Some milliseconds have passed.
         next_in: Duration::from_secs(claim.next_in.as_secs_f64().round() as u64),
         ..claim
     };
-    assert_eq!(
-        rounded(one.claim_bounce_mail(message, 3).await.unwrap()),
-        expected(3)
-    );
-    assert_eq!(
-        rounded(another.claim_bounce_mail(message, 5).await.unwrap()),
-        expected(3)
-    );
-    assert_eq!(
-        rounded(another.claim_bounce_mail(other, 5).await.unwrap()),
-        expected(5)
-    );
+    assert_eq!(rounded(one.claim_bounce_mail(message, 3).await.unwrap()), expected(3));
+    assert_eq!(rounded(another.claim_bounce_mail(message, 5).await.unwrap()), expected(3));
+    assert_eq!(rounded(another.claim_bounce_mail(other, 5).await.unwrap()), expected(5));
     // An hour later.
-    server
-        .run::<i64>(&format!("DEL {{test}}:told:{message}"))
-        .await;
-    assert_eq!(
-        rounded(one.claim_bounce_mail(message, 5).await.unwrap()),
-        expected(5)
-    );
+    server.run::<i64>(&format!("DEL {{test}}:told:{message}")).await;
+    assert_eq!(rounded(one.claim_bounce_mail(message, 5).await.unwrap()), expected(5));
 }

@@ -13,10 +13,7 @@ async fn a_completion_record_gives_back_the_event_that_ended_the_job() {
     let server = RedisServer::start();
     let (history, elsewhere) = (history(&server), history(&server));
     let (ended, other) = (JobId::fresh(), JobId::fresh());
-    history
-        .mark_done(ended, b"\0delivered\r\n", Duration::from_secs(60))
-        .await
-        .unwrap();
+    history.mark_done(ended, b"\0delivered\r\n", Duration::from_secs(60)).await.unwrap();
     let event = elsewhere.done(ended).await.unwrap();
     assert_eq!(event, Some(Bytes::from_static(b"\0delivered\r\n")));
     assert_eq!(elsewhere.done(other).await.unwrap(), None);
@@ -27,10 +24,7 @@ async fn a_completion_record_has_the_given_ttl() {
     let server = RedisServer::start();
     let history = history(&server);
     let job = JobId::fresh();
-    history
-        .mark_done(job, b"bounced", Duration::from_secs(60))
-        .await
-        .unwrap();
+    history.mark_done(job, b"bounced", Duration::from_secs(60)).await.unwrap();
     let left: u64 = server.run(&format!("PTTL {{test}}:done:{job}")).await;
     assert!((50_000..=60_000).contains(&left), "{left} ms");
 }
@@ -40,10 +34,7 @@ async fn the_first_completion_record_wins() {
     let server = RedisServer::start();
     let (history, elsewhere) = (history(&server), history(&server));
     let (job, ttl) = (JobId::fresh(), Duration::from_secs(60));
-    assert_eq!(
-        history.mark_done(job, b"delivered", ttl).await.unwrap(),
-        None
-    );
+    assert_eq!(history.mark_done(job, b"delivered", ttl).await.unwrap(), None);
     for process in [elsewhere, history] {
         let earlier = process.mark_done(job, b"expired", ttl).await.unwrap();
         assert_eq!(earlier, Some(Bytes::from_static(b"delivered")));
@@ -59,10 +50,7 @@ async fn own_completions_are_known_without_redis() {
     let ttl = Duration::from_secs(60);
     history.mark_done(before, b"delivered", ttl).await.unwrap();
     server.kill();
-    history
-        .mark_done(meanwhile, b"bounced", ttl)
-        .await
-        .unwrap_err();
+    history.mark_done(meanwhile, b"bounced", ttl).await.unwrap_err();
     let known = async |job| history.done(job).await.unwrap();
     assert_eq!(known(before).await.as_deref(), Some(&b"delivered"[..]));
     assert_eq!(known(meanwhile).await.as_deref(), Some(&b"bounced"[..]));

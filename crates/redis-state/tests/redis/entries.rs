@@ -31,8 +31,5 @@ pub(crate) fn entry(message: MessageId, job: JobId, second: i64) -> TimelineEntr
 /// The numbers of events.
 pub(crate) fn numbers(events: &[Bytes]) -> Vec<i64> {
     let text = |event: &Bytes| String::from_utf8(event.to_vec()).unwrap();
-    events
-        .iter()
-        .map(|event| text(event).parse().unwrap())
-        .collect()
+    events.iter().map(|event| text(event).parse().unwrap()).collect()
 }

@@ -7,18 +7,9 @@ use crate::server::RedisServer;
 
 const KEY: &str = "receipt/4711";
 const DAY: u32 = 20_000;
-const REQUEST: KeyUse = KeyUse {
-    fingerprint: [7; 32],
-    day: DAY,
-};
-const THE_NEXT_DAY: KeyUse = KeyUse {
-    day: DAY + 1,
-    ..REQUEST
-};
-const OTHER_REQUEST: KeyUse = KeyUse {
-    fingerprint: [8; 32],
-    day: DAY,
-};
+const REQUEST: KeyUse = KeyUse { fingerprint: [7; 32], day: DAY };
+const THE_NEXT_DAY: KeyUse = KeyUse { day: DAY + 1, ..REQUEST };
+const OTHER_REQUEST: KeyUse = KeyUse { fingerprint: [8; 32], day: DAY };
 
 #[tokio::test]
 async fn a_key_is_fresh_once_and_unfinished_until_it_is_completed() {

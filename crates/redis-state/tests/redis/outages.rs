@@ -12,10 +12,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn history(server: &RedisServer) -> History {
-    let settings = Settings {
-        pause: PAUSE,
-        ..Settings::for_cell("test")
-    };
+    let settings = Settings { pause: PAUSE, ..Settings::for_cell("test") };
     History::connect(&server.url(), settings).unwrap()
 }
 
@@ -27,9 +24,7 @@ async fn wait_for_redis(history: &History) {
             tokio::time::sleep(PAUSE / 10).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, answers)
-        .await
-        .expect("it never came back");
+    tokio::time::timeout(TIMEOUT, answers).await.expect("it never came back");
 }
 
 #[tokio::test]
@@ -38,19 +33,9 @@ async fn a_history_works_once_redis_is_there() {
     let history = history(&server);
     let start = Instant::now();
     for _ in 0..100 {
-        assert!(
-            history
-                .done(JobId::fresh())
-                .await
-                .unwrap_err()
-                .is_transient()
-        );
+        assert!(history.done(JobId::fresh()).await.unwrap_err().is_transient());
     }
-    assert!(
-        start.elapsed() < Duration::from_millis(200),
-        "{:?}",
-        start.elapsed()
-    );
+    assert!(start.elapsed() < Duration::from_millis(200), "{:?}", start.elapsed());
     server.launch();
     wait_for_redis(&history).await;
 }
@@ -62,10 +47,7 @@ async fn a_killed_redis_is_found_again_when_it_returns() {
     wait_for_redis(&history).await;
     server.kill();
     assert!(history.done(JobId::fresh()).await.is_err());
-    assert!(matches!(
-        history.done(JobId::fresh()).await,
-        Err(HistoryError::Unavailable)
-    ));
+    assert!(matches!(history.done(JobId::fresh()).await, Err(HistoryError::Unavailable)));
     server.launch();
     wait_for_redis(&history).await;
 }
@@ -76,22 +58,12 @@ async fn a_frozen_redis_delays_one_call() {
     let history = history(&server);
     wait_for_redis(&history).await;
     server.freeze();
-    assert!(matches!(
-        history.done(JobId::fresh()).await,
-        Err(HistoryError::Timeout)
-    ));
+    assert!(matches!(history.done(JobId::fresh()).await, Err(HistoryError::Timeout)));
     let start = Instant::now();
     for _ in 0..100 {
-        assert!(matches!(
-            history.done(JobId::fresh()).await,
-            Err(HistoryError::Unavailable)
-        ));
+        assert!(matches!(history.done(JobId::fresh()).await, Err(HistoryError::Unavailable)));
     }
-    assert!(
-        start.elapsed() < Duration::from_millis(200),
-        "{:?}",
-        start.elapsed()
-    );
+    assert!(start.elapsed() < Duration::from_millis(200), "{:?}", start.elapsed());
     server.thaw();
     wait_for_redis(&history).await;
 }

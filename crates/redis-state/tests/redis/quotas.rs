@@ -30,48 +30,27 @@ async fn a_day_has_room_for_its_quota() {
     let server = RedisServer::start();
     let (one, other) = (history(&server), history(&server));
     let acme = tenant("acme");
-    assert_eq!(
-        spend(&one, spending(&acme, 6)).await,
-        (Spent::Granted(6), 6)
-    );
+    assert_eq!(spend(&one, spending(&acme, 6)).await, (Spent::Granted(6), 6));
     let too_many = spend(&other, spending(&acme, 5)).await;
     assert_eq!(too_many, (Spent::DayIsFull, 6));
-    assert_eq!(
-        spend(&other, spending(&acme, 4)).await,
-        (Spent::Granted(4), 10)
-    );
+    assert_eq!(spend(&other, spending(&acme, 4)).await, (Spent::Granted(4), 10));
     one.take_back(&spending(&acme, 4), 3).await.unwrap();
-    assert_eq!(
-        spend(&other, spending(&acme, 3)).await,
-        (Spent::Granted(3), 10)
-    );
-    let tomorrow = Spending {
-        day: 20_001,
-        ..spending(&acme, 1)
-    };
+    assert_eq!(spend(&other, spending(&acme, 3)).await, (Spent::Granted(3), 10));
+    let tomorrow = Spending { day: 20_001, ..spending(&acme, 1) };
     assert_eq!(spend(&one, tomorrow).await, (Spent::Granted(1), 1));
     let globex = tenant("globex");
-    assert_eq!(
-        spend(&one, spending(&globex, 1)).await,
-        (Spent::Granted(1), 1)
-    );
+    assert_eq!(spend(&one, spending(&globex, 1)).await, (Spent::Granted(1), 1));
 }
 
 #[tokio::test]
 async fn a_repeated_message_is_counted_once() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
-    let message = Spending {
-        repeatable: Some(MessageId::fresh()),
-        ..spending(&acme, 6)
-    };
+    let message = Spending { repeatable: Some(MessageId::fresh()), ..spending(&acme, 6) };
     assert_eq!(spend(&history, message).await, (Spent::Granted(6), 6));
     // A refunded message counts again when it is submitted again.
     history.take_back(&message, 6).await.unwrap();
-    assert_eq!(
-        spend(&history, spending(&acme, 1)).await,
-        (Spent::Granted(1), 1)
-    );
+    assert_eq!(spend(&history, spending(&acme, 1)).await, (Spent::Granted(1), 1));
     assert_eq!(spend(&history, message).await, (Spent::Granted(6), 7));
     history.take_back(&message, 2).await.unwrap();
     assert_eq!(spend(&history, message).await, (Spent::Granted(2), 7));
@@ -84,16 +63,8 @@ async fn a_repeated_message_is_counted_once() {
 async fn a_charge_that_a_concurrent_call_relies_on_is_not_refunded() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
-    let other = Spending {
-        per_day: 2000,
-        per_second: 1,
-        ..spending(&acme, 1)
-    };
-    let message = Spending {
-        repeatable: Some(MessageId::fresh()),
-        count: 1000,
-        ..other
-    };
+    let other = Spending { per_day: 2000, per_second: 1, ..spending(&acme, 1) };
+    let message = Spending { repeatable: Some(MessageId::fresh()), count: 1000, ..other };
     assert_eq!(spend(&history, message).await.0, Spent::Granted(1000));
     assert_eq!(spend(&history, message).await.0, Spent::Granted(0));
     for _ in 0..2 {
@@ -120,17 +91,10 @@ async fn a_refund_after_a_wipe_adds_no_quota() {
 async fn spending_without_redis_is_counted_later() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
-    let after_a_wipe = Spending {
-        known: 5,
-        uncounted: 3,
-        ..spending(&acme, 1)
-    };
+    let after_a_wipe = Spending { known: 5, uncounted: 3, ..spending(&acme, 1) };
     assert_eq!(spend(&history, after_a_wipe).await, (Spent::Granted(1), 9));
     // Redis ignores the outdated count of a later caller.
-    let later = Spending {
-        known: 5,
-        ..spending(&acme, 1)
-    };
+    let later = Spending { known: 5, ..spending(&acme, 1) };
     assert_eq!(spend(&history, later).await, (Spent::Granted(1), 10));
 }
 
@@ -139,17 +103,9 @@ async fn a_second_has_room_for_its_quota() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
     // So slow that no pause of the machine lets another message through.
-    let message = |count| Spending {
-        per_day: 0,
-        per_second: 1,
-        ..spending(&acme, count)
-    };
+    let message = |count| Spending { per_day: 0, per_second: 1, ..spending(&acme, count) };
     let (granted, _) = spend(&history, message(1000)).await;
-    assert_eq!(
-        granted,
-        Spent::Granted(1000),
-        "a message to many is sent as a whole"
-    );
+    assert_eq!(granted, Spent::Granted(1000), "a message to many is sent as a whole");
     let (refused, _) = spend(&history, message(1)).await;
     let Spent::TooFast(wait) = refused else {
         panic!("{refused:?}");
@@ -163,11 +119,7 @@ async fn unsent_messages_do_not_use_the_quota_per_second() {
     let server = RedisServer::start();
     let (history, acme) = (history(&server), tenant("acme"));
     // So slow that no pause of the machine lets another message through.
-    let message = Spending {
-        per_day: 0,
-        per_second: 1,
-        ..spending(&acme, 1000)
-    };
+    let message = Spending { per_day: 0, per_second: 1, ..spending(&acme, 1000) };
     for _ in 0..3 {
         assert_eq!(spend(&history, message).await.0, Spent::Granted(1000));
         history.take_back(&message, 1000).await.unwrap();

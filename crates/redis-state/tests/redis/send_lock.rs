@@ -17,13 +17,8 @@ async fn only_one_process_gets_the_send_lock() {
     assert!(one.acquire_send_lock(job, TTL).await.unwrap());
     assert!(!another.acquire_send_lock(job, TTL).await.unwrap());
     assert!(another.acquire_send_lock(other, TTL).await.unwrap());
-    server
-        .run::<i64>(&format!("PEXPIRE {{test}}:reserved:{job} 1000"))
-        .await;
-    assert!(
-        one.acquire_send_lock(job, TTL).await.unwrap(),
-        "it has it already"
-    );
+    server.run::<i64>(&format!("PEXPIRE {{test}}:reserved:{job} 1000")).await;
+    assert!(one.acquire_send_lock(job, TTL).await.unwrap(), "it has it already");
     let left: i64 = server.run(&format!("PTTL {{test}}:reserved:{job}")).await;
     assert!((20_000..=30_000).contains(&left), "renewed: {left}");
     one.release_send_lock(job).await.unwrap();
@@ -35,9 +30,7 @@ async fn the_send_lock_of_an_ended_job_is_refused() {
     let server = RedisServer::start();
     let (one, another) = (history(&server), history(&server));
     let job = JobId::fresh();
-    one.mark_done(job, b"delivered", Duration::from_secs(60))
-        .await
-        .unwrap();
+    one.mark_done(job, b"delivered", Duration::from_secs(60)).await.unwrap();
     assert!(!one.acquire_send_lock(job, TTL).await.unwrap());
     assert!(!another.acquire_send_lock(job, TTL).await.unwrap());
 }

@@ -16,10 +16,7 @@ async fn a_timeline_is_in_order_of_time() {
     let history = history(&server);
     let (message, job) = (MessageId::fresh(), JobId::fresh());
     for batch in [vec![3, 1], vec![2, 3], vec![1]] {
-        let entries: Vec<_> = batch
-            .into_iter()
-            .map(|second| entry(message, job, second))
-            .collect();
+        let entries: Vec<_> = batch.into_iter().map(|second| entry(message, job, second)).collect();
         history.append(&entries).await.unwrap();
     }
     let timeline = history.job(&tenant("acme"), job).await.unwrap().unwrap();
@@ -32,19 +29,10 @@ async fn an_event_id_of_any_form_is_kept_apart_from_the_others() {
     let server = RedisServer::start();
     let history = history(&server);
     let (message, job) = (MessageId::fresh(), JobId::fresh());
-    let ids = [
-        "m",
-        "",
-        ":1:deferred",
-        &format!("{job}:1:deferred"),
-        &format!("{job}m"),
-    ];
+    let ids = ["m", "", ":1:deferred", &format!("{job}:1:deferred"), &format!("{job}m")];
     for (second, id) in (1..).zip(ids) {
         let event_id = id.to_owned();
-        let entry = redis_state::TimelineEntry {
-            event_id,
-            ..entry(message, job, second)
-        };
+        let entry = redis_state::TimelineEntry { event_id, ..entry(message, job, second) };
         history.append(&[entry]).await.unwrap();
     }
     let timeline = history.job(&tenant("acme"), job).await.unwrap().unwrap();
@@ -57,25 +45,12 @@ async fn a_timeline_of_an_earlier_version_is_read_and_continued() {
     let server = RedisServer::start();
     let history = history(&server);
     let (message, job) = (MessageId::from_bytes([b'm'; 16]), JobId::fresh());
-    let (hash, id, time) = (
-        format!("{{test}}:job:acme:{job}"),
-        "m".repeat(16),
-        "\0".repeat(8),
-    );
-    let _: i64 = server
-        .run(&format!(
-            "HSET {hash} m {id} :0:deferred {time}0 :1:deferred {time}1"
-        ))
-        .await;
+    let (hash, id, time) = (format!("{{test}}:job:acme:{job}"), "m".repeat(16), "\0".repeat(8));
+    let _: i64 =
+        server.run(&format!("HSET {hash} m {id} :0:deferred {time}0 :1:deferred {time}1")).await;
     let read = async || history.job(&tenant("acme"), job).await.unwrap().unwrap();
-    assert_eq!(
-        (read().await.message, numbers(&read().await.events)),
-        (message, vec![0, 1])
-    );
-    history
-        .append(&[1, 2].map(|second| entry(message, job, second)))
-        .await
-        .unwrap();
+    assert_eq!((read().await.message, numbers(&read().await.events)), (message, vec![0, 1]));
+    history.append(&[1, 2].map(|second| entry(message, job, second))).await.unwrap();
     assert_eq!(numbers(&read().await.events), [0, 1, 2]);
     assert!(server.run::<i64>(&format!("TTL {hash}")).await > 0);
 }
@@ -87,18 +62,10 @@ async fn processes_that_write_to_one_timeline_at_once_lose_no_event() {
     let message = MessageId::fresh();
     for job in (0..20).map(|_| JobId::fresh()) {
         let writes = processes.iter().map(async |(second, history)| {
-            history
-                .append(&[entry(message, job, *second)])
-                .await
-                .unwrap();
+            history.append(&[entry(message, job, *second)]).await.unwrap();
         });
         futures_util::future::join_all(writes).await;
-        let timeline = processes[0]
-            .1
-            .job(&tenant("acme"), job)
-            .await
-            .unwrap()
-            .unwrap();
+        let timeline = processes[0].1.job(&tenant("acme"), job).await.unwrap().unwrap();
         assert_eq!(numbers(&timeline.events), [0, 1, 2, 3]);
     }
 }
@@ -109,9 +76,7 @@ async fn a_late_event_renews_the_early_ones() {
     let history = history(&server);
     let (message, job) = (MessageId::fresh(), JobId::fresh());
     history.append(&[entry(message, job, 1)]).await.unwrap();
-    let _: i64 = server
-        .run(&format!("EXPIRE {{test}}:log:acme:{job} 600"))
-        .await;
+    let _: i64 = server.run(&format!("EXPIRE {{test}}:log:acme:{job} 600")).await;
     history.append(&[entry(message, job, 9)]).await.unwrap();
     for part in ["log", "job"] {
         let left: i64 = server.run(&format!("TTL {{test}}:{part}:acme:{job}")).await;
@@ -125,28 +90,16 @@ async fn a_message_lists_its_jobs_in_order() {
     let history = history(&server);
     let message = MessageId::fresh();
     let jobs = [JobId::fresh(), JobId::fresh(), JobId::fresh()];
-    let accepted = [
-        entry(message, jobs[2], 1),
-        entry(message, jobs[0], 2),
-        entry(message, jobs[1], 3),
-    ];
+    let accepted =
+        [entry(message, jobs[2], 1), entry(message, jobs[0], 2), entry(message, jobs[1], 3)];
     let later = [entry(message, jobs[2], 9), entry(message, jobs[0], 7)];
     history.append(&later).await.unwrap();
     history.append(&accepted).await.unwrap();
     let listed = history.jobs(&tenant("acme"), message).await.unwrap();
     let listed = history.timelines(&tenant("acme"), &listed).await.unwrap();
-    let order: Vec<_> = listed
-        .iter()
-        .map(|(job, timeline)| (*job, numbers(&timeline.events)))
-        .collect();
-    assert_eq!(
-        order,
-        [
-            (jobs[2], vec![1, 9]),
-            (jobs[0], vec![2, 7]),
-            (jobs[1], vec![3])
-        ]
-    );
+    let order: Vec<_> =
+        listed.iter().map(|(job, timeline)| (*job, numbers(&timeline.events))).collect();
+    assert_eq!(order, [(jobs[2], vec![1, 9]), (jobs[0], vec![2, 7]), (jobs[1], vec![3])]);
 }
 
 #[tokio::test]
@@ -156,11 +109,7 @@ async fn a_message_finds_its_first_job_without_a_list() {
     let message = MessageId::fresh();
     let (first, second) = (message.first_job_id(), JobId::fresh());
     let jobs = async || history.jobs(&tenant("acme"), message).await.unwrap();
-    assert_eq!(
-        jobs().await,
-        [first],
-        "the first job id derives from the message id"
-    );
+    assert_eq!(jobs().await, [first], "the first job id derives from the message id");
     history.append(&[entry(message, first, 2)]).await.unwrap();
     assert_eq!(jobs().await, [first]);
     let keys: Vec<String> = server.run("KEYS *").await;
@@ -186,24 +135,13 @@ async fn a_message_to_very_many_lists_its_first_thousand_jobs() {
     let server = RedisServer::start();
     let history = history(&server);
     let message = MessageId::fresh();
-    let entries: Vec<_> = (1..=1200)
-        .map(|second| entry(message, JobId::fresh(), second))
-        .collect();
+    let entries: Vec<_> = (1..=1200).map(|second| entry(message, JobId::fresh(), second)).collect();
     history.append(&entries).await.unwrap();
     let listed = history.jobs(&tenant("acme"), message).await.unwrap();
     let listed = history.timelines(&tenant("acme"), &listed).await.unwrap();
     let first: Vec<JobId> = entries[..1000].iter().map(|entry| entry.job).collect();
-    assert_eq!(
-        listed.iter().map(|(job, _)| *job).collect::<Vec<_>>(),
-        first
-    );
-    assert!(
-        history
-            .job(&tenant("acme"), entries[1100].job)
-            .await
-            .unwrap()
-            .is_some()
-    );
+    assert_eq!(listed.iter().map(|(job, _)| *job).collect::<Vec<_>>(), first);
+    assert!(history.job(&tenant("acme"), entries[1100].job).await.unwrap().is_some());
 }
 
 #[tokio::test]
@@ -212,10 +150,7 @@ async fn a_long_timeline_keeps_both_ends() {
     let history = history(&server);
     let (message, job) = (MessageId::fresh(), JobId::fresh());
     for second in 1..=300 {
-        history
-            .append(&[entry(message, job, second)])
-            .await
-            .unwrap();
+        history.append(&[entry(message, job, second)]).await.unwrap();
     }
     let timeline = history.job(&tenant("acme"), job).await.unwrap().unwrap();
     let kept = numbers(&timeline.events);
@@ -229,21 +164,12 @@ async fn every_key_expires() {
     let server = RedisServer::start();
     let history = history(&server);
     let job = JobId::fresh();
-    history
-        .append(&[entry(MessageId::fresh(), job, 1)])
-        .await
-        .unwrap();
-    history
-        .mark_done(job, b"", Duration::from_secs(60))
-        .await
-        .unwrap();
+    history.append(&[entry(MessageId::fresh(), job, 1)]).await.unwrap();
+    history.mark_done(job, b"", Duration::from_secs(60)).await.unwrap();
     let keys: Vec<String> = server.run("KEYS *").await;
     assert_eq!(keys.len(), 3, "{keys:?}");
     for key in keys {
-        assert!(
-            server.run::<i64>(&format!("PTTL {key}")).await > 0,
-            "{key} stays for ever"
-        );
+        assert!(server.run::<i64>(&format!("PTTL {key}")).await > 0, "{key} stays for ever");
     }
 }
 

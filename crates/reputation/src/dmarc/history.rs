@@ -19,10 +19,7 @@ use super::{Counts, Origin, Own, Report, ReportError, Row, digest, is_within};
 /// The days that a history holds, with today.
 pub const KEPT_DAYS: u32 = 30;
 /// For each day: the senders of each origin, and the reporters.
-const MAX_NAMES: Names = Names {
-    authenticated: 20,
-    unauthenticated: 20,
-};
+const MAX_NAMES: Names = Names { authenticated: 20, unauthenticated: 20 };
 /// The ids of past reports, for each of [`MAX_NAMES`].
 const IDS_PER_NAME: usize = 100;
 const MAX_UNREAD: usize = 5;
@@ -74,13 +71,8 @@ impl History {
     /// Decodes the history of `domain`. It is empty if `bytes` are empty, unreadable, or of an earlier domain of this name.
     pub fn decode(bytes: &[u8], domain: &SendingDomain) -> Self {
         let stored = serde_json::from_reader(std::io::BufReader::new(DeflateDecoder::new(bytes)));
-        let stored = stored
-            .ok()
-            .filter(|stored: &Self| stored.added_at == domain.added_at);
-        stored.unwrap_or_else(|| Self {
-            added_at: domain.added_at,
-            ..Self::default()
-        })
+        let stored = stored.ok().filter(|stored: &Self| stored.added_at == domain.added_at);
+        stored.unwrap_or_else(|| Self { added_at: domain.added_at, ..Self::default() })
     }
 
     /// Encodes it as compressed JSON. Drops details until that has at most `room` bytes, or only the totals are left.
@@ -88,10 +80,8 @@ impl History {
         let mut names = MAX_NAMES;
         loop {
             self.days.values_mut().for_each(|day| day.trim(names));
-            self.seen
-                .truncate(IDS_PER_NAME * names.authenticated.max(1));
-            self.seen_unauthenticated
-                .truncate(IDS_PER_NAME * names.unauthenticated);
+            self.seen.truncate(IDS_PER_NAME * names.authenticated.max(1));
+            self.seen_unauthenticated.truncate(IDS_PER_NAME * names.unauthenticated);
             // Plain data can always be written to memory.
             let mut packer = DeflateEncoder::new(Vec::new(), Compression::default());
             let _ = packer.write_all(&serde_json::to_vec(&self).unwrap_or_default());
@@ -144,25 +134,14 @@ impl History {
         let is_all_ours = is_within(&about, ours);
         let is_ours = |row: &&Row| {
             is_all_ours
-                || row
-                    .header_from
-                    .parse::<Domain>()
-                    .is_ok_and(|from| is_within(&from, ours))
+                || row.header_from.parse::<Domain>().is_ok_and(|from| is_within(&from, ours))
         };
-        let rows = report
-            .rows
-            .iter()
-            .filter(is_ours)
-            .filter(|row| row.count > 0);
+        let rows = report.rows.iter().filter(is_ours).filter(|row| row.count > 0);
         let senders = rows.map(|row| {
             let (origin, name) = own.sort(row);
             Sender {
                 address: row.address,
-                origin: if report.is_authenticated {
-                    origin
-                } else {
-                    Origin::Unauthenticated
-                },
+                origin: if report.is_authenticated { origin } else { Origin::Unauthenticated },
                 name: cut(&name, MAX_NAME),
                 counts: row.counts(),
             }
@@ -173,12 +152,8 @@ impl History {
             reports: 1,
             messages: 0,
         };
-        self.days
-            .retain(|day, _| today - day < i64::from(KEPT_DAYS));
-        self.days
-            .entry(today)
-            .or_default()
-            .add(&Tally::of(reporter, senders.collect()));
+        self.days.retain(|day, _| today - day < i64::from(KEPT_DAYS));
+        self.days.entry(today).or_default().add(&Tally::of(reporter, senders.collect()));
         Ok(Added::Counted)
     }
 
@@ -198,10 +173,7 @@ impl History {
             days_with_reports += usize::from(day.has_authenticated_reports());
         }
         tally.trim(MAX_NAMES);
-        let unread = self
-            .unread
-            .iter()
-            .filter(|unread| day_of(unread.at) >= first);
+        let unread = self.unread.iter().filter(|unread| day_of(unread.at) >= first);
         tally.into_summary(
             days_with_reports,
             self.policy.0.clone(),
@@ -218,13 +190,7 @@ fn identify(report: &Report, period: i64) -> u64 {
     // Others send several reports under one id.
     let Counts { messages, passed } = report.counts();
     let figures = format!("{} {messages} {passed}", report.rows.len());
-    digest(&[
-        &report.reporter,
-        &report.id,
-        &report.domain,
-        &begin,
-        &figures,
-    ]) as u64
+    digest(&[&report.reporter, &report.id, &report.domain, &begin, &figures]) as u64
 }
 
 fn day_of(time: Timestamp) -> i64 {

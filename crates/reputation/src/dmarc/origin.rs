@@ -49,10 +49,7 @@ impl Own<'_> {
         };
         let authenticated = row.spf.iter().chain(&row.dkim).filter(|check| check.passed);
         let name = authenticated.min_by_key(|check| check.domain == self.domain.name.as_str());
-        (
-            origin,
-            name.map(|check| check.domain.clone()).unwrap_or_default(),
-        )
+        (origin, name.map(|check| check.domain.clone()).unwrap_or_default())
     }
 
     fn is_our_signature(&self, check: &Check) -> bool {

@@ -218,10 +218,7 @@ impl Tally {
             is_same
         });
         senders.sort_by_key(|sender| {
-            (
-                sender.origin,
-                Reverse((sender.counts.failed(), sender.counts.messages)),
-            )
+            (sender.origin, Reverse((sender.counts.failed(), sender.counts.messages)))
         });
         let mut ranks = [0; 4];
         senders.retain(|sender| {

@@ -90,24 +90,15 @@ impl Search {
 
     /// Searches `body`, in the format that `header` names.
     fn body(&mut self, header: &[u8], body: &[u8], depth: usize) -> Result<(), ReportError> {
-        let parser = MessageParser::new()
-            .with_mime_headers()
-            .default_header_ignore();
+        let parser = MessageParser::new().with_mime_headers().default_header_ignore();
         let header = parser.parse_headers(&header[..header.len().min(MAX_HEADER)]);
         let kind = header.as_ref().and_then(|header| header.content_type());
         let kind = kind.filter(|kind| kind.ctype().eq_ignore_ascii_case("multipart"));
         if let Some(boundary) = kind.and_then(|kind| kind.attribute("boundary")) {
             return self.parts(body, boundary, depth);
         }
-        let encoding = header
-            .as_ref()
-            .and_then(|header| header.content_transfer_encoding());
-        match encoding
-            .unwrap_or_default()
-            .trim()
-            .to_ascii_lowercase()
-            .as_str()
-        {
+        let encoding = header.as_ref().and_then(|header| header.content_transfer_encoding());
+        match encoding.unwrap_or_default().trim().to_ascii_lowercase().as_str() {
             "base64" => self.decoded(base64_decode(without_footer(body)), body, depth),
             "quoted-printable" => self.decoded(quoted_printable_decode(body), body, depth),
             _ => self.content(body, depth + 1),
@@ -228,7 +219,5 @@ fn without_footer(body: &[u8]) -> &[u8] {
     let end = body.iter().position(|byte| !is_base64(byte));
     // A body that is no base64 at all stays whole, so that its decoding fails.
     let end = end.and_then(|end| memchr::memrchr(b'\n', &body[..end]));
-    end.map(|end| &body[..end])
-        .filter(|kept| !kept.trim_ascii().is_empty())
-        .unwrap_or(body)
+    end.map(|end| &body[..end]).filter(|kept| !kept.trim_ascii().is_empty()).unwrap_or(body)
 }

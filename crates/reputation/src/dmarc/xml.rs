@@ -58,10 +58,8 @@ pub(super) fn parse(bytes: &[u8], reports: &mut Vec<Report>) -> Result<(), Repor
     let config = reader.config_mut();
     (config.check_end_names, config.allow_unmatched_ends) = (false, true);
     (config.allow_dangling_amp, config.expand_empty_elements) = (true, true);
-    let mut parser = Parser {
-        rows: reports.iter().map(|report| report.rows.len()).sum(),
-        ..Parser::default()
-    };
+    let mut parser =
+        Parser { rows: reports.iter().map(|report| report.rows.len()).sum(), ..Parser::default() };
     // The library remembers every open element, also those outside a report.
     let mut depth = 0_usize;
     while depth <= MAX_ROWS {
@@ -98,9 +96,7 @@ fn decode(bytes: &[u8]) -> Cow<'_, str> {
         _ => return str::from_utf8(bytes).map_or_else(|_| with_latin_1(bytes).into(), Cow::from),
     };
     let units = bytes.as_chunks().0.iter().copied().map(unit);
-    char::decode_utf16(units)
-        .map(|decoded| decoded.unwrap_or('?'))
-        .collect()
+    char::decode_utf16(units).map(|decoded| decoded.unwrap_or('?')).collect()
 }
 
 fn with_latin_1(bytes: &[u8]) -> String {
@@ -123,9 +119,7 @@ fn resolve(entity: &BytesRef<'_>) -> String {
 }
 
 fn known(name: &str) -> &'static str {
-    let known = NAMES
-        .iter()
-        .find(|known| known.eq_ignore_ascii_case(name.trim()));
+    let known = NAMES.iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
     known.copied().unwrap_or_default()
 }
 
@@ -172,11 +166,7 @@ impl Parser {
     }
 
     fn text(&mut self, text: &str) {
-        let text = if self.value.is_empty() {
-            text.trim_start()
-        } else {
-            text
-        };
+        let text = if self.value.is_empty() { text.trim_start() } else { text };
         let room = MAX_VALUE.saturating_sub(self.value.len());
         self.value.push_str(&text[..text.floor_char_boundary(room)]);
     }
@@ -184,11 +174,7 @@ impl Parser {
     /// Closes `name`, and what was left open inside it. Returns the report that ends here.
     fn end(&mut self, name: &str) -> Result<Option<Report>, ReportError> {
         let found = match name {
-            "" => self
-                .open
-                .len()
-                .checked_sub(1)
-                .filter(|last| self.open[*last].is_empty()),
+            "" => self.open.len().checked_sub(1).filter(|last| self.open[*last].is_empty()),
             name => self.open.iter().rposition(|open| *open == name),
         };
         let mut report = None;
@@ -212,10 +198,7 @@ impl Parser {
             [.., "org_name"] => report.reporter = value.to_owned(),
             [.., "report_id"] => report.id = value.to_owned(),
             [.., "begin"] => {
-                report.begin = value
-                    .split('.')
-                    .next()
-                    .and_then(|seconds| seconds.parse().ok())
+                report.begin = value.split('.').next().and_then(|seconds| seconds.parse().ok())
             }
             [.., "policy_published", "domain"] => report.domain = word(),
             [.., "policy_published", "p"] => report.policy = word(),
@@ -243,9 +226,7 @@ impl Parser {
         }
         // A report about a day without mail can have an empty record.
         if !value.is_empty() {
-            self.row.count = value
-                .parse()
-                .map_err(|_| Damaged("a count is not a number"))?;
+            self.row.count = value.parse().map_err(|_| Damaged("a count is not a number"))?;
         }
         Ok(())
     }
@@ -274,8 +255,5 @@ fn keep(checks: &mut Vec<Check>, check: Check) {
 fn address(text: &str) -> Option<IpAddr> {
     let bare = text.trim_matches(['[', ']']).trim_start_matches("IPv6:");
     let with_port = || text.parse::<SocketAddr>().ok().map(|socket| socket.ip());
-    bare.parse()
-        .ok()
-        .or_else(with_port)
-        .map(|address: IpAddr| address.to_canonical())
+    bare.parse().ok().or_else(with_port).map(|address: IpAddr| address.to_canonical())
 }

@@ -125,11 +125,7 @@ impl Backlogs {
         }
         self.0.pop_if(|newest| newest.held == 0);
         if self.0.len() < MAX_HOLDS {
-            self.0.push(Backlog {
-                after,
-                last: accepted_at,
-                ..Backlog::default()
-            });
+            self.0.push(Backlog { after, last: accepted_at, ..Backlog::default() });
         }
     }
 }

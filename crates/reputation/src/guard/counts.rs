@@ -91,11 +91,7 @@ impl Counts {
 
     /// The dead addresses among the messages.
     pub fn dead_share(&self) -> Share {
-        Share {
-            events: self.dead_addresses,
-            messages: self.messages(),
-            what: "addresses are dead",
-        }
+        Share { events: self.dead_addresses, messages: self.messages(), what: "addresses are dead" }
     }
 
     /// The complaints among the deliveries for which one could have come.

@@ -45,25 +45,15 @@ impl Settings {
         let is_percent = |percent: f64| (0.01..=100.0).contains(&percent);
         let waits = Duration::from_secs(5)..=Duration::from_secs(3600);
         let checks = [
+            (self.dead_address_percent.is_none_or(is_percent), "dead_address_percent", PERCENT),
+            (self.complaint_percent.is_none_or(is_percent), "complaint_percent", PERCENT),
             (
-                self.dead_address_percent.is_none_or(is_percent),
-                "dead_address_percent",
-                PERCENT,
-            ),
-            (
-                self.complaint_percent.is_none_or(is_percent),
-                "complaint_percent",
-                PERCENT,
-            ),
-            (
-                self.first_portion
-                    .is_none_or(|portion| portion == 0 || portion >= 200),
+                self.first_portion.is_none_or(|portion| portion == 0 || portion >= 200),
                 "first_portion",
                 "is too small to judge a campaign by; give at least 200, or 0 for none",
             ),
             (
-                self.first_portion_wait
-                    .is_none_or(|wait| waits.contains(&wait)),
+                self.first_portion_wait.is_none_or(|wait| waits.contains(&wait)),
                 "first_portion_wait",
                 "must be from 5 seconds to 1 hour",
             ),
@@ -75,9 +65,7 @@ impl Settings {
     fn over(&self, base: Policy) -> Policy {
         Policy {
             action: self.action.unwrap_or(base.action),
-            dead_address_percent: self
-                .dead_address_percent
-                .unwrap_or(base.dead_address_percent),
+            dead_address_percent: self.dead_address_percent.unwrap_or(base.dead_address_percent),
             complaint_percent: self.complaint_percent.unwrap_or(base.complaint_percent),
             first_portion: self.first_portion.unwrap_or(base.first_portion),
             first_portion_wait: self.first_portion_wait.unwrap_or(base.first_portion_wait),
@@ -136,10 +124,7 @@ impl Policy {
     pub(super) fn shares(&self, class: Class, counts: &Counts) -> [(Share, f64); 2] {
         [
             (counts.dead_share(), self.dead_address_line(class)),
-            (
-                counts.complaint_share(),
-                self.complaint_percent * factor(class),
-            ),
+            (counts.complaint_share(), self.complaint_percent * factor(class)),
         ]
     }
 }

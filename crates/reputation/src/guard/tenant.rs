@@ -91,13 +91,7 @@ impl TenantResults {
     pub fn count(&mut self, mail: &Mail<'_>, counts: &Counts) {
         self.total.count(mail.sent_at, counts);
         if !mail.from_domain.is_empty() {
-            count_in(
-                &mut self.domains,
-                MAX_DOMAINS,
-                mail.from_domain,
-                mail.sent_at,
-                counts,
-            );
+            count_in(&mut self.domains, MAX_DOMAINS, mail.from_domain, mail.sent_at, counts);
         }
         if let Some(class) = mail.class {
             self.class_mut(class).count(mail, counts);
@@ -208,16 +202,12 @@ impl ClassResults {
     ) -> bool {
         let mut has_changed = false;
         for (name, campaign) in &mut self.campaigns {
-            has_changed |= campaign
-                .end_finding(terms, || is_suspended(Some(name)))
-                .is_some();
+            has_changed |= campaign.end_finding(terms, || is_suspended(Some(name))).is_some();
         }
         let ended = self.rest.end_finding(terms, || is_suspended(None));
         if ended.as_ref().is_some_and(|finding| finding.is_pause) {
-            let released = self
-                .campaigns
-                .values_mut()
-                .filter(|campaign| campaign.finding.is_none());
+            let released =
+                self.campaigns.values_mut().filter(|campaign| campaign.finding.is_none());
             released.for_each(|campaign| campaign.window = Window::since(terms.now));
         }
         has_changed || ended.is_some()
@@ -230,10 +220,8 @@ impl ClassResults {
         let of_class = self.rest.judge(terms, MIN_MESSAGES);
         // The class reaches the minimum a little before the campaign that spoils it.
         let min_messages = if of_class.is_some() { 0 } else { MIN_MESSAGES };
-        let (blamed, others): (Vec<_>, Vec<_>) = self
-            .campaigns
-            .values_mut()
-            .partition(|campaign| campaign.finding.is_some());
+        let (blamed, others): (Vec<_>, Vec<_>) =
+            self.campaigns.values_mut().partition(|campaign| campaign.finding.is_some());
         let others = others.into_iter();
         let above: Vec<_> = others
             .filter_map(|campaign| Some((campaign.judge(terms, min_messages)?, campaign)))
@@ -274,10 +262,7 @@ impl Judged {
         terms: Terms<'_>,
         is_suspended: impl Fn() -> bool,
     ) -> Option<Finding> {
-        let finding = self
-            .finding
-            .as_ref()
-            .filter(|finding| finding.is_carried_out)?;
+        let finding = self.finding.as_ref().filter(|finding| finding.is_carried_out)?;
         if finding.is_pause {
             if is_suspended() {
                 return None;
@@ -291,10 +276,7 @@ impl Judged {
 
     /// Whether even the plain shares are below their lines. So a warning does not come and go at the edge.
     fn is_below(&self, Terms { policy, class, now }: Terms<'_>) -> bool {
-        let mut shares = self
-            .window
-            .spans(0, now)
-            .flat_map(|counts| policy.shares(class, &counts));
+        let mut shares = self.window.spans(0, now).flat_map(|counts| policy.shares(class, &counts));
         shares.all(|(share, line)| share.against(Line::percent(line)) == Standing::Below)
     }
 }

@@ -108,10 +108,7 @@ impl Trial {
         Ruling {
             stage,
             at: self.began_at,
-            hold: Hold {
-                spared: spared.clone(),
-                ..self.hold.clone()
-            },
+            hold: Hold { spared: spared.clone(), ..self.hold.clone() },
             reason: self.reason.clone(),
         }
     }

@@ -32,11 +32,7 @@ pub struct Window {
 impl Window {
     /// An empty window for the mail that is sent from `since` on.
     pub(super) fn since(since: Timestamp) -> Self {
-        Self {
-            since,
-            last: since,
-            periods: Vec::new(),
-        }
+        Self { since, last: since, periods: Vec::new() }
     }
 
     /// The results of the 7 days up to `now`.
@@ -74,20 +70,14 @@ impl Window {
     /// The sums of the newest period, of the newest two, and so on. Leaves out short ones, except for the sum of all
     /// periods if that has `min_messages`.
     pub(super) fn spans(&self, min_messages: u64, now: Timestamp) -> impl Iterator<Item = Counts> {
-        let over = self
-            .periods
-            .partition_point(|(start, _)| !is_recent(*start, now));
+        let over = self.periods.partition_point(|(start, _)| !is_recent(*start, now));
         let periods = self.periods[over..].iter().enumerate().rev();
         let sums = periods.scan(Counts::default(), |sum, (index, (_, counts))| {
             *sum += counts;
             Some((index, *sum))
         });
         sums.filter_map(move |(index, sum)| {
-            let enough = if index == 0 {
-                min_messages
-            } else {
-                PERIOD_MESSAGES
-            };
+            let enough = if index == 0 { min_messages } else { PERIOD_MESSAGES };
             (sum.messages() >= enough).then_some(sum)
         })
     }
@@ -145,9 +135,7 @@ pub(super) fn admit<T: Default>(
         return;
     }
     if entries.len() >= max {
-        let used = entries
-            .iter()
-            .filter_map(|(name, entry)| Some((last_use(entry)?, name)));
+        let used = entries.iter().filter_map(|(name, entry)| Some((last_use(entry)?, name)));
         let Some(idlest) = used.min().map(|(_, name)| name.clone()) else {
             return;
         };

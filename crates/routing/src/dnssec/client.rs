@@ -62,21 +62,14 @@ impl Client {
         for NameServerConfig { connections, .. } in &mut configs {
             connections.retain(|connection| matches!(connection.protocol, ProtocolConfig::Tcp));
         }
-        Self {
-            servers: handles(configs, &self.context),
-            ..self.clone()
-        }
+        Self { servers: handles(configs, &self.context), ..self.clone() }
     }
 
     /// A client for which ordinary answers are too large for UDP.
     pub(super) fn with_small_packets(&self) -> Self {
         let mut options = self.options;
         options.edns_payload_len = MIN_PAYLOAD;
-        Self {
-            servers: handles(self.configs.clone(), &self.context),
-            options,
-            ..self.clone()
-        }
+        Self { servers: handles(self.configs.clone(), &self.context), options, ..self.clone() }
     }
 
     /// What `validate` makes of the first response that it accepts.
@@ -115,10 +108,7 @@ impl Client {
         match timeout(self.timeout, responses.next()).await {
             Ok(Some(Ok(response))) => {
                 let message = response.into_message();
-                Ok(Response {
-                    answers: message.answers,
-                    authorities: message.authorities,
-                })
+                Ok(Response { answers: message.answers, authorities: message.authorities })
             }
             Ok(Some(Err(NetError::Dns(DnsError::NoRecordsFound(none))))) => Ok(Response {
                 answers: Vec::new(),

@@ -35,12 +35,7 @@ pub(super) struct Denials<'a> {
 
 impl<'a> Denials<'a> {
     pub(super) fn of(apex: &'a Name) -> Self {
-        Self {
-            apex,
-            plain: Vec::new(),
-            hashed: Vec::new(),
-            is_too_costly: false,
-        }
+        Self { apex, plain: Vec::new(), hashed: Vec::new(), is_too_costly: false }
     }
 
     pub(super) fn add(&mut self, owner: &Name, data: RData) {
@@ -162,9 +157,7 @@ fn is_between<T: Ord + ?Sized>(owner: &T, name: &T, next: &T) -> bool {
 }
 
 fn hash(nsec3: &NSEC3, name: &Name) -> Option<Vec<u8>> {
-    let hash = nsec3
-        .hash_algorithm()
-        .hash(nsec3.salt(), name, nsec3.iterations());
+    let hash = nsec3.hash_algorithm().hash(nsec3.salt(), name, nsec3.iterations());
     hash.ok().map(|hash| hash.as_ref().to_vec())
 }
 
@@ -231,14 +224,7 @@ mod tests {
         names.sort();
         let mut records = Vec::new();
         for ((owner, types), (next, _)) in names.iter().zip(names.iter().cycle().skip(1)) {
-            let nsec3 = NSEC3::new(
-                sha1,
-                opt_out,
-                0,
-                vec![],
-                next.clone(),
-                types.iter().copied(),
-            );
+            let nsec3 = NSEC3::new(sha1, opt_out, 0, vec![], next.clone(), types.iter().copied());
             let owner = name(&format!("{}.z.", BASE32_DNSSEC.encode(owner)));
             records.push((owner, RData::DNSSEC(DNSSECRData::NSEC3(nsec3))));
         }

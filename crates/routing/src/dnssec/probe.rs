@@ -29,13 +29,8 @@ pub enum Need {
 
 impl Need {
     /// All needs, in the order of the tests.
-    pub const ALL: [Self; 5] = [
-        Self::Signatures,
-        Self::NegativeAnswers,
-        Self::Tlsa,
-        Self::Tcp,
-        Self::LargeAnswers,
-    ];
+    pub const ALL: [Self; 5] =
+        [Self::Signatures, Self::NegativeAnswers, Self::Tlsa, Self::Tcp, Self::LargeAnswers];
 
     /// The name for people, and in metrics.
     pub fn as_str(self) -> &'static str {

@@ -103,10 +103,7 @@ impl Zone {
             }
             _ => None,
         });
-        Self {
-            apex: apex.clone(),
-            keys: keys.collect(),
-        }
+        Self { apex: apex.clone(), keys: keys.collect() }
     }
 
     /// What `response` proves about `name`, and for how long. Ignores the records about an alias's target.
@@ -147,9 +144,7 @@ impl<'a> Check<'a> {
                 && record.name != *name
         };
         if let Some(dname) = answers.iter().find(is_above) {
-            return self
-                .substitute(answers, &dname.name, name)
-                .map(Proven::Alias);
+            return self.substitute(answers, &dname.name, name).map(Proven::Alias);
         }
         let is_answered = |kind: &RecordType| !rrset(answers, name, *kind).is_empty();
         let Some(kind) = [kind, RecordType::CNAME].into_iter().find(is_answered) else {
@@ -222,10 +217,7 @@ impl<'a> Check<'a> {
     ) -> Result<Signed, &'static str> {
         let (records, mut problem) = (rrset(section, owner, kind), "the answer has no signature");
         let apex = &self.zone.apex;
-        for record in section
-            .iter()
-            .filter(|record| record.name == *owner && apex.zone_of(owner))
-        {
+        for record in section.iter().filter(|record| record.name == *owner && apex.zone_of(owner)) {
             let RData::DNSSEC(DNSSECRData::RRSIG(signature)) = &record.data else {
                 continue;
             };
@@ -243,8 +235,7 @@ impl<'a> Check<'a> {
                 continue;
             }
             let ttl = record.ttl.min(input.original_ttl).min(seconds_left);
-            self.ttl
-                .set(self.ttl.get().min(Duration::from_secs(ttl.into())));
+            self.ttl.set(self.ttl.get().min(Duration::from_secs(ttl.into())));
             let is_expanded = input.num_labels < owner.num_labels();
             return Ok(Signed {
                 records: records.into_iter().map(|record| record.data).collect(),
@@ -260,10 +251,7 @@ impl<'a> Check<'a> {
             Some(later.wrapping_sub(earlier)).filter(|time| *time < 1 << 31)
         };
         let input = signature.input();
-        since(
-            self.now.wrapping_add(MAX_CLOCK_SKEW),
-            input.sig_inception.get(),
-        )?;
+        since(self.now.wrapping_add(MAX_CLOCK_SKEW), input.sig_inception.get())?;
         since(input.sig_expiration.get(), self.now)
     }
 
@@ -272,9 +260,7 @@ impl<'a> Check<'a> {
         self.zone.keys.iter().any(|(tag, key)| {
             (*tag, key.algorithm()) == (input.key_tag, input.algorithm)
                 && self.verifications.replace(self.verifications.get() + 1) < MAX_VERIFICATIONS
-                && key
-                    .verify_rrsig(owner, DNSClass::IN, signature, records.iter())
-                    .is_ok()
+                && key.verify_rrsig(owner, DNSClass::IN, signature, records.iter()).is_ok()
         })
     }
 }
@@ -357,12 +343,7 @@ mod tests {
             key_tag: key.calculate_key_tag().unwrap(),
             signer_name: apex.clone(),
         };
-        let text = TBS::from_input(
-            &apex,
-            DNSClass::IN,
-            &input(&trusted),
-            response.answers.iter(),
-        );
+        let text = TBS::from_input(&apex, DNSClass::IN, &input(&trusted), response.answers.iter());
         let right = (trusted.clone(), secret.sign(&text.unwrap()).unwrap());
         let wrong = forgers(&trusted).into_iter().map(|key| (key, vec![1; 64]));
         for (key, bytes) in wrong.chain([right]) {

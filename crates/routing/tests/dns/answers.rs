@@ -51,9 +51,7 @@ async fn server() -> Dns {
 
 fn show(route: &Route) -> String {
     let hosts = route.exchangers().iter();
-    let hosts: Vec<_> = hosts
-        .map(|e| format!("{} {}", e.preference, e.host))
-        .collect();
+    let hosts: Vec<_> = hosts.map(|e| format!("{} {}", e.preference, e.host)).collect();
     format!("{} via {}", route.provider(), hosts.join(", "))
 }
 
@@ -146,10 +144,7 @@ async fn silence_of_dns_is_not_final() {
 async fn silence_is_no_reason_to_give_up() {
     let dns = server().await;
     dns.fail("silent.test", Fault::Silence);
-    let settings = Settings {
-        timeout: Duration::from_millis(150),
-        ..dns.settings()
-    };
+    let settings = Settings { timeout: Duration::from_millis(150), ..dns.settings() };
     let routing = Routing::new(settings, TestClock::new()).unwrap();
     check(
         &routing,
@@ -164,10 +159,7 @@ async fn silence_is_no_reason_to_give_up() {
 #[tokio::test]
 async fn exchangers_behind_ourselves_are_not_tried() {
     let dns = server().await;
-    let settings = Settings {
-        own_hosts: vec!["MX.ours.test.".into()],
-        ..dns.settings()
-    };
+    let settings = Settings { own_hosts: vec!["MX.ours.test.".into()], ..dns.settings() };
     let routing = Routing::new(settings, TestClock::new()).unwrap();
     check(
         &routing,
@@ -184,11 +176,7 @@ async fn exchangers_behind_ourselves_are_not_tried() {
 async fn a_hundred_exchangers_come_over_tcp_and_fifty_are_kept() {
     let mut zone = String::new();
     for i in 0..100 {
-        writeln!(
-            zone,
-            "many IN MX {i} a-rather-long-name-of-a-mail-exchanger-{i}.many"
-        )
-        .unwrap();
+        writeln!(zone, "many IN MX {i} a-rather-long-name-of-a-mail-exchanger-{i}.many").unwrap();
     }
     let dns = Dns::serving(&zone).await;
     let route = dns.routing().resolve(&domain("many.test")).await.unwrap();
@@ -203,15 +191,9 @@ async fn addresses_alternate_between_families_and_follow_aliases() {
     for host in ["dual.test", "cname.mx.test", "DUAL.test."] {
         let shown = routing.addresses(host).await.unwrap();
         let mut shown: Vec<_> = shown.iter().map(ToString::to_string).collect();
-        assert!(
-            shown[0].starts_with("192.0.2.") && shown[1].starts_with("2001:"),
-            "{shown:?}"
-        );
+        assert!(shown[0].starts_with("192.0.2.") && shown[1].starts_with("2001:"), "{shown:?}");
         shown.sort();
-        assert_eq!(
-            shown,
-            ["192.0.2.10", "192.0.2.11", "2001:db8::10", "2001:db8::11"]
-        );
+        assert_eq!(shown, ["192.0.2.10", "192.0.2.11", "2001:db8::10", "2001:db8::11"]);
     }
 }
 
@@ -219,10 +201,7 @@ async fn addresses_alternate_between_families_and_follow_aliases() {
 async fn a_relay_given_as_an_address_needs_no_dns() {
     let dns = server().await;
     let addresses = dns.routing().addresses("192.0.2.77").await.unwrap();
-    assert_eq!(
-        addresses,
-        ["192.0.2.77".parse::<std::net::IpAddr>().unwrap()]
-    );
+    assert_eq!(addresses, ["192.0.2.77".parse::<std::net::IpAddr>().unwrap()]);
     assert_eq!(dns.asked(), Vec::<String>::new());
 }
 
@@ -247,10 +226,8 @@ async fn a_missing_address_is_told_from_silence() {
 async fn a_domain_is_missing_though_one_server_is_silent() {
     let (good, silent) = (server().await, server().await);
     silent.fail("*", Fault::Silence);
-    let settings = Settings {
-        timeout: Duration::from_secs(2),
-        ..Dns::settings_for(&[&silent, &good])
-    };
+    let settings =
+        Settings { timeout: Duration::from_secs(2), ..Dns::settings_for(&[&silent, &good]) };
     let routing = Routing::new(settings, TestClock::new()).unwrap();
     assert!(routing.resolve(&domain("two.test")).await.is_ok());
     let missing = routing.resolve(&domain("missing.test")).await;
@@ -260,55 +237,37 @@ async fn a_domain_is_missing_though_one_server_is_silent() {
     // A resolver that knows no names, or only internal ones, is not trusted while the other is
     // silent.
     let (internal, outside) = (server().await, server().await);
-    let settings = Settings {
-        timeout: Duration::from_secs(2),
-        ..Dns::settings_for(&[&internal, &outside])
-    };
+    let settings =
+        Settings { timeout: Duration::from_secs(2), ..Dns::settings_for(&[&internal, &outside]) };
     let partial = Routing::new(settings, TestClock::new()).unwrap();
     assert!(partial.resolve(&domain("bare.test")).await.is_ok());
     internal.fail("*", Fault::Code(ResponseCode::NXDomain));
     // It is the first to answer some of the time.
-    for known in [
-        "two", "mixed", "bare6", "alias", "alias2", "ours", "halfnull",
-    ] {
+    for known in ["two", "mixed", "bare6", "alias", "alias2", "ours", "halfnull"] {
         let known = domain(&format!("{known}.test"));
         assert!(partial.resolve(&known).await.is_ok(), "{known}");
     }
     outside.fail("*", Fault::Silence);
     let unknown = partial.resolve(&domain("dual.test")).await;
-    assert!(
-        matches!(unknown, Err(RouteError::TimedOut { .. })),
-        "{unknown:?}"
-    );
+    assert!(matches!(unknown, Err(RouteError::TimedOut { .. })), "{unknown:?}");
 
     good.fail("*", Fault::Code(ResponseCode::NXDomain));
-    let settings = Settings {
-        timeout: Duration::from_secs(2),
-        ..Dns::settings_for(&[&silent, &good])
-    };
+    let settings =
+        Settings { timeout: Duration::from_secs(2), ..Dns::settings_for(&[&silent, &good]) };
     let routing = Routing::new(settings, TestClock::new()).unwrap();
     let unknown = routing.resolve(&domain("two.test")).await;
-    assert!(
-        matches!(unknown, Err(RouteError::TimedOut { .. })),
-        "{unknown:?}"
-    );
+    assert!(matches!(unknown, Err(RouteError::TimedOut { .. })), "{unknown:?}");
 }
 
 /// Models a resolv.conf whose second server knows only internal names.
 #[tokio::test]
 async fn a_server_that_knows_nothing_takes_no_domain_away() {
     let (good, blind) = (server().await, server().await);
-    for code in [
-        ResponseCode::NXDomain,
-        ResponseCode::Refused,
-        ResponseCode::ServFail,
-    ] {
+    for code in [ResponseCode::NXDomain, ResponseCode::Refused, ResponseCode::ServFail] {
         blind.fail("*", Fault::Code(code));
         for servers in [[&good, &blind], [&blind, &good]] {
             let routing = Routing::new(Dns::settings_for(&servers), TestClock::new()).unwrap();
-            for name in [
-                "two", "mixed", "bare", "literal", "alias", "ours", "halfnull",
-            ] {
+            for name in ["two", "mixed", "bare", "literal", "alias", "ours", "halfnull"] {
                 let name = domain(&format!("{name}.test"));
                 let alone = good.routing().resolve(&name).await;
                 let both = routing.resolve(&name).await;
@@ -317,11 +276,7 @@ async fn a_server_that_knows_nothing_takes_no_domain_away() {
             let missing = routing.resolve(&domain("missing.test")).await;
             let is_known = matches!(missing, Err(RouteError::NoSuchDomain { .. }));
             // If one resolver fails, the NXDOMAIN of the other proves nothing.
-            assert_eq!(
-                is_known,
-                code == ResponseCode::NXDomain,
-                "{missing:?}, {code}"
-            );
+            assert_eq!(is_known, code == ResponseCode::NXDomain, "{missing:?}, {code}");
         }
     }
 }

@@ -33,11 +33,7 @@ impl Setup {
     fn over(dns: Dns) -> Self {
         let clock = TestClock::new();
         let routing = Routing::new(dns.settings(), clock.clone()).unwrap();
-        Self {
-            dns,
-            routing,
-            clock,
-        }
+        Self { dns, routing, clock }
     }
 
     async fn resolve(&self, name: &str) -> Result<(), RouteError> {
@@ -114,11 +110,7 @@ async fn a_route_outlives_its_ttl_while_dns_fails() {
     setup.dns.fail("*", SERVFAIL);
     setup.pass(3600);
     setup.resolve("hour.test").await.unwrap();
-    assert_eq!(
-        setup.questions("hour.test").await,
-        0,
-        "asked for every job of an outage"
-    );
+    assert_eq!(setup.questions("hour.test").await, 0, "asked for every job of an outage");
     setup.pass(6 * 3600 - 1);
     setup.resolve("hour.test").await.unwrap();
     setup.pass(10);

@@ -12,11 +12,7 @@ use crate::support::{Dns, Fault, TestClock, domain};
 async fn a_private_top_level_domain_needs_no_proof() {
     let dns = Dns::serving("").await;
     let routing = dns.routing();
-    for name in [
-        "mail.test",
-        "mailpit.dev.svc.cluster.local",
-        "shop.internal",
-    ] {
+    for name in ["mail.test", "mailpit.dev.svc.cluster.local", "shop.internal"] {
         assert_eq!(routing.signed_route(&domain(name)).await.unwrap(), None);
     }
     assert!(dns.asked().is_empty());
@@ -27,20 +23,13 @@ async fn a_private_top_level_domain_needs_no_proof() {
 async fn a_lookup_ends_after_the_time_of_three_queries() {
     let dns = Dns::serving("").await;
     dns.fail("*", Fault::Silence);
-    let settings = Settings {
-        timeout: Duration::from_millis(60),
-        sockets: 1,
-        ..dns.settings()
-    };
+    let settings = Settings { timeout: Duration::from_millis(60), sockets: 1, ..dns.settings() };
     let routing = Routing::new(settings, TestClock::new()).unwrap();
     let hosts: Vec<String> = (0..4).map(|index| format!("h{index}.test")).collect();
     let before = join_all(hosts.iter().map(|host| routing.addresses(host)));
     let name = domain("shop.com");
     let (_, found) = tokio::join!(biased; before, routing.signed_route(&name));
-    assert!(
-        matches!(found, Err(RouteError::TimedOut { .. })),
-        "{found:?}"
-    );
+    assert!(matches!(found, Err(RouteError::TimedOut { .. })), "{found:?}");
 }
 
 #[tokio::test]
@@ -48,10 +37,7 @@ async fn a_resolver_that_rejects_edns_gives_routes_and_fails_the_probe() {
     for code in [Some(ResponseCode::FormErr), None] {
         let dns = Dns::serving("a 60 IN MX 10 mx.test.\nb 60 IN MX 10 mx.test.").await;
         dns.fail("*", Fault::NoEdns(code));
-        let settings = Settings {
-            timeout: Duration::from_secs(3),
-            ..dns.settings()
-        };
+        let settings = Settings { timeout: Duration::from_secs(3), ..dns.settings() };
         let routing = Routing::new(settings, TestClock::new()).unwrap();
         let (name, probe) = (domain("a.test"), routing.probe_dnssec());
         let (route, probed) = tokio::join!(routing.resolve(&name), probe);

@@ -66,20 +66,13 @@ impl Dns {
     /// Like `serving`, with a negative TTL of `seconds`.
     pub(crate) async fn denying_for(seconds: u32, records: &str) -> Self {
         let state = Arc::<Mutex<State>>::default();
-        let handler = Handler {
-            zone: zone(seconds, records),
-            state: Arc::clone(&state),
-        };
+        let handler = Handler { zone: zone(seconds, records), state: Arc::clone(&state) };
         let mut server = Server::new(handler);
         let (udp, tcp) = sockets().await;
         let address = tcp.local_addr().unwrap();
         server.register_socket(udp);
         server.register_listener(tcp, Duration::from_secs(5), 16);
-        Self {
-            address,
-            state,
-            _server: server,
-        }
+        Self { address, state, _server: server }
     }
 
     /// From now on answers `fault` for `name`, whatever the type, or for "name TYPE"; "*" is every name without a fault of its own.

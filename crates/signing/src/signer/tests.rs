@@ -16,10 +16,7 @@ fn domain_with(keys: &[NewKey], sealer: &Sealer) -> SendingDomain {
     let now = Timestamp::UNIX_EPOCH;
     let domain = SendingDomain::new(tenant, name, now);
     let seal = |key: &NewKey| key.seal(&domain, sealer, KeyStage::Active, now).unwrap();
-    SendingDomain {
-        keys: keys.iter().map(seal).collect(),
-        ..domain
-    }
+    SendingDomain { keys: keys.iter().map(seal).collect(), ..domain }
 }
 
 /// The tag `name` of the signatures in `fields`, without folds.
@@ -63,21 +60,14 @@ fn signatures_cover_what_they_should() {
         ("hello", "relaxed/relaxed", hello),
         ("hello \t\r\n\r\n", "relaxed/relaxed", hello),
         ("", "relaxed/relaxed", nothing),
-        (
-            "hello\r\n \r\n\t\r\n",
-            "relaxed/simple",
-            "9HlG8+EZ4u+ubdHS0aJhaBeRz68unVLbhLYi7loUhAw=",
-        ),
+        ("hello\r\n \r\n\t\r\n", "relaxed/simple", "9HlG8+EZ4u+ubdHS0aJhaBeRz68unVLbhLYi7loUhAw="),
     ] {
         let signed = sign("", &format!("From: a@shop.example\r\n\r\n{body}"));
         assert_eq!(tags(&signed, "c"), [canonicalisation; 2], "{body:?}");
         assert_eq!(tags(&signed, "bh"), [hash, hash], "{body:?}");
     }
     for subject in [" a\x0cb", "\x0b a"] {
-        let odd = sign(
-            "",
-            &format!("From: a@shop.example\r\nSubject:{subject}\r\n\r\n"),
-        );
+        let odd = sign("", &format!("From: a@shop.example\r\nSubject:{subject}\r\n\r\n"));
         assert_eq!(tags(&odd, "c"), ["simple/relaxed"; 2]);
     }
 }
@@ -118,32 +108,18 @@ fn a_key_that_cannot_be_used_is_named() {
     assert_eq!(crate::check_secret([&domain], Some(&sealer)), Ok(()));
     for sealer in [None, Some(&other)] {
         let told = crate::check_secret([&domain, &domain], sealer).unwrap_err();
-        assert!(
-            told.to_string().contains("2 in all, shop.example"),
-            "{told}"
-        );
+        assert!(told.to_string().contains("2 in all, shop.example"), "{told}");
     }
     let wrong = refused(&domain, Some(&other)).to_string();
-    assert!(
-        wrong.contains("shop.example was encrypted with another"),
-        "{wrong}"
-    );
+    assert!(wrong.contains("shop.example was encrypted with another"), "{wrong}");
     // Somebody who can write to the directory cannot sign with another's key.
     let mut stolen = domain.clone();
     stolen.tenant = "eve".parse().unwrap();
-    assert!(matches!(
-        refused(&stolen, Some(&sealer)),
-        KeyError::Sealed { .. }
-    ));
+    assert!(matches!(refused(&stolen, Some(&sealer)), KeyError::Sealed { .. }));
     let mut without = domain;
-    without
-        .keys
-        .retain(|key| key.algorithm == DkimAlgorithm::Rsa);
+    without.keys.retain(|key| key.algorithm == DkimAlgorithm::Rsa);
     without.keys[0].stage = KeyStage::Retired;
-    assert!(matches!(
-        refused(&without, Some(&sealer)),
-        KeyError::None { .. }
-    ));
+    assert!(matches!(refused(&without, Some(&sealer)), KeyError::None { .. }));
 }
 
 #[test]
@@ -152,16 +128,10 @@ fn the_author_is_the_address_in_from() {
         let author = crate::AuthorReader::default().domain(content.as_bytes());
         author.map(|domain| domain.to_string())
     };
-    let from = |value: &str| {
-        domain(&format!(
-            "Subject: x\r\nFrom: {value}\r\n\r\nFrom: x@y.example"
-        ))
-    };
+    let from =
+        |value: &str| domain(&format!("Subject: x\r\nFrom: {value}\r\n\r\nFrom: x@y.example"));
     assert_eq!(from("Ann <ann@Shop.Example>").unwrap(), "shop.example");
-    assert_eq!(
-        from("\"a@b.example\"\r\n <ann@bücher.example>").unwrap(),
-        "xn--bcher-kva.example"
-    );
+    assert_eq!(from("\"a@b.example\"\r\n <ann@bücher.example>").unwrap(), "xn--bcher-kva.example");
     for odd in [
         "Lee, Ann <ann@shop.example>",
         "Team: Ann <ann@shop.example>;",

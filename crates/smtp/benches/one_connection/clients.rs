@@ -40,12 +40,8 @@ pub(crate) enum Client {
 }
 
 impl Client {
-    pub(crate) const ALL: [Self; 4] = [
-        Self::Postrider,
-        Self::Chunking,
-        Self::Lettre,
-        Self::SmtpSource,
-    ];
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Postrider, Self::Chunking, Self::Lettre, Self::SmtpSource];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -103,16 +99,9 @@ fn postrider(sink: SocketAddr, messages: u32, framing: Framing) -> anyhow::Resul
     let cost = measure(&runtime, messages, async {
         let mut this = envelope()?;
         for sent in 1..=messages {
-            let next = if sent < messages {
-                Some(envelope()?)
-            } else {
-                None
-            };
+            let next = if sent < messages { Some(envelope()?) } else { None };
             let content = Content::new(&chunks)?;
-            let transaction = Transaction {
-                envelope: &this,
-                content: &content,
-            };
+            let transaction = Transaction { envelope: &this, content: &content };
             let outcome = session.send(&transaction, next.as_ref(), &|| true).await?;
             anyhow::ensure!(matches!(outcome, Outcome::Delivered(_)), "{outcome:?}");
             this = next.unwrap_or(this);
@@ -176,9 +165,7 @@ async fn connect(sink: SocketAddr) -> std::io::Result<TcpStream> {
 }
 
 fn runtime() -> std::io::Result<Runtime> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
 /// Measures `sending`. This process has no other thread and does nothing else.
@@ -201,8 +188,5 @@ fn measure(
 
 fn cpu_time() -> Duration {
     let spent = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(
-        spent.tv_sec.unsigned_abs(),
-        spent.tv_nsec.unsigned_abs() as u32,
-    )
+    Duration::new(spent.tv_sec.unsigned_abs(), spent.tv_nsec.unsigned_abs() as u32)
 }

@@ -25,16 +25,8 @@ struct Scenario {
 }
 
 const SCENARIOS: [Scenario; 2] = [
-    Scenario {
-        round_trip: Duration::ZERO,
-        messages: 4000,
-        rounds: 7,
-    },
-    Scenario {
-        round_trip: Duration::from_millis(50),
-        messages: 40,
-        rounds: 3,
-    },
+    Scenario { round_trip: Duration::ZERO, messages: 4000, rounds: 7 },
+    Scenario { round_trip: Duration::from_millis(50), messages: 40, rounds: 3 },
 ];
 
 fn main() -> anyhow::Result<()> {

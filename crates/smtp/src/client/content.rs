@@ -141,19 +141,13 @@ mod tests {
     fn canonical_content_knows_its_size_and_bits() {
         let content =
             Content::new(&[b"a: b\r", b"\n\r\n", b"", "grüße".as_bytes()]).map(|c| c.facts());
-        let expected = ContentFacts {
-            size: 8 + 7 + 2,
-            eight_bit: true,
-        };
+        let expected = ContentFacts { size: 8 + 7 + 2, eight_bit: true };
         assert_eq!(content, Ok(expected));
     }
 
     #[test]
     fn empty_content_is_content() {
-        assert_eq!(
-            Content::new(&[]).map(|c| c.facts()),
-            Ok(ContentFacts::default())
-        );
+        assert_eq!(Content::new(&[]).map(|c| c.facts()), Ok(ContentFacts::default()));
         assert_eq!(Content::new(&[b""]).map(|c| c.closing()), Ok(&b""[..]));
     }
 

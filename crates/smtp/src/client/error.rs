@@ -95,13 +95,7 @@ impl SessionError {
 
     /// Whether the lines of one reply contradict each other, so that none can be trusted.
     pub(crate) fn is_contradictory(&self) -> bool {
-        matches!(
-            self,
-            Self::Protocol {
-                violation: Violation::MixedCodes { .. },
-                ..
-            }
-        )
+        matches!(self, Self::Protocol { violation: Violation::MixedCodes { .. }, .. })
     }
 
     /// The step that failed, if known.
@@ -144,10 +138,7 @@ impl SessionError {
             Self::Timeout { .. } => Self::Timeout { verb: at },
             Self::Closed { .. } => Self::Closed { verb: at },
             Self::Io { source, .. } => Self::Io { verb: at, source },
-            Self::Protocol { violation, .. } => Self::Protocol {
-                verb: at,
-                violation,
-            },
+            Self::Protocol { violation, .. } => Self::Protocol { verb: at, violation },
             other @ (Self::Refused { .. }
             | Self::NoLogin(_)
             | Self::Tls(_)

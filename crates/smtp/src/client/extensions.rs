@@ -56,11 +56,7 @@ impl Extensions {
             "PIPELINING" => self.pipelining = true,
             "STARTTLS" => self.starttls = true,
             "AUTH" => {
-                let has = |name| {
-                    parameters
-                        .split(' ')
-                        .any(|one| one.eq_ignore_ascii_case(name))
-                };
+                let has = |name| parameters.split(' ').any(|one| one.eq_ignore_ascii_case(name));
                 self.auth_plain |= has("PLAIN");
                 self.auth_login |= has("LOGIN");
             }
@@ -138,18 +134,10 @@ mod tests {
 
     #[test]
     fn a_parameter_that_cannot_be_read_limits_nothing() {
-        for line in [
-            "SIZE",
-            "SIZE 0",
-            "SIZE many",
-            "SIZE 99999999999999999999999",
-        ] {
+        for line in ["SIZE", "SIZE 0", "SIZE many", "SIZE 99999999999999999999999"] {
             let offered = offered(&format!("250-mx\r\n250 {line}\r\n"));
             assert!(offered.size && offered.size_limit.is_none(), "{line}");
         }
-        assert_eq!(
-            offered("250-mx\r\n250 LIMITS MAILMAX=0\r\n").mail_limit,
-            None
-        );
+        assert_eq!(offered("250-mx\r\n250 LIMITS MAILMAX=0\r\n").mail_limit, None);
     }
 }

@@ -34,9 +34,7 @@ impl FromStr for HostName {
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         ServerName::try_from(name)
             .map(Self)
-            .map_err(|_| HostNameError {
-                text: text.chars().take(255).collect(),
-            })
+            .map_err(|_| HostNameError { text: text.chars().take(255).collect() })
     }
 }
 
@@ -76,15 +74,7 @@ mod tests {
 
     #[test]
     fn hosts_cannot_break_the_ehlo_line() {
-        for text in [
-            "",
-            ".",
-            "a b",
-            "mx\r\nMAIL",
-            "mx\0",
-            "a..b",
-            "bücher.example",
-        ] {
+        for text in ["", ".", "a b", "mx\r\nMAIL", "mx\0", "a..b", "bücher.example"] {
             assert!(text.parse::<HostName>().is_err(), "{text:?}");
         }
     }

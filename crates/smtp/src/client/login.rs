@@ -62,9 +62,9 @@ impl Credentials {
                 let username = STANDARD.encode(&self.username);
                 Ok(vec!["AUTH LOGIN".to_owned(), username, password])
             }
-            (false, false) => Err(SessionError::NoLogin(
-                "the server offers neither AUTH PLAIN nor AUTH LOGIN",
-            )),
+            (false, false) => {
+                Err(SessionError::NoLogin("the server offers neither AUTH PLAIN nor AUTH LOGIN"))
+            }
         }
     }
 
@@ -88,10 +88,7 @@ impl Credentials {
         let (verb, reply) = (Verb::Auth, Reply::new(reply.code(), reply.enhanced(), text));
         match reply.code() {
             400..600 => SessionError::Refused { verb, reply },
-            _ => SessionError::Protocol {
-                verb,
-                violation: Violation::Unexpected(reply),
-            },
+            _ => SessionError::Protocol { verb, violation: Violation::Unexpected(reply) },
         }
     }
 }
@@ -101,44 +98,24 @@ mod tests {
     use super::*;
 
     fn ann(password: &str) -> Credentials {
-        Credentials {
-            username: "ann".into(),
-            password: password.into(),
-        }
+        Credentials { username: "ann".into(), password: password.into() }
     }
 
     #[test]
     fn the_mechanism_follows_the_offer() {
         let lines = |password: &str, auth_plain, auth_login| {
-            let offered = Extensions {
-                auth_plain,
-                auth_login,
-                ..Extensions::default()
-            };
+            let offered = Extensions { auth_plain, auth_login, ..Extensions::default() };
             ann(password).lines(&offered).ok()
         };
-        assert_eq!(
-            lines("secret", true, true).unwrap(),
-            ["AUTH PLAIN AGFubgBzZWNyZXQ="]
-        );
-        assert_eq!(
-            lines("secret", false, true).unwrap(),
-            ["AUTH LOGIN", "YW5u", "c2VjcmV0"]
-        );
-        assert_eq!(
-            lines(&"x".repeat(400), true, false).unwrap()[0],
-            "AUTH PLAIN"
-        );
+        assert_eq!(lines("secret", true, true).unwrap(), ["AUTH PLAIN AGFubgBzZWNyZXQ="]);
+        assert_eq!(lines("secret", false, true).unwrap(), ["AUTH LOGIN", "YW5u", "c2VjcmV0"]);
+        assert_eq!(lines(&"x".repeat(400), true, false).unwrap()[0], "AUTH PLAIN");
         assert_eq!(lines("secret", false, false), None);
     }
 
     #[test]
     fn a_reply_that_quotes_the_password_is_withheld() {
-        let error = |text| {
-            ann("secret")
-                .refused(&Reply::new(500, None, text))
-                .to_string()
-        };
+        let error = |text| ann("secret").refused(&Reply::new(500, None, text)).to_string();
         assert!(error("unknown: AUTH PLAIN AGFubgBzZWNyZXQ=").contains("withheld"));
         assert!(error("bad line c2VjcmV0").contains("withheld"));
         assert!(error("try later").contains("try later"));

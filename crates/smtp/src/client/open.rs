@@ -23,10 +23,8 @@ impl Session {
         peer: &HostName,
         options: &Options,
     ) -> Result<Self, SessionError> {
-        let mut opening = Opening {
-            wire: Wire::new(Stream::Plain(Box::new(stream)), options.timeouts),
-            options,
-        };
+        let mut opening =
+            Opening { wire: Wire::new(Stream::Plain(Box::new(stream)), options.timeouts), options };
         let (mut extensions, wants_tls) = match opening.begin().await {
             Ok(begun) => begun,
             Err(error) => return Err(opening.leave(error).await),
@@ -238,9 +236,6 @@ fn refused(verb: Verb, reply: RawReply) -> SessionError {
     let reply = reply.into_reply();
     match reply.code() {
         400..600 => SessionError::Refused { verb, reply },
-        _ => SessionError::Protocol {
-            verb,
-            violation: Violation::Unexpected(reply),
-        },
+        _ => SessionError::Protocol { verb, violation: Violation::Unexpected(reply) },
     }
 }

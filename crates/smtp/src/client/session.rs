@@ -106,9 +106,7 @@ impl Session {
 
     /// Whether the peer's limit allows another MAIL (RFC 9422, MAILMAX).
     fn has_transactions_left(&self) -> bool {
-        self.extensions
-            .mail_limit
-            .is_none_or(|limit| self.mails < limit)
+        self.extensions.mail_limit.is_none_or(|limit| self.mails < limit)
     }
 
     /// Whether the peer's limits allow `envelope` in this session. RCPTMAX always does, because a

@@ -56,10 +56,7 @@ async fn send(
     next: Option<&Envelope>,
 ) -> Result<Outcome, SessionError> {
     let content = Content::new(MESSAGE).unwrap();
-    let transaction = Transaction {
-        envelope,
-        content: &content,
-    };
+    let transaction = Transaction { envelope, content: &content };
     session.send(&transaction, next, &held).await
 }
 

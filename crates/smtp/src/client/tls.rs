@@ -123,9 +123,7 @@ impl TlsSettings {
         };
         let asked = demands.and_then(|demands| demands.server_name.as_ref());
         let connector = TlsConnector::from(Arc::clone(config));
-        let stream = connector
-            .connect(asked.unwrap_or(peer).server_name(), stream)
-            .await?;
+        let stream = connector.connect(asked.unwrap_or(peer).server_name(), stream).await?;
         let (name, session) = (peer.server_name(), stream.get_ref().1);
         let chain = session.peer_certificates().unwrap_or_default();
         let verification = match demands {
@@ -141,9 +139,7 @@ impl TlsSettings {
         session: &rustls::ClientConnection,
         verification: Result<(), VerificationFailure>,
     ) -> TlsDetails {
-        let version = session
-            .protocol_version()
-            .and_then(|version| version.as_str());
+        let version = session.protocol_version().and_then(|version| version.as_str());
         let cipher = session.negotiated_cipher_suite();
         let cipher = cipher.and_then(|suite| suite.suite().as_str());
         TlsDetails {
@@ -161,10 +157,7 @@ impl TlsSettings {
         chain: &[CertificateDer<'_>],
     ) -> Result<(), VerificationFailure> {
         if let Some(dane) = &demands.dane {
-            let algorithms = self
-                .demanding
-                .crypto_provider()
-                .signature_verification_algorithms;
+            let algorithms = self.demanding.crypto_provider().signature_verification_algorithms;
             dane.verify(chain, self.time.unix(), algorithms.all)?;
             if !demands.authority {
                 return Ok(());
@@ -366,10 +359,7 @@ impl ServerCertVerifier for NoVerification {
 
     /// Adds SHA-1 schemes for old servers.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let old = [
-            SignatureScheme::RSA_PKCS1_SHA1,
-            SignatureScheme::ECDSA_SHA1_Legacy,
-        ];
+        let old = [SignatureScheme::RSA_PKCS1_SHA1, SignatureScheme::ECDSA_SHA1_Legacy];
         let mut schemes = self.0.supported_schemes();
         schemes.extend(old);
         schemes

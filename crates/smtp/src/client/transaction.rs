@@ -37,13 +37,7 @@ pub struct Envelope {
 impl Envelope {
     /// An envelope from `sender` to `recipient`, without options.
     pub fn new(sender: Option<Address>, recipient: Address, content: ContentFacts) -> Self {
-        Self {
-            sender,
-            recipient,
-            content,
-            dsn: Dsn::default(),
-            require_tls: false,
-        }
+        Self { sender, recipient, content, dsn: Dsn::default(), require_tls: false }
     }
 
     /// Whether an address requires SMTPUTF8 (RFC 6531 section 3.3). Raw UTF-8 in the header is sent
@@ -99,13 +93,7 @@ impl Envelope {
 
     fn write_rcpt_dsn(&self, out: &mut String) {
         let known = |word: &&str| matches!(*word, "NEVER" | "SUCCESS" | "FAILURE" | "DELAY");
-        let notify: Vec<&str> = self
-            .dsn
-            .notify
-            .iter()
-            .map(String::as_str)
-            .filter(known)
-            .collect();
+        let notify: Vec<&str> = self.dsn.notify.iter().map(String::as_str).filter(known).collect();
         if notify.contains(&"NEVER") {
             out.push_str(" NOTIFY=NEVER");
         } else if !notify.is_empty() {
@@ -116,11 +104,8 @@ impl Envelope {
             _ => ("rfc822", self.dsn.orcpt.as_str()),
         };
         let is_utf8 = kind.eq_ignore_ascii_case("utf-8") || !address.is_ascii();
-        let (kind, address) = if is_utf8 {
-            ("utf-8", utf8_xtext(address))
-        } else {
-            (kind, xtext(address))
-        };
+        let (kind, address) =
+            if is_utf8 { ("utf-8", utf8_xtext(address)) } else { (kind, xtext(address)) };
         if !address.is_empty() && kind.len() + 1 + address.len() <= ORCPT_LIMIT {
             put(out, format_args!(" ORCPT={kind};{address}"));
         }
@@ -175,10 +160,7 @@ mod tests {
     use super::*;
 
     fn envelope() -> Envelope {
-        let facts = ContentFacts {
-            size: 1234,
-            eight_bit: true,
-        };
+        let facts = ContentFacts { size: 1234, eight_bit: true };
         let parse = |text: &str| text.parse::<Address>().unwrap();
         Envelope::new(Some(parse("ann@a.example")), parse("bob@b.example"), facts)
     }
@@ -231,11 +213,7 @@ mod tests {
     #[test]
     fn an_original_recipient_that_is_not_ascii_is_said_in_ascii() {
         let mut envelope = envelope();
-        for orcpt in [
-            "jörg+x@b.example",
-            "rfc822;jörg+x@b.example",
-            "UTF-8;jörg+x@b.example",
-        ] {
+        for orcpt in ["jörg+x@b.example", "rfc822;jörg+x@b.example", "UTF-8;jörg+x@b.example"] {
             envelope.dsn.orcpt = orcpt.into();
             let lines = lines(&envelope, &everything());
             let said = " ORCPT=utf-8;j\\x{F6}rg\\x{2B}x@b.example\r\n";
@@ -268,10 +246,7 @@ mod tests {
         let lines = lines(&envelope, &everything());
         assert_eq!(lines.matches("\r\n").count(), 2, "{lines:?}");
         assert_eq!(lines.matches(['\r', '\n', '\0']).count(), 4);
-        assert!(
-            lines.contains(" NOTIFY=NEVER ") && !lines.contains("RET="),
-            "{lines:?}"
-        );
+        assert!(lines.contains(" NOTIFY=NEVER ") && !lines.contains("RET="), "{lines:?}");
     }
 
     #[test]
@@ -280,9 +255,6 @@ mod tests {
         envelope.dsn.envid = "x".repeat(ENVID_LIMIT + 1);
         envelope.dsn.orcpt = "x".repeat(ORCPT_LIMIT);
         let lines = lines(&envelope, &everything());
-        assert!(
-            !lines.contains("ENVID") && !lines.contains("ORCPT"),
-            "{lines}"
-        );
+        assert!(!lines.contains("ENVID") && !lines.contains("ORCPT"), "{lines}");
     }
 }

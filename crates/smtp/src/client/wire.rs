@@ -125,11 +125,7 @@ impl Wire {
     pub(crate) async fn hears_within(&mut self, limit: Duration) -> bool {
         let hearing = std::future::poll_fn(|cx| {
             self.read_available(cx);
-            if self.heard() {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
+            if self.heard() { Poll::Ready(()) } else { Poll::Pending }
         });
         timeout(limit, hearing).await.is_ok()
     }
@@ -259,10 +255,7 @@ impl Wire {
     ) -> Poll<Result<(), Halt>> {
         self.read_available(cx);
         loop {
-            gate(Progress {
-                written: *written,
-                heard: self.heard(),
-            })?;
+            gate(Progress { written: *written, heard: self.heard() })?;
             let stream = Pin::new(&mut self.stream);
             let rest = &octets[*written..];
             let step = if rest.is_empty() {

@@ -36,11 +36,7 @@ impl Encoding {
         let is_escaped = |byte: &&u8| !is_literal(**byte, false) && !b"\r\n".contains(byte);
         let escaped = text.iter().filter(is_escaped).count();
         // Three characters for each such octet, against four for every three octets.
-        if escaped * 4 > text.len() {
-            Self::Base64
-        } else {
-            Self::QuotedPrintable
-        }
+        if escaped * 4 > text.len() { Self::Base64 } else { Self::QuotedPrintable }
     }
 
     /// The Content-Transfer-Encoding field.
@@ -96,9 +92,7 @@ pub(super) fn quoted_printable_around(word: &[u8], body: &[u8], out: &mut Vec<u8
     for end in memmem::find_iter(body, b"\r\n").chain([body.len()]) {
         while let Some(at) = words.next_if(|at| *at < end) {
             quote_line(&body[start..at], LineEnd::Soft, out);
-            [SOFT_BREAK, word, SOFT_BREAK]
-                .iter()
-                .for_each(|piece| out.extend_from_slice(piece));
+            [SOFT_BREAK, word, SOFT_BREAK].iter().for_each(|piece| out.extend_from_slice(piece));
             start = at + word.len();
         }
         if end == body.len() {
@@ -223,12 +217,8 @@ fn quote_line(text: &[u8], end: LineEnd, out: &mut Vec<u8>) {
         }
         column += width;
         // Copy the literals that follow at once. The last octet has rules of its own.
-        let room = (LINE - 1)
-            .saturating_sub(column)
-            .min(after.len().saturating_sub(1));
-        let escaped = after[..room]
-            .iter()
-            .position(|octet| !IS_LITERAL[usize::from(*octet)]);
+        let room = (LINE - 1).saturating_sub(column).min(after.len().saturating_sub(1));
+        let escaped = after[..room].iter().position(|octet| !IS_LITERAL[usize::from(*octet)]);
         let literals;
         (literals, rest) = after.split_at(escaped.unwrap_or(room));
         out.extend_from_slice(literals);

@@ -63,8 +63,7 @@ impl<'a> Fields<'a> {
     /// Whether a field has a signature or a checksum of the body.
     pub(super) fn is_sealed(&self) -> bool {
         let seals = ["DKIM-Signature", "ARC-Message-Signature", "Content-MD5"];
-        self.all()
-            .any(|field| seals.iter().any(|seal| is(field, seal)))
+        self.all().any(|field| seals.iter().any(|seal| is(field, seal)))
     }
 
     /// The Content-Transfer-Encoding in lower case; "7bit" if there is none.
@@ -102,11 +101,7 @@ impl<'a> Fields<'a> {
         }
         if self.value(TYPE).is_none() {
             // RFC 1428 section 3: 8-bit text in an unknown charset.
-            let charset = if std::str::from_utf8(body).is_ok() {
-                "utf-8"
-            } else {
-                "unknown-8bit"
-            };
+            let charset = if std::str::from_utf8(body).is_ok() { "utf-8" } else { "unknown-8bit" };
             let field = format!("{TYPE}: text/plain; charset={charset}\r\n");
             out.extend_from_slice(field.as_bytes());
         }

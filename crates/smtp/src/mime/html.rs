@@ -90,10 +90,7 @@ mod tests {
     const HTML: &str = "Content-Type: text/html\r\n\r\n<p>Hello</p>\r\n";
 
     fn multipart(kind: &str, parts: &[&str]) -> String {
-        let parts: String = parts
-            .iter()
-            .map(|part| format!("--{kind}\r\n{part}\r\n"))
-            .collect();
+        let parts: String = parts.iter().map(|part| format!("--{kind}\r\n{part}\r\n")).collect();
         format!("Content-Type: multipart/{kind}; boundary={kind}\r\n\r\n{parts}--{kind}--\r\n")
     }
 
@@ -122,11 +119,7 @@ mod tests {
     fn html_files_stay() {
         for (kind, fields, changed) in [
             ("mixed", "\r\nContent-Disposition: inline", 2),
-            (
-                "mixed",
-                "\r\nContent-Disposition: inline;\r\n\tFileName=a",
-                1,
-            ),
+            ("mixed", "\r\nContent-Disposition: inline;\r\n\tFileName=a", 1),
             ("mixed", "\r\nContent-Disposition: inline; filename*0*=a", 1),
             ("mixed", "; charset=utf-8; name=\"a.html\"", 1),
             ("related", "\r\nContent-ID: <frame>", 1),

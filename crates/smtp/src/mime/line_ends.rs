@@ -35,8 +35,7 @@ pub fn with_crlf(raw: &[u8]) -> Cow<'_, [u8]> {
 fn is_crlf(raw: &[u8]) -> bool {
     // Branch-free, so that the loop vectorises.
     let neighbours = raw.iter().zip(raw.get(1..).unwrap_or_default());
-    let invalid = neighbours.fold(false, |invalid, (one, next)| {
-        invalid | ((*one == b'\r') != (*next == b'\n'))
-    });
+    let invalid = neighbours
+        .fold(false, |invalid, (one, next)| invalid | ((*one == b'\r') != (*next == b'\n')));
     !invalid && raw.ends_with(b"\r\n") && !raw.starts_with(b"\n")
 }

@@ -39,9 +39,7 @@ fn fits(lines: &[u8]) -> bool {
 /// Encodes the parts of `message` that do not fit.
 fn encode(message: Vec<u8>) -> Vec<u8> {
     let mut out = Vec::with_capacity(message.len() + message.len() / 2);
-    let encoder = Encoder {
-        max_output: 2 * message.len() + (64 << 10),
-    };
+    let encoder = Encoder { max_output: 2 * message.len() + (64 << 10) };
     encoder.entity(&message, Role::Message, DEPTH_LIMIT, &mut out);
     if !out.ends_with(b"\r\n") {
         out.extend_from_slice(b"\r\n");
@@ -112,11 +110,7 @@ fn fold(line: &[u8], out: &mut Vec<u8>) {
             continue;
         }
         if out.len() > start {
-            out.extend_from_slice(if is_space(&piece[0]) {
-                b"\r\n"
-            } else {
-                b"\r\n "
-            });
+            out.extend_from_slice(if is_space(&piece[0]) { b"\r\n" } else { b"\r\n " });
         }
         out.extend_from_slice(piece);
     }
@@ -199,10 +193,7 @@ mod tests {
                 let fitted = fitted(message.as_bytes());
                 assert_eq!(read(&fitted), read(message.as_bytes()), "{message}");
                 let unchanged = |text: &str| text.matches("as it is = ü").count();
-                assert_eq!(
-                    unchanged(&String::from_utf8_lossy(&fitted)),
-                    unchanged(&message)
-                );
+                assert_eq!(unchanged(&String::from_utf8_lossy(&fitted)), unchanged(&message));
             }
         }
     }

@@ -67,11 +67,7 @@ struct Delimiters<'a> {
 
 impl<'a> Delimiters<'a> {
     fn new(body: &'a [u8], boundary: &str) -> Self {
-        Self {
-            body,
-            needle: format!("--{boundary}").into_bytes(),
-            at: 0,
-        }
+        Self { body, needle: format!("--{boundary}").into_bytes(), at: 0 }
     }
 }
 

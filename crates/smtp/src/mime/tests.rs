@@ -9,9 +9,7 @@ fn reencoded(message: &str) -> Result<String, Obstacle> {
     let message = message.replace('\n', "\r\n");
     let made = to_seven_bit(message.as_bytes())?;
     assert!(header::split(&made).1.is_ascii());
-    Ok(String::from_utf8(made.into_owned())
-        .unwrap()
-        .replace("\r\n", "\n"))
+    Ok(String::from_utf8(made.into_owned()).unwrap().replace("\r\n", "\n"))
 }
 
 #[test]
@@ -185,29 +183,17 @@ fn a_part_without_anything_stays_one() {
 fn content_that_cannot_be_encoded_is_refused() {
     let deep = "Content-Type: message/rfc822\n\n".repeat(DEPTH_LIMIT) + "\nü\n";
     for (message, obstacle) in [
-        (
-            "Content-Type: message/global\n\nSubject: ü\n\nb\n",
-            Obstacle::Kind,
-        ),
-        (
-            "Content-Type: multipart/signed; boundary=b\n\n--b\n\nü\n--b--\n",
-            Obstacle::Sealed,
-        ),
+        ("Content-Type: message/global\n\nSubject: ü\n\nb\n", Obstacle::Kind),
+        ("Content-Type: multipart/signed; boundary=b\n\n--b\n\nü\n--b--\n", Obstacle::Sealed),
         (
             "Content-Type: multipart/mixed; boundary=o\n\n--o\ncontent-type: Multipart/Signed; boundary=b\n\n\
              --b\n\nü\n--b--\n--o--\n",
             Obstacle::Sealed,
         ),
-        (
-            "Content-Transfer-Encoding: base64\n\nü\n",
-            Obstacle::Contradiction,
-        ),
+        ("Content-Transfer-Encoding: base64\n\nü\n", Obstacle::Contradiction),
         ("Content-Type: message/partial; id=1\n\nü\n", Obstacle::Kind),
         ("Content-Type: multipart/mixed\n\nü\n", Obstacle::Boundary),
-        (
-            "Content-Type: multipart/mixed; boundary=b\n\n--c\n\nü\n",
-            Obstacle::Boundary,
-        ),
+        ("Content-Type: multipart/mixed; boundary=b\n\n--c\n\nü\n", Obstacle::Boundary),
         (&deep, Obstacle::Depth),
     ] {
         assert_eq!(reencoded(message), Err(obstacle), "{message}");

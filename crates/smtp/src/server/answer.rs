@@ -59,11 +59,7 @@ impl Answer {
 
 impl From<Act> for Answer {
     fn from(act: Act) -> Self {
-        Self {
-            act,
-            delay: Duration::ZERO,
-            notes: Vec::new(),
-        }
+        Self { act, delay: Duration::ZERO, notes: Vec::new() }
     }
 }
 

@@ -43,9 +43,7 @@ pub(super) struct Authenticate {
 
 impl std::fmt::Debug for Authenticate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Authenticate")
-            .field(&self.mechanism)
-            .finish()
+        f.debug_tuple("Authenticate").field(&self.mechanism).finish()
     }
 }
 
@@ -258,18 +256,10 @@ impl Context<'_> {
             Syntax::Strict => path.eq_ignore_ascii_case("postmaster"),
             Syntax::Liberal => !path.contains('@'),
         };
-        let address: Address = if is_local {
-            self.qualify(path)
-        } else {
-            path.parse()
-        }
-        .map_err(CommandError::Recipient)?;
+        let address: Address = if is_local { self.qualify(path) } else { path.parse() }
+            .map_err(CommandError::Recipient)?;
         self.check_utf8(&address, self.smtp_utf8)?;
-        let mut recipient = Recipient {
-            address,
-            notify: Vec::new(),
-            orcpt: String::new(),
-        };
+        let mut recipient = Recipient { address, notify: Vec::new(), orcpt: String::new() };
         let mut seen = Vec::new();
         for parameter in parameters.split(' ').filter(|word| !word.is_empty()) {
             let parameter = Parameter::read(parameter, &mut seen)?;
@@ -289,9 +279,7 @@ impl Context<'_> {
                 recipient.notify = notify(keywords).ok_or_else(wrong)?;
             }
             ("ORCPT", Some(orcpt)) if self.extensions.offer(Extension::Dsn) => {
-                let typed = orcpt
-                    .split_once(';')
-                    .is_some_and(|(kind, _)| !kind.is_empty());
+                let typed = orcpt.split_once(';').is_some_and(|(kind, _)| !kind.is_empty());
                 recipient.orcpt = xtext(orcpt).filter(|_| typed).ok_or_else(wrong)?;
             }
             _ => return Err(CommandError::Parameter(parameter.key)),
@@ -309,9 +297,5 @@ fn text(line: &[u8]) -> Result<&str, CommandError> {
 }
 
 fn alone(rest: &str, command: Command, syntax: &'static str) -> Result<Command, CommandError> {
-    if rest.is_empty() {
-        Ok(command)
-    } else {
-        Err(CommandError::Syntax(syntax))
-    }
+    if rest.is_empty() { Ok(command) } else { Err(CommandError::Syntax(syntax)) }
 }

@@ -58,10 +58,7 @@ impl Content {
 
     /// Content that is counted and discarded.
     pub(super) fn unwanted(limit: ByteSize) -> Self {
-        Self {
-            has_no_room: true,
-            ..Self::new(limit)
-        }
+        Self { has_no_room: true, ..Self::new(limit) }
     }
 
     /// Keeps only the first `kept` bytes.
@@ -76,10 +73,7 @@ impl Content {
         if needed <= self.room || needed > self.limit || self.fault().is_some() {
             return None;
         }
-        let wanted = needed
-            .max(self.room * 2)
-            .max(MIN_RESERVATION)
-            .min(self.limit);
+        let wanted = needed.max(self.room * 2).max(MIN_RESERVATION).min(self.limit);
         usize::try_from(wanted).ok()
     }
 
@@ -101,8 +95,7 @@ impl Content {
             self.held = Vec::new();
         } else {
             let wanted = self.kept - self.held.len();
-            self.held
-                .extend_from_slice(&octets[..octets.len().min(wanted)]);
+            self.held.extend_from_slice(&octets[..octets.len().min(wanted)]);
         }
     }
 

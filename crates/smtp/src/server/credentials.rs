@@ -48,9 +48,6 @@ impl Credentials {
     }
 
     pub(super) fn new(user: String, password: String) -> Self {
-        Self {
-            user,
-            password: password.into(),
-        }
+        Self { user, password: password.into() }
     }
 }

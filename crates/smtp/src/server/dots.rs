@@ -119,9 +119,8 @@ mod tests {
         let alphabet = b"\r\n.x";
         for length in 0..=6_u32 {
             for number in 0..4_usize.pow(length) {
-                let middle: Vec<u8> = (0..length)
-                    .map(|place| alphabet[number / 4_usize.pow(place) % 4])
-                    .collect();
+                let middle: Vec<u8> =
+                    (0..length).map(|place| alphabet[number / 4_usize.pow(place) % 4]).collect();
                 let input = [b"a", &middle[..], b"b\r\n.\r\n"].concat();
                 let end = memchr::memmem::find(&input, b"\r\n.\r\n").map(|at| at + 5);
                 for piece in [1, 2, 3, input.len()] {

@@ -85,20 +85,13 @@ impl Extensions {
 
     /// The extensions in the set, in the order of the reply to EHLO.
     pub fn iter(self) -> impl Iterator<Item = Extension> {
-        Extension::ALL
-            .into_iter()
-            .filter(move |extension| self.offer(*extension))
+        Extension::ALL.into_iter().filter(move |extension| self.offer(*extension))
     }
 }
 
 impl FromIterator<Extension> for Extensions {
     fn from_iter<I: IntoIterator<Item = Extension>>(extensions: I) -> Self {
-        Self(
-            extensions
-                .into_iter()
-                .map(bit)
-                .fold(0, |set, bit| set | bit),
-        )
+        Self(extensions.into_iter().map(bit).fold(0, |set, bit| set | bit))
     }
 }
 

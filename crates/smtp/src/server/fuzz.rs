@@ -25,11 +25,7 @@ pub fn commands(octets: &[u8]) {
             0 => Syntax::Strict,
             _ => Syntax::Liberal,
         },
-        extensions: if offered & 1 == 0 {
-            Extensions::all()
-        } else {
-            Extensions::NONE
-        },
+        extensions: if offered & 1 == 0 { Extensions::all() } else { Extensions::NONE },
         hostname: &hostname,
         smtp_utf8: offered & 2 == 0,
     };
@@ -92,22 +88,14 @@ pub fn contents(octets: &[u8]) {
         let mut wire = client::on_the_wire(&content);
         wire.extend_from_slice(b"QUIT\r\n");
         let (end, taken) = take(&wire, piece);
-        assert_eq!(
-            end,
-            Some(wire.len() - 6),
-            "the client's end is not the server's"
-        );
+        assert_eq!(end, Some(wire.len() - 6), "the client's end is not the server's");
         let expected = [octets, content_closing(octets)].concat();
         assert!(expected.len() as u64 > LIMIT.0 || taken == Some(expected));
     }
 }
 
 fn content_closing(octets: &[u8]) -> &'static [u8] {
-    if octets.is_empty() || octets.ends_with(b"\n") {
-        b""
-    } else {
-        b"\r\n"
-    }
+    if octets.is_empty() || octets.ends_with(b"\n") { b"" } else { b"\r\n" }
 }
 
 /// Feeds `octets` in pieces of `piece` bytes. Returns where the content ends, and the content if it

@@ -356,11 +356,7 @@ where
         };
         self.idle_commands += u32::from(is_idle);
         if self.idle_commands > self.settings.limits.idle_commands {
-            return self.end_with(&reply(
-                421,
-                (4, 7, 0),
-                "too many commands without a message",
-            ));
+            return self.end_with(&reply(421, (4, 7, 0), "too many commands without a message"));
         }
         Ok(())
     }
@@ -377,8 +373,7 @@ where
             Command::Rset => {
                 self.transaction.reset();
                 self.handler.reset();
-                self.say_with_hook(Stage::Rset, reply(250, (2, 0, 0), "ok"))
-                    .await
+                self.say_with_hook(Stage::Rset, reply(250, (2, 0, 0), "ok")).await
             }
             Command::Noop => {
                 self.say(&reply(250, (2, 0, 0), "ok"));
@@ -397,8 +392,7 @@ where
                 Ok(())
             }
             Command::Quit => {
-                self.say_with_hook(Stage::Quit, reply(221, (2, 0, 0), "bye"))
-                    .await?;
+                self.say_with_hook(Stage::Quit, reply(221, (2, 0, 0), "bye")).await?;
                 Err(Stop::Ended(Ended::Quit))
             }
         }

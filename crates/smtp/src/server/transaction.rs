@@ -27,10 +27,7 @@ fn out_of_sequence(text: &str) -> Reply {
 impl Transaction {
     /// Starts afresh after EHLO or HELO.
     pub(super) fn begin(&mut self, hello: Hello) {
-        *self = Self {
-            hello: Some(hello),
-            ..Self::default()
-        };
+        *self = Self { hello: Some(hello), ..Self::default() };
     }
 
     /// Discards the current message, and keeps the client's greeting.
@@ -47,8 +44,7 @@ impl Transaction {
 
     /// The earlier of `latest` and the current message's deadline.
     pub(super) fn within_deadline(&self, latest: Instant) -> Instant {
-        self.deadline
-            .map_or(latest, |deadline| deadline.min(latest))
+        self.deadline.map_or(latest, |deadline| deadline.min(latest))
     }
 
     /// The SIZE that the client declared for the current message.
@@ -62,9 +58,7 @@ impl Transaction {
     }
 
     pub(super) fn has_smtp_utf8(&self) -> bool {
-        self.envelope
-            .as_ref()
-            .is_some_and(|envelope| envelope.sender.smtp_utf8)
+        self.envelope.as_ref().is_some_and(|envelope| envelope.sender.smtp_utf8)
     }
 
     /// Whether MAIL may come now.
@@ -79,10 +73,7 @@ impl Transaction {
     /// Begins a message that has to be complete at `deadline`.
     pub(super) fn open(&mut self, sender: Sender, deadline: Instant) {
         self.deadline = Some(deadline);
-        self.envelope = Some(Envelope {
-            sender,
-            recipients: Vec::new(),
-        });
+        self.envelope = Some(Envelope { sender, recipients: Vec::new() });
     }
 
     /// The message's sender, if RCPT may come now and the message has fewer than `max` recipients.
@@ -90,11 +81,9 @@ impl Transaction {
         match (&self.envelope, &self.chunks) {
             (None, _) => Err(out_of_sequence("send MAIL first")),
             (Some(_), Some(_)) => Err(out_of_sequence("content has already begun")),
-            (Some(envelope), None) if envelope.recipients.len() >= max => Err(Reply::new(
-                452,
-                Some(EnhancedCode(4, 5, 3)),
-                "too many recipients",
-            )),
+            (Some(envelope), None) if envelope.recipients.len() >= max => {
+                Err(Reply::new(452, Some(EnhancedCode(4, 5, 3)), "too many recipients"))
+            }
             (Some(envelope), None) => Ok(&envelope.sender),
         }
     }
@@ -142,11 +131,7 @@ impl Transaction {
 
 fn check_recipients(envelope: &Envelope) -> Result<(), Reply> {
     if envelope.recipients.is_empty() {
-        return Err(Reply::new(
-            554,
-            Some(EnhancedCode(5, 5, 1)),
-            "no valid recipients",
-        ));
+        return Err(Reply::new(554, Some(EnhancedCode(5, 5, 1)), "no valid recipients"));
     }
     Ok(())
 }

@@ -106,11 +106,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
                 let line = self.input.split_to(at + 1);
                 let too_long = line.len() > limit(&line);
                 let skipped = std::mem::take(&mut self.skipping);
-                return Ok(if skipped || too_long {
-                    Line::TooLong
-                } else {
-                    Line::Whole(line)
-                });
+                return Ok(if skipped || too_long { Line::TooLong } else { Line::Whole(line) });
             }
             if self.skipping || self.input.len() > limit(&self.input) {
                 self.skipping = true;

@@ -32,10 +32,7 @@ fn kinds() -> [Kind; 5] {
         kind("bob@b.example", "schöne Grüße\r\n".as_bytes()),
         kind("jörg@b.example", b"plain\r\n"),
         kind("jörg@b.example", "schöne Grüße\r\n".as_bytes()),
-        kind(
-            "bob@b.example",
-            &b"too much of a good thing\r\n".repeat(200),
-        ),
+        kind("bob@b.example", &b"too much of a good thing\r\n".repeat(200)),
     ]
 }
 
@@ -45,11 +42,7 @@ fn expected(kind: &Kind, offered: Extensions) -> Option<(Party, u16)> {
         return Some((Party::Us, 553));
     }
     if kind.content.len() > 4000 {
-        let by = if offered.offer(Extension::Size) {
-            Party::Us
-        } else {
-            Party::Peer
-        };
+        let by = if offered.offer(Extension::Size) { Party::Us } else { Party::Peer };
         return Some((by, 552));
     }
     None
@@ -83,11 +76,8 @@ async fn every_set_of_extensions_takes_what_it_can_as_it_was_sent() {
 
 /// Sends one message of each kind on one connection, each pipelined with the next envelope.
 async fn check(offered: Extensions, tls: Option<Arc<rustls::ServerConfig>>, framing: Framing) {
-    let what = format!(
-        "{:?} tls {} {framing:?}",
-        offered.iter().collect::<Vec<_>>(),
-        tls.is_some()
-    );
+    let what =
+        format!("{:?} tls {} {framing:?}", offered.iter().collect::<Vec<_>>(), tls.is_some());
     let kinds = kinds();
     let is_encrypted = tls.is_some();
     let settings = settings(offered, tls);
@@ -98,19 +88,12 @@ async fn check(offered: Extensions, tls: Option<Arc<rustls::ServerConfig>>, fram
         for (place, kind) in kinds.iter().enumerate() {
             let chunks = [&kind.content[..]];
             let content = Content::new(&chunks).unwrap();
-            let transaction = Transaction {
-                envelope: &envelopes[place],
-                content: &content,
-            };
-            let sent = session
-                .send(&transaction, envelopes.get(place + 1), &|| true)
-                .await;
-            ended.push(
-                match sent.unwrap_or_else(|error| panic!("{what}: {error}")) {
-                    Outcome::Delivered(_) => None,
-                    Outcome::Refused(refusal) => Some((refusal.by, refusal.reply.code())),
-                },
-            );
+            let transaction = Transaction { envelope: &envelopes[place], content: &content };
+            let sent = session.send(&transaction, envelopes.get(place + 1), &|| true).await;
+            ended.push(match sent.unwrap_or_else(|error| panic!("{what}: {error}")) {
+                Outcome::Delivered(_) => None,
+                Outcome::Refused(refusal) => Some((refusal.by, refusal.reply.code())),
+            });
             assert!(session.is_reusable(), "{what}");
         }
         session.quit().await;
@@ -119,10 +102,7 @@ async fn check(offered: Extensions, tls: Option<Arc<rustls::ServerConfig>>, fram
     .await;
     let outcomes: Vec<_> = kinds.iter().map(|kind| expected(kind, offered)).collect();
     assert_eq!(ended, outcomes, "{what}");
-    let delivered = kinds
-        .iter()
-        .zip(outcomes)
-        .filter(|(_, outcome)| outcome.is_none());
+    let delivered = kinds.iter().zip(outcomes).filter(|(_, outcome)| outcome.is_none());
     let delivered: Vec<&Vec<u8>> = delivered.map(|(kind, _)| &kind.content).collect();
     let arrived: Vec<&Vec<u8>> = taken.iter().map(|message| &message.content).collect();
     assert_eq!(arrived, delivered, "{what}");
@@ -130,11 +110,7 @@ async fn check(offered: Extensions, tls: Option<Arc<rustls::ServerConfig>>, fram
         let sender = message.envelope.sender;
         let eight_bit = !message.content.is_ascii() && offered.offer(Extension::EightBitMime);
         assert_eq!(sender.eight_bit, eight_bit, "{what}");
-        assert_eq!(
-            sender.size.is_some(),
-            offered.offer(Extension::Size),
-            "{what}"
-        );
+        assert_eq!(sender.size.is_some(), offered.offer(Extension::Size), "{what}");
     }
 }
 

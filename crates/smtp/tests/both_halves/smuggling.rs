@@ -47,18 +47,14 @@ fn canonical(raw: &[u8]) -> Vec<u8> {
 /// The whole message around `string`.
 fn message(string: &[u8]) -> Vec<u8> {
     let header: &[u8] = b"Subject: x\r\n\r\n";
-    [
-        header, string, b"a", string, COMMANDS, string, b"b\r\n", COMMANDS, string,
-    ]
-    .concat()
+    [header, string, b"a", string, COMMANDS, string, b"b\r\n", COMMANDS, string].concat()
 }
 
 #[tokio::test]
 async fn no_string_of_line_ends_and_dots_makes_two_messages_of_one() {
     assert_eq!(strings(MAX_LENGTH).count(), 29_524);
-    let wanted: BTreeSet<Vec<u8>> = strings(MAX_LENGTH)
-        .map(|one| canonical(&message(&one)))
-        .collect();
+    let wanted: BTreeSet<Vec<u8>> =
+        strings(MAX_LENGTH).map(|one| canonical(&message(&one))).collect();
     let wanted: Vec<Vec<u8>> = wanted.into_iter().collect();
     assert!(wanted.len() > 100);
     for framing in [Framing::Data, Framing::Chunking] {
@@ -72,10 +68,7 @@ async fn no_string_of_line_ends_and_dots_makes_two_messages_of_one() {
             })
             .await;
             let taken: Vec<Vec<u8>> = taken.into_iter().map(|message| message.content).collect();
-            assert!(
-                taken == part,
-                "{framing:?}: what arrived is not what was sent"
-            );
+            assert!(taken == part, "{framing:?}: what arrived is not what was sent");
         }
     }
 }
@@ -85,10 +78,7 @@ async fn deliver(session: &mut Session, content: &[u8]) {
     let content = Content::new(&chunks).unwrap();
     let sender = Some("ann@a.example".parse().unwrap());
     let envelope = Envelope::new(sender, "bob@b.example".parse().unwrap(), content.facts());
-    let transaction = Transaction {
-        envelope: &envelope,
-        content: &content,
-    };
+    let transaction = Transaction { envelope: &envelope, content: &content };
     let sent = session.send(&transaction, None, &|| true).await;
     assert!(matches!(sent, Ok(Outcome::Delivered(_))), "{sent:?}");
 }
@@ -111,11 +101,7 @@ fn stuffed(raw: &[u8]) -> Vec<u8> {
         }
         out.push(*octet);
     }
-    let end: &[u8] = if raw.ends_with(b"\r\n") {
-        b".\r\n"
-    } else {
-        b"\r\n.\r\n"
-    };
+    let end: &[u8] = if raw.ends_with(b"\r\n") { b".\r\n" } else { b"\r\n.\r\n" };
     [&out, end].concat()
 }
 
@@ -152,10 +138,8 @@ async fn random_input_is_one_message() {
     let begin = "MAIL FROM:<ann@a.example>\r\nRCPT TO:<bob@b.example>\r\n";
     for string in strings(MAX_LENGTH) {
         let raw = message(&string);
-        let (data, bdat) = (
-            format!("{begin}DATA\r\n"),
-            format!("{begin}BDAT {} LAST\r\n", raw.len()),
-        );
+        let (data, bdat) =
+            (format!("{begin}DATA\r\n"), format!("{begin}BDAT {} LAST\r\n", raw.len()));
         let by_data = hand_in(&settings, &data, &stuffed(&raw)).await;
         let by_bdat = hand_in(&settings, &bdat, &raw).await;
         // DATA always ends in a line end.

@@ -91,10 +91,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_bottleneck_is_the_rate_if_both_limits_refuse() {
-        let path = Path {
-            provider: Provider::new("small"),
-            source: "mta-1".parse().unwrap(),
-        };
+        let path = Path { provider: Provider::new("small"), source: "mta-1".parse().unwrap() };
         let rate = Rate::per_second(5);
         let gate = Gate::new("test", Scope::Path(path), &Limits::new(Some(rate), 1));
         assert_eq!(gate.bottleneck(), None);

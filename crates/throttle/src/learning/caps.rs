@@ -73,18 +73,13 @@ impl Caps {
             (spread, Window::Hour, true),
             (self.warm_up, Window::Day, true),
         ];
-        caps.into_iter()
-            .filter_map(move |(count, window, is_warm_up)| {
-                let count = match is_warm_up {
-                    true => warm_up_share(count?, class),
-                    false => count?,
-                };
-                Some(Cap {
-                    count,
-                    window,
-                    is_warm_up,
-                })
-            })
+        caps.into_iter().filter_map(move |(count, window, is_warm_up)| {
+            let count = match is_warm_up {
+                true => warm_up_share(count?, class),
+                false => count?,
+            };
+            Some(Cap { count, window, is_warm_up })
+        })
     }
 }
 
@@ -199,42 +194,26 @@ mod tests {
 
     #[test]
     fn caps_hold_in_any_hour_and_any_day_and_are_used_at_once() {
-        let caps = Caps {
-            per_hour: Some(300),
-            per_day: Some(1000),
-            warm_up: None,
-        };
+        let caps = Caps { per_hour: Some(300), per_day: Some(1000), warm_up: None };
         let times = send(caps, Class::Bulk);
-        assert_eq!(
-            (most_within(&times, HOUR), most_within(&times, DAY)),
-            (300, 1000)
-        );
+        assert_eq!((most_within(&times, HOUR), most_within(&times, DAY)), (300, 1000));
         assert_eq!(times.len(), 3000);
         assert!(times[299] - times[0] < 600.0, "a cap is not a pace");
     }
 
     #[test]
     fn a_warm_up_is_spread_and_keeps_a_fifth_for_transactional_mail() {
-        let caps = Caps {
-            warm_up: Some(600),
-            ..Caps::default()
-        };
+        let caps = Caps { warm_up: Some(600), ..Caps::default() };
         for (class, per_hour, per_day) in [(Class::Bulk, 40, 480), (Class::Transactional, 50, 600)]
         {
             let times = send(caps, class);
-            assert_eq!(
-                (most_within(&times, HOUR), most_within(&times, DAY)),
-                (per_hour, per_day)
-            );
+            assert_eq!((most_within(&times, HOUR), most_within(&times, DAY)), (per_hour, per_day));
         }
     }
 
     #[test]
     fn a_full_cap_says_when_it_opens() {
-        let caps = Caps {
-            per_hour: Some(10),
-            ..Caps::default()
-        };
+        let caps = Caps { per_hour: Some(10), ..Caps::default() };
         let mut sent = Sent::default();
         sent.reserve(4, 0.0);
         sent.reserve(10, 600.0);

@@ -38,11 +38,7 @@ impl Connections {
     /// The provider has refused a connection while `open` others were open, of `count` that were allowed.
     pub(crate) fn refused(&mut self, open: u32, count: u32, now: Seconds) {
         // After a step up, the count before it is known to work, even if fewer are open at this moment.
-        let known = if self.steps > 0 {
-            count.saturating_sub(1)
-        } else {
-            1
-        };
+        let known = if self.steps > 0 { count.saturating_sub(1) } else { 1 };
         self.learned = Some(open.max(known).min(count).max(1));
         self.wait = match self.steps {
             0 => self.wait.max(FIRST_WAIT),

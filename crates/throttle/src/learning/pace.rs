@@ -164,11 +164,7 @@ impl Pace {
                     self.unnamed.observe(&replies, rate, now);
                 }
                 if self.is_alarmed() {
-                    let first = Pause {
-                        since: now,
-                        length: 0.0,
-                        total: 0.0,
-                    };
+                    let first = Pause { since: now, length: 0.0, total: 0.0 };
                     self.pause_for(FIRST_PAUSE, first, now);
                 } else if self.unnamed.holds_rate() {
                     self.begin_step(self.step.until - now, now);
@@ -198,11 +194,7 @@ impl Pace {
 
     fn pause_for(&mut self, length: Seconds, pause: Pause, now: Seconds) {
         let total = pause.total + length;
-        self.pause = Some(Pause {
-            length,
-            total,
-            ..pause
-        });
+        self.pause = Some(Pause { length, total, ..pause });
         self.valid_from = now + length;
     }
 
@@ -265,11 +257,7 @@ impl Pace {
     }
 
     fn begin_step(&mut self, length: Seconds, now: Seconds) {
-        self.step = Step {
-            from: now,
-            until: now + length,
-            ..Step::default()
-        };
+        self.step = Step { from: now, until: now + length, ..Step::default() };
     }
 }
 

@@ -54,9 +54,7 @@ impl Throttle {
     /// The states that this worker has changed since the last call.
     pub fn take_changed(&self) -> Vec<State> {
         let changed = std::mem::take(&mut *self.inner.changed.lock());
-        let gates = changed
-            .iter()
-            .filter_map(|scope| self.inner.existing_gate(scope));
+        let gates = changed.iter().filter_map(|scope| self.inner.existing_gate(scope));
         gates.map(|gate| gate.tracker().state.clone()).collect()
     }
 
@@ -90,9 +88,7 @@ impl Inner {
         let mut open = Err(Unavailable);
         if let Some(connection) = self.link.connection() {
             let aside_key = gate.aside_key(&slot.address);
-            let script = self
-                .scripts
-                .refused(&gate.slots_key, &aside_key, &self.member(id));
+            let script = self.scripts.refused(&gate.slots_key, &aside_key, &self.member(id));
             open = self.link.run_script(&connection, &script).await;
         }
         let own = || {
@@ -125,9 +121,7 @@ impl Inner {
                 gate.deactivate();
                 self.share_state(&gate, None).await;
             };
-            stream::iter(active)
-                .for_each_concurrent(CONCURRENCY, share)
-                .await;
+            stream::iter(active).for_each_concurrent(CONCURRENCY, share).await;
         }
     }
 
@@ -177,9 +171,7 @@ impl Inner {
             let now = now();
             let proposal = gate.tracker().propose(change, 1, now);
             let bytes = (!change.is_empty()).then(|| proposal.0.to_bytes());
-            let script = self
-                .scripts
-                .swap(&gate.state_key, proposal.0.version, bytes);
+            let script = self.scripts.swap(&gate.state_key, proposal.0.version, bytes);
             let newer: Option<(u64, Vec<u8>)> = self.link.run_script(&connection, &script).await?;
             let mut tracker = gate.tracker();
             match newer {

@@ -210,9 +210,7 @@ fn bounds(given: &Limits) -> Bounds {
     let start = given.start.and_then(|start| start.rate);
     Bounds {
         start: start.map(|rate| rate.per_second_f64()),
-        ceiling: given
-            .rate
-            .map_or(f64::INFINITY, |rate| rate.per_second_f64()),
+        ceiling: given.rate.map_or(f64::INFINITY, |rate| rate.per_second_f64()),
     }
 }
 
@@ -230,10 +228,7 @@ mod tests {
         }));
         let (learning, now) = (Limits::of_domain(), 1e9);
         for (carried, expected) in [(1, None), (20, Some(20)), (1, Some(20)), (1, Some(1))] {
-            let news = News {
-                carried_when_refused: Some(carried),
-                ..News::default()
-            };
+            let news = News { carried_when_refused: Some(carried), ..News::default() };
             state.observe(&news, &learning, now);
             let learned = state.learned(timestamp(now));
             assert_eq!(learned.messages_per_connection, expected);

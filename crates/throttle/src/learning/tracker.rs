@@ -72,10 +72,7 @@ pub(crate) struct Change {
 
 impl Change {
     pub(crate) fn is_empty(&self) -> bool {
-        let nothing = News {
-            valid_from: self.news.valid_from,
-            ..News::default()
-        };
+        let nothing = News { valid_from: self.news.valid_from, ..News::default() };
         self.news == nothing && self.unused.left == 0 && self.refunded == 0 && self.wanted.is_none()
     }
 }
@@ -111,19 +108,13 @@ impl Tracker {
             retry_after: Duration::try_from_secs_f64(until - now).unwrap_or_default(),
         };
         if let Some(until) = self.paused_until().filter(|until| *until > now) {
-            return Some((
-                Bottleneck::Pause(timestamp(until)),
-                wait(Reason::Paused, until),
-            ));
+            return Some((Bottleneck::Pause(timestamp(until)), wait(Reason::Paused, until)));
         }
         if self.has_allowance(class) {
             return None;
         }
         let (cap, until) = self.state.sent.full(self.given.caps, class, now)?;
-        Some((
-            Bottleneck::Cap(cap, timestamp(until)),
-            wait(Reason::Capped, until),
-        ))
+        Some((Bottleneck::Cap(cap, timestamp(until)), wait(Reason::Capped, until)))
     }
 
     pub(crate) fn paused_until(&self) -> Option<Seconds> {
@@ -189,10 +180,8 @@ impl Tracker {
     /// Takes the news and the rest of the allowance. `None` if the scope has no state and needs none: most paths
     /// never meet a limit.
     pub(crate) fn take_change(&mut self, wanted: Option<Class>) -> Option<Change> {
-        let news = News {
-            valid_from: self.state.pace.valid_from(),
-            ..std::mem::take(&mut self.news)
-        };
+        let news =
+            News { valid_from: self.state.pace.valid_from(), ..std::mem::take(&mut self.news) };
         let unused = std::mem::take(&mut self.allowance);
         if unused.count > 0 {
             self.demand = (unused.count - unused.left).saturating_mul(2).max(1);
@@ -226,15 +215,7 @@ impl Tracker {
         };
         let includes_bulk = room(Class::Bulk) >= count;
         state.sent.reserve(count * weight, now);
-        (
-            state,
-            Allowance {
-                count,
-                left: count,
-                at: now,
-                includes_bulk,
-            },
-        )
+        (state, Allowance { count, left: count, at: now, includes_bulk })
     }
 
     /// Makes a proposal this worker's state.
@@ -262,10 +243,7 @@ mod tests {
 
     #[test]
     fn an_attempt_that_was_not_made_leaves_its_room_under_the_cap() {
-        let path = Path {
-            provider: Provider::new("google"),
-            source: "eu-1".parse().unwrap(),
-        };
+        let path = Path { provider: Provider::new("google"), source: "eu-1".parse().unwrap() };
         let (class, now) = (Class::Transactional, 1e9);
         let one_an_hour = Limits::new(None, 1).with_warm_up(12);
         let mut tracker = Tracker::new(Scope::Path(path), one_an_hour);

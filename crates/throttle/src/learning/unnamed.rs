@@ -104,12 +104,7 @@ impl Counts {
             1 << (hasher.finish() % u64::from(u64::BITS))
         };
         let tried_by = tenant.map_or(u64::MAX, bit);
-        Self {
-            tried: 1,
-            refused,
-            tried_by,
-            refused_of: tried_by * u64::from(refused),
-        }
+        Self { tried: 1, refused, tried_by, refused_of: tried_by * u64::from(refused) }
     }
 
     fn share(self) -> f64 {
@@ -237,9 +232,7 @@ impl Unnamed {
             };
             self.start_anew();
             self.trial = Some(Trial {
-                rate: (MARGIN * accepted.min(sent))
-                    .max(DEEPEST_CUT * sent)
-                    .max(MIN_RATE),
+                rate: (MARGIN * accepted.min(sent)).max(DEEPEST_CUT * sent).max(MIN_RATE),
                 from: now + SETTLING,
                 before: sample.counts,
             });
@@ -279,11 +272,8 @@ impl Unnamed {
             both += sample.counts;
             let rest = (2.0 * self.noise.rest).max(REST_TRIALS * sample.time);
             self.helped_at = None;
-            self.noise = Noise {
-                share: both.share(),
-                since: now,
-                rest: rest.clamp(MIN_REST, HOUR),
-            };
+            self.noise =
+                Noise { share: both.share(), since: now, rest: rest.clamp(MIN_REST, HOUR) };
         } else {
             return;
         }

@@ -101,20 +101,15 @@ impl Defaults {
         let count = |set: fn(&LimitSettings) -> Option<u32>,
                      default: fn(&Figures) -> Option<u32>| {
             let ceiling = first(&both, set).or(self.default(ALL_PROVIDERS, default));
-            let ceiling = lower(
-                ceiling.unwrap_or((1, Origin::Guess)),
-                first(&published, set),
-            );
+            let ceiling = lower(ceiling.unwrap_or((1, Origin::Guess)), first(&published, set));
             // The defaults for all providers must not undo the operator's figures for all.
             let own_default = self.default(name, default);
             let start = first(own, set).or(own_default.filter(|_| name != ALL_PROVIDERS));
             (ceiling, lower(ceiling, start))
         };
         let (connections, start_connections) = count(|set| set.connections, |of| of.connections);
-        let (_, messages_per_connection) = count(
-            |set| set.messages_per_connection,
-            |of| of.messages_per_connection,
-        );
+        let (_, messages_per_connection) =
+            count(|set| set.messages_per_connection, |of| of.messages_per_connection);
         let rate = window(&both, |rates| rates.pace);
         let is_learning = first(&both, |set| set.learning).is_none_or(|(is_on, _)| is_on);
         let start_rate = first(own, |set| set.start_rate)
@@ -154,10 +149,9 @@ impl From<ProviderLimits> for Limits {
                 per_day: of.per_day.map(|(cap, _)| cap.count()),
                 warm_up: None,
             },
-            start: of.start_rate.map(|(rate, _)| Start {
-                rate: Some(rate),
-                connections: of.start_connections.0,
-            }),
+            start: of
+                .start_rate
+                .map(|(rate, _)| Start { rate: Some(rate), connections: of.start_connections.0 }),
             ..Self::new(of.rate.map(|(rate, _)| rate), of.connections.0)
         }
     }
@@ -192,11 +186,7 @@ mod tests {
 
     fn resolve(provider: &str, own: LimitSettings, all: LimitSettings) -> ProviderLimits {
         let defaults = Defaults::builtin().unwrap();
-        defaults.resolve(
-            &Provider::new(provider),
-            &[(own, Set)],
-            &[(all, Configured)],
-        )
+        defaults.resolve(&Provider::new(provider), &[(own, Set)], &[(all, Configured)])
     }
 
     #[test]
@@ -213,10 +203,7 @@ mod tests {
     }
 
     fn rates(text: &str) -> LimitSettings {
-        LimitSettings {
-            rates: text.parse().ok(),
-            ..LimitSettings::default()
-        }
+        LimitSettings { rates: text.parse().ok(), ..LimitSettings::default() }
     }
 
     #[test]
@@ -240,26 +227,17 @@ mod tests {
         };
         let yahoo = resolve("yahoo", own, rates("5/s, 900/d"));
         assert_eq!(yahoo.messages_per_connection, (20, Published));
-        assert_eq!(
-            (yahoo.connections, yahoo.start_connections.0),
-            ((40, Set), 40)
-        );
+        assert_eq!((yahoo.connections, yahoo.start_connections.0), ((40, Set), 40));
         assert_eq!(yahoo.start_rate, Some((Rate::per_second(80), Set)));
         assert_eq!(yahoo.per_day, Some(("900/d".parse().unwrap(), Configured)));
         let slow = resolve("yahoo", LimitSettings::default(), rates("5/s"));
         assert_eq!(slow.start_rate, Some((Rate::per_second(5), Configured)));
-        assert_eq!(
-            resolve("yahoo", rates("none"), rates("900/d")).per_day,
-            None
-        );
+        assert_eq!(resolve("yahoo", rates("none"), rates("900/d")).per_day, None);
     }
 
     #[test]
     fn without_learning_there_is_no_starting_rate() {
-        let off = LimitSettings {
-            learning: Some(false),
-            ..LimitSettings::default()
-        };
+        let off = LimitSettings { learning: Some(false), ..LimitSettings::default() };
         let google = resolve("google", LimitSettings::default(), off);
         assert_eq!((google.start_rate, google.connections.0), (None, 5));
     }

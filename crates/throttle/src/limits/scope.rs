@@ -37,10 +37,7 @@ pub struct Target {
 
 impl From<&Path> for Target {
     fn from(path: &Path) -> Self {
-        Self {
-            path: path.clone(),
-            address: Address::default(),
-        }
+        Self { path: path.clone(), address: Address::default() }
     }
 }
 
@@ -66,10 +63,7 @@ impl Scope {
                 tenant: tenant.parse().ok()?,
                 domain: domain.parse().ok()?,
             },
-            None => Self::Path(Path {
-                provider,
-                source: rest.parse().ok()?,
-            }),
+            None => Self::Path(Path { provider, source: rest.parse().ok()? }),
         })
     }
 }
@@ -84,11 +78,7 @@ impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Path(path) => path.fmt(f),
-            Self::Domain {
-                provider,
-                tenant,
-                domain,
-            } => write!(f, "{provider}|{tenant}@{domain}"),
+            Self::Domain { provider, tenant, domain } => write!(f, "{provider}|{tenant}@{domain}"),
         }
     }
 }

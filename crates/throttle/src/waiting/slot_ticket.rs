@@ -57,12 +57,7 @@ impl Drop for SlotTicket {
     fn drop(&mut self) {
         let left = self.gate.slot_table().remove_waiter(self.id);
         if let Some(id) = left {
-            drop(OwnedSlot::of(
-                &self.throttle,
-                Arc::clone(&self.gate),
-                &self.address,
-                id,
-            ));
+            drop(OwnedSlot::of(&self.throttle, Arc::clone(&self.gate), &self.address, id));
         }
     }
 }

@@ -6,10 +6,7 @@ use crate::server::RedisServer;
 use crate::worker::{SLOT_TTL, Worker, bulk, limits, path};
 
 async fn open(worker: &Worker, address: &str, limits: &Limits) -> Result<SlotGuard, Reason> {
-    let target = Target {
-        path: path("big"),
-        address: address.into(),
-    };
+    let target = Target { path: path("big"), address: address.into() };
     let opened = worker.throttle().open(target, limits, &bulk()).await;
     opened.map_err(|wait| wait.reason)
 }
@@ -17,10 +14,7 @@ async fn open(worker: &Worker, address: &str, limits: &Limits) -> Result<SlotGua
 #[tokio::test]
 async fn slots_that_are_set_aside_count_only_at_their_exchanger() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = Limits::new(None, 2);
     let mut slow = Vec::new();
     for worker in [&one, &two] {
@@ -38,10 +32,7 @@ async fn slots_that_are_set_aside_count_only_at_their_exchanger() {
     assert!(!slow[0].take_back().await, "the path is full");
     working.clear();
     for worker in [&one, &two] {
-        assert_eq!(
-            open(worker, "slow", &limits).await.unwrap_err(),
-            Reason::SlowExchanger
-        );
+        assert_eq!(open(worker, "slow", &limits).await.unwrap_err(), Reason::SlowExchanger);
     }
 }
 
@@ -52,10 +43,7 @@ async fn a_slot_that_is_taken_back_counts_everywhere_again() {
     let slot = open(&worker, "slow", &limits).await.unwrap();
     slot.set_aside();
     assert!(slot.take_back().await);
-    assert_eq!(
-        open(&worker, "working", &limits).await.unwrap_err(),
-        Reason::ConnectionsInUse
-    );
+    assert_eq!(open(&worker, "working", &limits).await.unwrap_err(), Reason::ConnectionsInUse);
     slot.set_aside();
     drop(slot);
     assert!(open(&worker, "slow", &limits).await.is_ok());
@@ -64,19 +52,13 @@ async fn a_slot_that_is_taken_back_counts_everywhere_again() {
 #[tokio::test]
 async fn a_busy_slow_exchanger_is_shared_among_workers() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = Limits::new(None, 1);
     let slot = open(&one, "slow", &limits).await.unwrap();
     slot.set_aside();
     // This request waits until Redis knows.
     drop(open(&one, "other", &limits).await.unwrap());
-    assert_eq!(
-        open(&two, "slow", &limits).await.unwrap_err(),
-        Reason::SlowExchanger
-    );
+    assert_eq!(open(&two, "slow", &limits).await.unwrap_err(), Reason::SlowExchanger);
     assert!(!slot.take_back().await, "the other worker is next");
 }
 

@@ -28,11 +28,8 @@ fn load(
 ) -> JoinSet<()> {
     let mut running = JoinSet::new();
     for _ in 0..sessions {
-        let (throttle, waiter, count) = (
-            worker.throttle().clone(),
-            Arc::clone(waiter),
-            Arc::clone(count),
-        );
+        let (throttle, waiter, count) =
+            (worker.throttle().clone(), Arc::clone(waiter), Arc::clone(count));
         running.spawn(async move {
             loop {
                 throttle.token(&path("big"), &limits, &waiter).await;
@@ -122,11 +119,7 @@ async fn urgent_connections_have_tokens_first() {
             slot
         }
     };
-    let held = tokio::join!(
-        open("bulk", bulk()),
-        open("bulk", bulk()),
-        open("urgent", urgent())
-    );
+    let held = tokio::join!(open("bulk", bulk()), open("bulk", bulk()), open("urgent", urgent()));
     drop(held);
     assert_eq!(order.into_inner().unwrap(), ["urgent", "bulk", "bulk"]);
 }
@@ -135,13 +128,7 @@ async fn urgent_connections_have_tokens_first() {
 async fn a_refused_connection_returns_its_token() {
     let server = RedisServer::start();
     let lease = Duration::from_secs(1);
-    let worker = Worker::launch(
-        &server,
-        Settings {
-            lease,
-            ..settings("one")
-        },
-    );
+    let worker = Worker::launch(&server, Settings { lease, ..settings("one") });
     worker.reach(Mode::Shared).await;
     // A lease has ten tokens. The next lease needs at least five in the bucket.
     let limits = limits("10/s", 1).with_burst(20);
@@ -165,10 +152,7 @@ async fn a_refused_connection_returns_its_token() {
 #[tokio::test]
 async fn urgent_mail_of_any_worker_has_the_next_token() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = limits("4/s", 100).with_burst(1);
     let count = Arc::default();
     let _running = load(&one, 5, &bulk(), limits, &count);
@@ -196,20 +180,10 @@ async fn urgent_mail_is_announced_after_refused_bulk() {
     let worker = Worker::join(&server, "one").await;
     let (there, limits) = (path("big"), limits("1/h", 1));
     while worker.take(&there, &limits).await.is_ok() {}
-    assert_eq!(
-        server
-            .run::<u32>("EXISTS {test}:rate:big|mta-1|urgent")
-            .await,
-        0
-    );
+    assert_eq!(server.run::<u32>("EXISTS {test}:rate:big|mta-1|urgent").await, 0);
     let refused = worker.throttle().take(&there, &limits, &urgent()).await;
     assert!(refused.is_err(), "the bucket is empty");
-    assert_eq!(
-        server
-            .run::<u32>("EXISTS {test}:rate:big|mta-1|urgent")
-            .await,
-        1
-    );
+    assert_eq!(server.run::<u32>("EXISTS {test}:rate:big|mta-1|urgent").await, 1);
 }
 
 /// Takes as many tokens as possible, and returns their number. Delays each retry by `late`.
@@ -228,10 +202,7 @@ async fn greedy(worker: &Worker, waiter: Arc<dyn Waiter>, limits: Limits, late: 
 #[tokio::test]
 async fn bulk_gets_tokens_even_if_it_always_asks_late() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = limits("10/s", 100).with_burst(4);
     while one.take(&path("big"), &limits).await.is_ok() {}
     let (bulk, urgent) = tokio::join!(
@@ -239,20 +210,14 @@ async fn bulk_gets_tokens_even_if_it_always_asks_late() {
         greedy(&two, urgent(), limits, Duration::ZERO),
     );
     println!("{bulk} for bulk, {urgent} for urgent mail");
-    assert!(
-        (4..10).contains(&bulk),
-        "bulk has {bulk}, urgent mail {urgent}"
-    );
+    assert!((4..10).contains(&bulk), "bulk has {bulk}, urgent mail {urgent}");
     assert!(bulk + urgent > 40, "{} of 50 were used", bulk + urgent);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_has_one_token_in_nine_among_workers() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = limits("100/s", 100).with_burst(20);
     let (many, much) = (Arc::default(), Arc::default());
     let _bulk = load(&one, 5, &bulk(), limits, &many);
@@ -270,10 +235,7 @@ async fn bulk_has_one_token_in_nine_among_workers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_uses_the_rate_that_urgent_mail_leaves() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     // Without a burst, every late request loses some of the rate, more so on a busy machine.
     for (rate, burst, at_least) in [(50, 50, 0.85), (10, 1, 0.65)] {
         server.run::<()>("FLUSHDB").await;
@@ -288,10 +250,7 @@ async fn bulk_uses_the_rate_that_urgent_mail_leaves() {
         let took = began.elapsed().as_secs_f64();
         let used = (taken(&count) - before + urgent.len()) as f64;
         println!("{used} in {took:.1} s at {rate}/s");
-        assert!(
-            used > at_least * took * f64::from(rate),
-            "{used} in {took} s"
-        );
+        assert!(used > at_least * took * f64::from(rate), "{used} in {took} s");
         drop(running);
     }
 }
@@ -299,10 +258,7 @@ async fn bulk_uses_the_rate_that_urgent_mail_leaves() {
 #[tokio::test]
 async fn bulk_does_not_wait_for_a_dead_worker() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let (there, limits) = (path("big"), limits("2/s", 100).with_burst(1));
     one.token(&there, &limits).await;
     let refused = two.throttle().take(&there, &limits, &urgent()).await;

@@ -56,10 +56,7 @@ async fn tokens(worker: &Throttle, rate: &str, end: Instant) -> usize {
         taking.spawn(async move {
             let (there, waiter) = (path("big"), bulk());
             let mut count = 0;
-            while timeout_at(end, throttle.token(&there, &limits, &waiter))
-                .await
-                .is_ok()
-            {
+            while timeout_at(end, throttle.token(&there, &limits, &waiter)).await.is_ok() {
                 count += 1;
             }
             count
@@ -88,10 +85,8 @@ async fn a_distant_worker_has_its_share_of_a_rate() {
 #[tokio::test]
 async fn a_leaving_worker_delays_others_briefly() {
     let server = RedisServer::start();
-    let (stays, leaves) = (
-        Worker::join(&server, "stays").await,
-        Worker::join(&server, "leaves").await,
-    );
+    let (stays, leaves) =
+        (Worker::join(&server, "stays").await, Worker::join(&server, "leaves").await);
     stays.reach(Mode::Shared).await;
     let (there, limits) = (path("small"), limits("30/m", 10));
     let began = Instant::now();

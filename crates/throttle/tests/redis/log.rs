@@ -27,10 +27,7 @@ impl Write for Log {
 
 #[tokio::test]
 async fn an_outage_is_one_warning_and_one_all_clear() {
-    let format = tracing_subscriber::fmt()
-        .with_writer(|| Log)
-        .without_time()
-        .with_target(false);
+    let format = tracing_subscriber::fmt().with_writer(|| Log).without_time().with_target(false);
     format.with_ansi(false).init();
 
     let mut server = RedisServer::start();

@@ -18,10 +18,7 @@ async fn a_worker_starts_without_redis_and_finds_it_later() {
         worker.open(&path("big"), &unlimited_rate).await.unwrap(),
         worker.open(&path("big"), &unlimited_rate).await.unwrap(),
     ];
-    let wait = worker
-        .open(&path("big"), &unlimited_rate)
-        .await
-        .unwrap_err();
+    let wait = worker.open(&path("big"), &unlimited_rate).await.unwrap_err();
     assert_eq!(
         wait.reason,
         Reason::ConnectionsInUse,
@@ -50,20 +47,12 @@ async fn a_killed_redis_leaves_each_worker_its_share() {
     assert_eq!(two.mode(), Mode::Local);
     let _second = two.open_soon(&path("big"), &limits).await;
     let wait = two.open(&path("big"), &limits).await.unwrap_err();
-    assert_eq!(
-        wait.reason,
-        Reason::ConnectionsInUse,
-        "4 connections between 2 workers are 2"
-    );
+    assert_eq!(wait.reason, Reason::ConnectionsInUse, "4 connections between 2 workers are 2");
     for _ in 0..6 {
         two.token(&path("big"), &limits).await;
     }
     // A newcomer gets a fifth of 20/s, and its bucket starts empty: 8 tokens take 2 s.
-    assert!(
-        start.elapsed() > Duration::from_millis(1980),
-        "{:?}",
-        start.elapsed()
-    );
+    assert!(start.elapsed() > Duration::from_millis(1980), "{:?}", start.elapsed());
     server.launch();
     one.reach(Mode::Shared).await;
     two.reach(Mode::Shared).await;
@@ -153,10 +142,8 @@ async fn two_workers_share_a_rate_evenly() {
     let mut server = RedisServer::start();
     let [one, two] = two_registered_workers(&server).await;
     let limits = limits("100/s", 4).with_burst(1);
-    let _slots = [
-        one.open_soon(&path("big"), &limits).await,
-        two.open_soon(&path("big"), &limits).await,
-    ];
+    let _slots =
+        [one.open_soon(&path("big"), &limits).await, two.open_soon(&path("big"), &limits).await];
     // Wait until each worker has received and reported a user count of 2.
     let (there, end) = (path("big"), Instant::now() + SLOT_TTL * 3);
     let mut confirmed: Vec<u32> = Vec::new();
@@ -176,13 +163,8 @@ async fn two_workers_share_a_rate_evenly() {
 #[tokio::test]
 async fn a_frozen_redis_delays_one_permit() {
     let server = RedisServer::start();
-    let worker = Worker::launch(
-        &server,
-        Settings {
-            slot_ttl: Duration::from_secs(12),
-            ..settings("one")
-        },
-    );
+    let worker =
+        Worker::launch(&server, Settings { slot_ttl: Duration::from_secs(12), ..settings("one") });
     worker.reach(Mode::Shared).await;
     server.freeze();
     let limits = limits("1000/s", 100);
@@ -193,11 +175,7 @@ async fn a_frozen_redis_delays_one_permit() {
     for _ in 0..20 {
         drop(worker.open(&path("big"), &limits).await);
     }
-    assert!(
-        start.elapsed() < Duration::from_millis(100),
-        "{:?}",
-        start.elapsed()
-    );
+    assert!(start.elapsed() < Duration::from_millis(100), "{:?}", start.elapsed());
     server.thaw();
     worker.reach(Mode::Shared).await;
 }
@@ -239,16 +217,10 @@ async fn a_slot_beyond_the_share_goes_stale_before_it_expires() {
     let frozen = Instant::now();
     two.reach(Mode::Local).await;
     while second.is_valid() {
-        assert!(
-            frozen.elapsed() < SLOT_TTL,
-            "still used when others may have it"
-        );
+        assert!(frozen.elapsed() < SLOT_TTL, "still used when others may have it");
         tokio::task::yield_now().await;
     }
-    assert!(
-        first.is_valid(),
-        "one of two connections is this worker's share"
-    );
+    assert!(first.is_valid(), "one of two connections is this worker's share");
     server.thaw();
     two.reach(Mode::Shared).await;
     assert!(second.is_valid(), "it is renewed again");
@@ -275,10 +247,7 @@ async fn a_short_outage_does_not_switch_the_cell_to_local_shares() {
     let server = RedisServer::start();
     let worker = Worker::launch(
         &server,
-        Settings {
-            return_jitter: Duration::from_secs(5),
-            ..settings("one")
-        },
+        Settings { return_jitter: Duration::from_secs(5), ..settings("one") },
     );
     worker.reach(Mode::Shared).await;
     server.freeze();

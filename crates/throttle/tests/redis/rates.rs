@@ -68,11 +68,7 @@ async fn all_workers_together_keep_the_rate() {
     let arrivals = arrivals(&workers, 10, limits, Duration::from_secs(2)).await;
     let excess = excess(&arrivals, 60.0, 300.0);
     assert!(excess <= 0.0, "{excess} too many");
-    assert!(
-        arrivals.len() > 400,
-        "only {} of about 650 came",
-        arrivals.len()
-    );
+    assert!(arrivals.len() > 400, "only {} of about 650 came", arrivals.len());
 }
 
 #[tokio::test]
@@ -80,10 +76,7 @@ async fn returned_tokens_do_not_overfill_the_bucket() {
     let server = RedisServer::start();
     let mut workers = Vec::new();
     for name in ["one", "two"] {
-        let settings = Settings {
-            lease: LEASE,
-            ..settings(name)
-        };
+        let settings = Settings { lease: LEASE, ..settings(name) };
         workers.push(Worker::launch(&server, settings));
     }
     for worker in &workers {
@@ -113,11 +106,7 @@ async fn a_small_burst_does_not_slow_the_rate_down() {
     let workers = [Worker::join(&server, "one").await];
     let limits = limits("100/s", 10).with_burst(1);
     let arrivals = arrivals(&workers, 5, limits, Duration::from_secs(1)).await;
-    assert!(
-        (50..=101).contains(&arrivals.len()),
-        "{} of about 100 came",
-        arrivals.len()
-    );
+    assert!((50..=101).contains(&arrivals.len()), "{} of about 100 came", arrivals.len());
 }
 
 #[tokio::test]
@@ -128,11 +117,7 @@ async fn waiting_sessions_ask_once_per_lease() {
     let arrivals = arrivals(&workers, 100, limits, Duration::from_secs(1)).await;
     let requests = requests(&server).await;
     assert!(arrivals.len() > 1500, "only {} came", arrivals.len());
-    assert!(
-        requests < 40,
-        "{requests} requests for {} messages",
-        arrivals.len()
-    );
+    assert!(requests < 40, "{requests} requests for {} messages", arrivals.len());
 }
 
 /// Waits until the bucket is full and its key has expired.
@@ -142,22 +127,13 @@ async fn full(server: &RedisServer) {
             tokio::time::sleep(SLACK).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, filled)
-        .await
-        .expect("the bucket never filled up");
+    tokio::time::timeout(TIMEOUT, filled).await.expect("the bucket never filled up");
 }
 
 async fn requests(server: &RedisServer) -> u32 {
     let stats: String = server.run("INFO commandstats").await;
-    let line = stats
-        .lines()
-        .find(|line| line.starts_with("cmdstat_evalsha:calls="))
-        .unwrap();
-    let calls = line
-        .trim_start_matches("cmdstat_evalsha:calls=")
-        .split(',')
-        .next()
-        .unwrap();
+    let line = stats.lines().find(|line| line.starts_with("cmdstat_evalsha:calls=")).unwrap();
+    let calls = line.trim_start_matches("cmdstat_evalsha:calls=").split(',').next().unwrap();
     calls.parse().unwrap()
 }
 
@@ -167,11 +143,7 @@ async fn retry_after_is_the_time_until_the_next_token() {
     let worker = Worker::join(&server, "one").await;
     let limits = limits("60/min", 1);
     assert_eq!(worker.take(&path("big"), &limits).await, Ok(()));
-    let Err(Wait {
-        reason,
-        retry_after,
-    }) = worker.take(&path("big"), &limits).await
-    else {
+    let Err(Wait { reason, retry_after }) = worker.take(&path("big"), &limits).await else {
         panic!("two tokens at once");
     };
     assert_eq!(reason, Reason::RateLimited);
@@ -205,14 +177,8 @@ async fn a_new_rate_changes_the_bucket_and_not_its_key() {
     assert_eq!(worker.take(&path("big"), &hourly).await, Ok(()));
     let wait = worker.take(&path("big"), &hourly).await.unwrap_err();
     assert!(wait.retry_after > Duration::from_secs(3500));
-    let wait = worker
-        .take(&path("big"), &limits("10/s", 1).with_burst(1))
-        .await
-        .unwrap_err();
-    assert!(
-        wait.retry_after <= Duration::from_millis(100),
-        "the old debt holds: {wait:?}"
-    );
+    let wait = worker.take(&path("big"), &limits("10/s", 1).with_burst(1)).await.unwrap_err();
+    assert!(wait.retry_after <= Duration::from_millis(100), "the old debt holds: {wait:?}");
     let keys: Vec<String> = server.run("KEYS {test}:rate:*|mta-1").await;
     assert_eq!(keys, ["{test}:rate:big|mta-1"]);
 }

@@ -24,23 +24,12 @@ impl RedisServer {
 
     /// A server that has an address but does not run yet.
     pub(crate) fn absent() -> Self {
-        Self {
-            directory: tempfile::tempdir().unwrap(),
-            child: None,
-        }
+        Self { directory: tempfile::tempdir().unwrap(), child: None }
     }
 
     pub(crate) fn launch(&mut self) {
         let mut child = Command::new("redis-server")
-            .args([
-                "--port",
-                "0",
-                "--save",
-                "",
-                "--appendonly",
-                "no",
-                "--unixsocket",
-            ])
+            .args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"])
             .arg(self.socket())
             .arg("--dir")
             .arg(self.directory.path())
@@ -48,10 +37,7 @@ impl RedisServer {
             .spawn()
             .expect("redis-server is not in PATH: run `make tools`");
         let log = BufReader::new(child.stdout.take().unwrap());
-        let ready = log
-            .lines()
-            .map_while(Result::ok)
-            .any(|line| line.contains("eady to accept"));
+        let ready = log.lines().map_while(Result::ok).any(|line| line.contains("eady to accept"));
         assert!(ready, "redis-server ended instead of starting");
         self.child = Some(child);
     }
@@ -82,10 +68,7 @@ impl RedisServer {
         words.for_each(|word| {
             parsed.arg(word);
         });
-        parsed
-            .query_async(&mut self.connection().await)
-            .await
-            .unwrap()
+        parsed.query_async(&mut self.connection().await).await.unwrap()
     }
 
     async fn connection(&self) -> MultiplexedConnection {

@@ -94,11 +94,7 @@ async fn the_next_slot_goes_to_a_waiter_without_one() {
         held.pop();
         let freed = Instant::now();
         let wait = worker.open(&there, &limits).await.unwrap_err();
-        assert_eq!(
-            wait.reason,
-            Reason::ConnectionsInUse,
-            "Redis never saw it free"
-        );
+        assert_eq!(wait.reason, Reason::ConnectionsInUse, "Redis never saw it free");
         freed
     };
     let waiting = worker.slot(&there, &limits, &none);
@@ -111,10 +107,7 @@ async fn the_next_slot_goes_to_a_waiter_without_one() {
 #[tokio::test]
 async fn another_workers_released_slot_goes_to_a_waiter_without_one() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let (there, limits) = (path("big"), Limits::new(None, 2));
     let (many, none) = (bulk(), bulk());
     let _held = one.slot(&there, &limits, &many).await.unwrap();

@@ -13,10 +13,7 @@ const SLOTS: &str = "ZCARD {test}:slots:big|mta-1";
 #[tokio::test]
 async fn two_workers_share_the_connections_of_a_path() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = limits("100/s", 3);
     let held = [
         one.open(&path("big"), &limits).await.unwrap(),
@@ -27,10 +24,7 @@ async fn two_workers_share_the_connections_of_a_path() {
         let wait = worker.open(&path("big"), &limits).await.unwrap_err();
         assert_eq!(wait.reason, Reason::ConnectionsInUse);
     }
-    assert!(
-        one.open(&path("small"), &limits).await.is_ok(),
-        "another path has its own"
-    );
+    assert!(one.open(&path("small"), &limits).await.is_ok(), "another path has its own");
     drop(held);
     two.open_soon(&path("big"), &limits).await;
 }
@@ -66,10 +60,7 @@ async fn a_slot_brings_the_token_of_its_first_message() {
     let limits = limits("1/h", 1);
     let slot = worker.open(&path("big"), &limits).await.unwrap();
     assert_eq!(slot.take(&limits).await, Ok(()));
-    assert_eq!(
-        slot.take(&limits).await.unwrap_err().reason,
-        Reason::RateLimited
-    );
+    assert_eq!(slot.take(&limits).await.unwrap_err().reason, Reason::RateLimited);
 }
 
 #[tokio::test]
@@ -89,10 +80,7 @@ async fn a_slot_that_is_held_outlives_its_time_to_live() {
 #[tokio::test]
 async fn a_dead_workers_slots_come_back() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = limits("100/s", 1);
     let slot = one.open(&path("big"), &limits).await.unwrap();
     one.die();
@@ -105,10 +93,7 @@ async fn a_dead_workers_slots_come_back() {
 #[tokio::test]
 async fn a_stopping_worker_releases_its_slots_and_deregisters() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     assert_eq!(two.workers(), 2);
     let slot = one.open(&path("big"), &limits("100/s", 1)).await.unwrap();
     drop(slot);
@@ -133,10 +118,7 @@ async fn a_released_slot_is_available_at_once() {
 async fn a_closed_path_gives_no_slot() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
-    let wait = worker
-        .open(&path("big"), &Limits::new(None, 0))
-        .await
-        .unwrap_err();
+    let wait = worker.open(&path("big"), &Limits::new(None, 0)).await.unwrap_err();
     assert_eq!(wait.reason, Reason::ConnectionsInUse);
 }
 
@@ -160,35 +142,24 @@ async fn a_cancelled_request_leaks_no_slot() {
 async fn every_key_expires() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
-    let _slot = worker
-        .open(&path("big"), &limits("100/s", 1))
-        .await
-        .unwrap();
+    let _slot = worker.open(&path("big"), &limits("100/s", 1)).await.unwrap();
     // A new Redis may have been wiped, so it reports no user counts for one slot TTL.
     tokio::time::sleep(SLOT_TTL).await;
     worker.token(&path("big"), &limits("100/s", 1)).await;
     let keys: Vec<String> = server.run("KEYS *").await;
     assert_eq!(keys.len(), 6, "{keys:?}");
     for key in keys {
-        assert!(
-            server.run::<i64>(&format!("PTTL {key}")).await > 0,
-            "{key} stays for ever"
-        );
+        assert!(server.run::<i64>(&format!("PTTL {key}")).await > 0, "{key} stays for ever");
     }
 }
 
 #[tokio::test]
 async fn a_full_worker_gives_up_a_slot() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     for connections in [1, 3] {
-        let (there, limits) = (
-            path(&format!("takes-{connections}")),
-            limits("1000/s", connections),
-        );
+        let (there, limits) =
+            (path(&format!("takes-{connections}")), limits("1000/s", connections));
         let mut held = Vec::new();
         for _ in 0..connections {
             held.push(one.open(&there, &limits).await.unwrap());
@@ -197,9 +168,8 @@ async fn a_full_worker_gives_up_a_slot() {
         let end = Instant::now() + SLOT_TTL;
         let got = loop {
             assert!(Instant::now() < end, "nothing was given up");
-            let wanted: Vec<usize> = (0..held.len())
-                .filter(|index| held[*index].is_wanted())
-                .collect();
+            let wanted: Vec<usize> =
+                (0..held.len()).filter(|index| held[*index].is_wanted()).collect();
             assert!(wanted.len() <= 1, "one is enough");
             if let Some(index) = wanted.first() {
                 drop(held.remove(*index));
@@ -227,10 +197,7 @@ async fn a_full_worker_gives_up_a_slot() {
 #[tokio::test]
 async fn the_preemption_request_of_a_stopped_worker_expires() {
     let server = RedisServer::start();
-    let (one, two) = (
-        Worker::join(&server, "one").await,
-        Worker::join(&server, "two").await,
-    );
+    let (one, two) = (Worker::join(&server, "one").await, Worker::join(&server, "two").await);
     let limits = limits("100/s", 1);
     let slot = one.open(&path("big"), &limits).await.unwrap();
     assert!(two.open(&path("big"), &limits).await.is_err());

@@ -33,19 +33,13 @@ impl Worker {
     #[allow(clippy::disallowed_methods, reason = "a test runs its own tasks")]
     pub(crate) fn launch_at(url: &str, settings: Settings) -> Self {
         let (throttle, heartbeat) = Throttle::connect(url, settings).unwrap();
-        Self {
-            throttle,
-            heartbeat: tokio::spawn(heartbeat),
-        }
+        Self { throttle, heartbeat: tokio::spawn(heartbeat) }
     }
 
     pub(crate) async fn reach(&self, mode: Mode) {
         let mut modes = self.watch_mode();
         let reached = modes.wait_for(|current| *current == mode);
-        tokio::time::timeout(Duration::from_secs(10), reached)
-            .await
-            .unwrap()
-            .unwrap();
+        tokio::time::timeout(Duration::from_secs(10), reached).await.unwrap().unwrap();
     }
 
     /// The throttle, for calls with a specific waiter.
@@ -126,10 +120,7 @@ pub(crate) fn settings(name: &str) -> Settings {
 }
 
 pub(crate) fn path(provider: &str) -> Path {
-    Path {
-        provider: Provider::new(provider),
-        source: "mta-1".parse().unwrap(),
-    }
+    Path { provider: Provider::new(provider), source: "mta-1".parse().unwrap() }
 }
 
 pub(crate) fn limits(rate: &str, connections: u32) -> Limits {

@@ -22,13 +22,7 @@ pub(super) fn rewriter(settings: TrackingSettings, list_unsubscribe: &str) -> Re
         campaign: String::new(),
         is_individual: false,
     };
-    Rewriter::new(
-        BASE.parse().expect("a URL"),
-        keys(),
-        mail,
-        settings,
-        list_unsubscribe,
-    )
+    Rewriter::new(BASE.parse().expect("a URL"), keys(), mail, settings, list_unsubscribe)
 }
 
 /// The link in `url`, if that is a tracked one.
@@ -39,11 +33,7 @@ pub(super) fn tracked(url: &[u8]) -> Option<Link> {
 
 /// Asserts that putting the links back gives the original HTML: byte for byte, and as html5gum reads it.
 pub fn fuzz(html: &[u8]) {
-    let settings = TrackingSettings {
-        opens: true,
-        clicks: true,
-        ..TrackingSettings::default()
-    };
+    let settings = TrackingSettings { opens: true, clicks: true, ..TrackingSettings::default() };
     let mut rewriter = rewriter(settings, "");
     let Some(rewritten) = rewriter.rewrite(html, "utf-8") else {
         return;
@@ -57,10 +47,7 @@ pub fn fuzz(html: &[u8]) {
             restored.splice(now.href, html[before.href].iter().copied());
         }
     }
-    assert_eq!(
-        restored.escape_ascii().to_string(),
-        html.escape_ascii().to_string()
-    );
+    assert_eq!(restored.escape_ascii().to_string(), html.escape_ascii().to_string());
 
     // html5gum misspells this element.
     if memmem::find(&html.to_ascii_lowercase(), b"noframe").is_none() {
@@ -77,9 +64,7 @@ fn tokens(html: &[u8]) -> Vec<Token> {
     let mut emitter = DefaultEmitter::default();
     emitter.naively_switch_states(true);
     let tokens = Tokenizer::new_with_emitter(html, emitter).flatten();
-    let mut tokens: Vec<Token> = tokens
-        .filter(|token| !matches!(token, Token::Error(_)))
-        .collect();
+    let mut tokens: Vec<Token> = tokens.filter(|token| !matches!(token, Token::Error(_))).collect();
     for token in &mut tokens {
         // A conditional comment can have links, but must remain one comment.
         if let Token::Comment(text) = token
@@ -93,10 +78,7 @@ fn tokens(html: &[u8]) -> Vec<Token> {
         {
             let target = tracked(&href.value).and_then(|link| link.target);
             assert!(
-                target
-                    .iter()
-                    .flat_map(|target| target.bytes())
-                    .all(|byte| byte.is_ascii_graphic())
+                target.iter().flat_map(|target| target.bytes()).all(|byte| byte.is_ascii_graphic())
             );
             let target =
                 target.unwrap_or_else(|| String::from_utf8_lossy(&href.value).into_owned());

@@ -17,13 +17,9 @@ fn clicks() -> TrackingSettings {
 /// The targets of the links that are tracked in `html`.
 fn targets(html: &str, charset: &str) -> Vec<String> {
     fuzz(html.as_bytes());
-    let mut rewriter = rewriter(
-        clicks(),
-        " <mailto:a@b.example>,\r\n <https://a.example/bye?\r\n a=1&b>",
-    );
-    let rewritten = rewriter
-        .rewrite(html.as_bytes(), charset)
-        .unwrap_or_default();
+    let mut rewriter =
+        rewriter(clicks(), " <mailto:a@b.example>,\r\n <https://a.example/bye?\r\n a=1&b>");
+    let rewritten = rewriter.rewrite(html.as_bytes(), charset).unwrap_or_default();
     let words = rewritten.split(|byte| b"\"'= >".contains(byte));
     words.filter_map(|word| tracked(word)?.target).collect()
 }
@@ -31,55 +27,25 @@ fn targets(html: &str, charset: &str) -> Vec<String> {
 #[test]
 fn a_target_is_what_a_browser_would_open() {
     for (html, target) in [
-        (
-            "<a href='http://a.example/?a=1&amp;b=2&#038;c&#x26;d'>",
-            "http://a.example/?a=1&b=2&c&d",
-        ),
-        (
-            "<a href=\"http://a.example/?a=1&copy=2&notit\">",
-            "http://a.example/?a=1&copy=2&notit",
-        ),
-        (
-            "<A title='>' HREF = HTTP://a.example/a?b=c&amp;'\"#e>",
-            "HTTP://a.example/a?b=c&'\"#e",
-        ),
-        (
-            "<a\r\nhref=' https://a.example/x\r\ny z '>",
-            "https://a.example/xy%20z",
-        ),
+        ("<a href='http://a.example/?a=1&amp;b=2&#038;c&#x26;d'>", "http://a.example/?a=1&b=2&c&d"),
+        ("<a href=\"http://a.example/?a=1&copy=2&notit\">", "http://a.example/?a=1&copy=2&notit"),
+        ("<A title='>' HREF = HTTP://a.example/a?b=c&amp;'\"#e>", "HTTP://a.example/a?b=c&'\"#e"),
+        ("<a\r\nhref=' https://a.example/x\r\ny z '>", "https://a.example/xy%20z"),
         (
             "<a href='https://bücher.example/ü?&euro;'>",
             "https://xn--bcher-kva.example/%C3%BC?%E2%82%AC",
         ),
-        (
-            "<a href='&#104;ttp://1.example' href='http://2.example'>",
-            "http://1.example",
-        ),
+        ("<a href='&#104;ttp://1.example' href='http://2.example'>", "http://1.example"),
         ("<area/href='http://a.example/|'/>", "http://a.example/|"),
-        (
-            "<a clicktracking=on href=http://myapp.example>",
-            "http://myapp.example",
-        ),
-        (
-            "<!--[if !mso]><!--><a href=http://a.example><!--<![endif]-->",
-            "http://a.example",
-        ),
+        ("<a clicktracking=on href=http://myapp.example>", "http://myapp.example"),
+        ("<!--[if !mso]><!--><a href=http://a.example><!--<![endif]-->", "http://a.example"),
         (
             "<!--[if mso]><v:roundrect href='http://a.example/?a&amp;b'><v:fill href='http://b.example'/><![endif]-->",
             "http://a.example/?a&b",
         ),
-        (
-            "<!--[IF gte mso 9]><td><a href=\"http://a.example\"><![endif]-->",
-            "http://a.example",
-        ),
-        (
-            "<a href=http://a.example>Shop</a> or unsubscribe",
-            "http://a.example",
-        ),
-        (
-            "<style>a>b{}</STYLE >1 < 2<a href=http://a.example>",
-            "http://a.example",
-        ),
+        ("<!--[IF gte mso 9]><td><a href=\"http://a.example\"><![endif]-->", "http://a.example"),
+        ("<a href=http://a.example>Shop</a> or unsubscribe", "http://a.example"),
+        ("<style>a>b{}</STYLE >1 < 2<a href=http://a.example>", "http://a.example"),
     ] {
         assert_eq!(targets(html, "utf-8"), [target], "{html}");
     }
@@ -106,10 +72,7 @@ fn some_links_stay() {
     ] {
         assert_eq!(targets(html, "utf-8"), [""; 0], "{html}");
     }
-    assert_eq!(
-        targets("<a href='https://a.example/?&uuml;'>", "iso-8859-1"),
-        [""; 0]
-    );
+    assert_eq!(targets("<a href='https://a.example/?&uuml;'>", "iso-8859-1"), [""; 0]);
     assert_eq!(targets(&LINK.repeat(MAX_LINKS + 1), "").len(), MAX_LINKS);
 }
 
@@ -140,36 +103,19 @@ fn unsafe_documents_stay() {
 
 #[test]
 fn the_pixel_is_the_last_thing_in_the_body() {
-    let opens = TrackingSettings {
-        opens: true,
-        ..TrackingSettings::default()
-    };
+    let opens = TrackingSettings { opens: true, ..TrackingSettings::default() };
     for (before, after) in [(LINK, ""), ("<body>a", "</BODY><!-- </body> --></html>")] {
         let html = format!("{before}{after}");
-        let rewritten = rewriter(opens.clone(), "")
-            .rewrite(html.as_bytes(), "")
-            .unwrap();
+        let rewritten = rewriter(opens.clone(), "").rewrite(html.as_bytes(), "").unwrap();
         let rewritten = String::from_utf8(rewritten).unwrap();
-        let pixel = rewritten
-            .strip_prefix(before)
-            .unwrap()
-            .strip_suffix(after)
-            .unwrap();
-        assert_eq!(
-            tracked(pixel.split('"').nth(1).unwrap().as_bytes())
-                .unwrap()
-                .target,
-            None
-        );
+        let pixel = rewritten.strip_prefix(before).unwrap().strip_suffix(after).unwrap();
+        assert_eq!(tracked(pixel.split('"').nth(1).unwrap().as_bytes()).unwrap().target, None);
     }
 }
 
 #[test]
 fn the_pixel_of_a_long_message_comes_before_gmails_cut() {
-    let settings = TrackingSettings {
-        opens: true,
-        ..clicks()
-    };
+    let settings = TrackingSettings { opens: true, ..clicks() };
     // Only the tracked links make it long.
     let content = LINK.repeat(100) + &"x".repeat(55 << 10);
     for before in ["<!DOCTYPE html><title>a</title>", "<html><BODY class='>'>"] {
@@ -186,21 +132,8 @@ fn the_pixel_of_a_long_message_comes_before_gmails_cut() {
 fn pieces() -> Vec<&'static str> {
     let words = include_str!("../../../../fuzz/dictionaries/links.dict").lines();
     let words = words.filter_map(|word| word.strip_prefix('"')?.strip_suffix('"'));
-    let links = [
-        "\"",
-        "\r\n",
-        "é",
-        "<a href=http://a.example/",
-        LINK,
-        LINK,
-        ">",
-        ">",
-        "'>",
-    ];
-    words
-        .filter(|word| !word.contains('\\'))
-        .chain(links)
-        .collect()
+    let links = ["\"", "\r\n", "é", "<a href=http://a.example/", LINK, LINK, ">", ">", "'>"];
+    words.filter(|word| !word.contains('\\')).chain(links).collect()
 }
 
 proptest! {

@@ -31,9 +31,7 @@ pub struct WithKey(MetadataValue<Ascii>);
 
 impl Interceptor for WithKey {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request
-            .metadata_mut()
-            .insert("authorization", self.0.clone());
+        request.metadata_mut().insert("authorization", self.0.clone());
         Ok(request)
     }
 }
@@ -85,23 +83,15 @@ impl ApiClient {
         let endpoint = endpoint(&args.server, args.ca.as_deref())
             .with_context(|| format!("use --server {}", args.server))?;
         let header = format!("Bearer {}", args.api_key.trim());
-        let key = header
-            .parse()
-            .context("the API key contains control characters")?;
-        Ok(Self {
-            channel: endpoint.connect_lazy(),
-            key: WithKey(key),
-        })
+        let key = header.parse().context("the API key contains control characters")?;
+        Ok(Self { channel: endpoint.connect_lazy(), key: WithKey(key) })
     }
 
     /// All webhooks of a tenant. An empty name stands for all tenants.
     pub(crate) async fn all_webhooks(&self, tenant: &str) -> Result<Vec<Webhook>, Status> {
         all_pages(async |page_token| {
-            let request = ListWebhooksRequest {
-                tenant: tenant.to_owned(),
-                page_token,
-                page_size: 0,
-            };
+            let request =
+                ListWebhooksRequest { tenant: tenant.to_owned(), page_token, page_size: 0 };
             let page = self.webhooks().list(request).await?.into_inner();
             Ok((page.webhooks, page.next_page_token))
         })
@@ -111,11 +101,8 @@ impl ApiClient {
     /// All sending domains of a tenant. An empty name stands for all tenants.
     pub(crate) async fn domains(&self, tenant: &str) -> Result<Vec<SendingDomain>, Status> {
         all_pages(async |page_token| {
-            let request = ListDomainsRequest {
-                tenant: tenant.to_owned(),
-                page_token,
-                page_size: 0,
-            };
+            let request =
+                ListDomainsRequest { tenant: tenant.to_owned(), page_token, page_size: 0 };
             let page = self.admin().list_domains(request).await?.into_inner();
             Ok((page.domains, page.next_page_token))
         })
@@ -125,11 +112,7 @@ impl ApiClient {
     /// All API keys of a tenant. An empty name stands for all tenants.
     pub(crate) async fn keys(&self, tenant: &str) -> Result<Vec<ApiKey>, Status> {
         all_pages(async |page_token| {
-            let request = ListKeysRequest {
-                tenant: tenant.to_owned(),
-                page_token,
-                page_size: 0,
-            };
+            let request = ListKeysRequest { tenant: tenant.to_owned(), page_token, page_size: 0 };
             let page = self.admin().list_keys(request).await?.into_inner();
             Ok((page.keys, page.next_page_token))
         })
@@ -139,10 +122,7 @@ impl ApiClient {
     /// All tenants.
     pub(crate) async fn tenants(&self) -> Result<Vec<Tenant>, Status> {
         all_pages(async |page_token| {
-            let request = ListTenantsRequest {
-                page_token,
-                page_size: 0,
-            };
+            let request = ListTenantsRequest { page_token, page_size: 0 };
             let page = self.admin().list_tenants(request).await?.into_inner();
             Ok((page.tenants, page.next_page_token))
         })
@@ -184,9 +164,7 @@ fn with_tls(endpoint: Endpoint, ca: Option<&str>) -> Result<Endpoint, tonic::tra
         return endpoint.tls_config(ClientTlsConfig::new().ca_certificate(ca));
     }
     let public = ClientTlsConfig::new().with_webpki_roots();
-    let trusted = endpoint
-        .clone()
-        .tls_config(public.clone().with_native_roots());
+    let trusted = endpoint.clone().tls_config(public.clone().with_native_roots());
     trusted.or_else(|_| endpoint.tls_config(public))
 }
 

@@ -95,9 +95,8 @@ async fn difference(file: &File, client: &ApiClient) -> Result<Vec<Step>, Status
         file.tls.difference(client),
         file.guard.difference(client)
     )?;
-    let (sources, pools): (Vec<_>, Vec<_>) = sources
-        .into_iter()
-        .partition(|step| matches!(step, SourceStep::SetSource(..)));
+    let (sources, pools): (Vec<_>, Vec<_>) =
+        sources.into_iter().partition(|step| matches!(step, SourceStep::SetSource(..)));
     // A relay must exist before its limits. Pools follow, so that mail reaches a new relay only within its limits.
     let mut steps = Vec::from_iter(sources.into_iter().map(Step::Sources));
     steps.extend(limits.into_iter().map(Step::Limits));
@@ -183,12 +182,7 @@ struct Secret {
 
 /// Prints a new secret. It cannot be shown again.
 fn print_secret(created: Secret, output: Output) -> anyhow::Result<()> {
-    let Secret {
-        of: (owner, key),
-        tenant,
-        name,
-        secret,
-    } = created;
+    let Secret { of: (owner, key), tenant, name, secret } = created;
     match output {
         Output::Text => print(format!(
             "secret of {owner} {name} of tenant {tenant}, shown only this once: {secret}"

@@ -97,24 +97,15 @@ fn page(status: &BlocklistStatus) -> Page {
         (["DOMAIN", "TENANT", "STATE"], &status.domains),
     ] {
         let mut table = Table::new(columns.map(Text));
-        results
-            .iter()
-            .for_each(|result| add_result(&mut table, result));
+        results.iter().for_each(|result| add_result(&mut table, result));
         if !results.is_empty() {
             page.text("").table(&table);
         }
     }
-    let noun = if status.domains.is_empty() {
-        "sending domain"
-    } else {
-        "other sending domain"
-    };
+    let noun = if status.domains.is_empty() { "sending domain" } else { "other sending domain" };
     let others = plural(status.other_domains.into(), noun);
     if status.other_domains > 0 {
-        page.text("").text(&format!(
-            "{others}: {}",
-            state(status.other_domains_state()).1
-        ));
+        page.text("").text(&format!("{others}: {}", state(status.other_domains_state()).1));
     }
     page
 }
@@ -129,53 +120,34 @@ fn state(state: BlocklistState) -> (Tone, &'static str) {
 }
 
 fn add_result(table: &mut Table, result: &BlocklistResult) {
-    let second = [&result.address, &result.tenant]
-        .into_iter()
-        .find(|text| !text.is_empty());
+    let second = [&result.address, &result.tenant].into_iter().find(|text| !text.is_empty());
     let (tone, state) = state(result.state());
     table.row([
         Cell::new(&result.name),
         Cell::new(second.map_or("-", |text| text)),
         Cell::toned(tone, state),
     ]);
-    result
-        .listings
-        .iter()
-        .for_each(|listing| add_listing(table, listing));
+    result.listings.iter().for_each(|listing| add_listing(table, listing));
     for unknown in &result.unknown {
         table.note(Prose("unknown"), unknown);
     }
 }
 
 fn add_listing(table: &mut Table, listing: &Listing) {
-    let (codes, since) = (
-        listing.codes.join(", "),
-        local_time(listing.since.as_ref(), "-"),
-    );
-    table.note(
-        Prose("listed by"),
-        &format!("{} ({codes}) since {since}", listing.list),
-    );
+    let (codes, since) = (listing.codes.join(", "), local_time(listing.since.as_ref(), "-"));
+    table.note(Prose("listed by"), &format!("{} ({codes}) since {since}", listing.list));
     table.note(Prose("reason"), &listing.reason);
     table.note(Text("ask for removal"), &listing.removal_url);
     if !listing.refusals.is_empty() || !listing.tenants.is_empty() {
-        table.note(
-            Text("counted since"),
-            &local_time(listing.counted_since.as_ref(), ""),
-        );
+        table.note(Text("counted since"), &local_time(listing.counted_since.as_ref(), ""));
     }
     for refusals in &listing.refusals {
         let (count, provider) = (plural(refusals.count, "attempt"), &refusals.provider);
-        table.note(
-            Prose("refused"),
-            &format!("{count} by {provider}: {}", refusals.example),
-        );
+        table.note(Prose("refused"), &format!("{count} by {provider}: {}", refusals.example));
     }
     for tenant in &listing.tenants {
-        let (attempts, complaints) = (
-            plural(tenant.attempts, "attempt"),
-            plural(tenant.complaints, "complaint"),
-        );
+        let (attempts, complaints) =
+            (plural(tenant.attempts, "attempt"), plural(tenant.complaints, "complaint"));
         let text = format!(
             "{}, with {attempts}, {} to dead addresses, {complaints}",
             tenant.tenant, tenant.dead_addresses

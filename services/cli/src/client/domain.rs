@@ -98,12 +98,7 @@ struct ReturnPathArgs {
 struct DkimArgs {
     /// Create a key for each of these algorithms: rsa, ed25519. Many receivers verify only RSA. Default: rsa for a new
     /// domain, and otherwise those of the current keys.
-    #[arg(
-        long,
-        value_name = "LIST",
-        value_delimiter = ',',
-        conflicts_with = "dkim_key_file"
-    )]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', conflicts_with = "dkim_key_file")]
     dkim_algorithms: Vec<DkimAlgorithm>,
 
     /// Import the private key in this PEM file: RSA of 2048 to 4096 bits, or Ed25519.
@@ -129,10 +124,8 @@ pub(super) fn dkim_options(
     key_file: Option<&Path>,
 ) -> anyhow::Result<DkimOptions> {
     // The error leaves out the path, because somebody may have given the key in its place.
-    let private_key = key_file
-        .map(std::fs::read_to_string)
-        .transpose()
-        .context("read the PEM file")?;
+    let private_key =
+        key_file.map(std::fs::read_to_string).transpose().context("read the PEM file")?;
     let algorithms = algorithms.iter().copied().map(api::algorithm_to_wire);
     Ok(DkimOptions {
         algorithms: algorithms.map(i32::from).collect(),
@@ -171,10 +164,8 @@ pub async fn run(args: &DomainArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         DomainCommand::Add(args) => add(args).await,
         DomainCommand::Show(one) => {
-            let request = GetDomainRequest {
-                tenant: one.list.tenant.clone(),
-                name: one.name.clone(),
-            };
+            let request =
+                GetDomainRequest { tenant: one.list.tenant.clone(), name: one.name.clone() };
             let client = ApiClient::new(&one.list.server)?;
             show(&one.list, client.admin().get_domain(request).await)
         }
@@ -260,10 +251,7 @@ fn put(text: String) -> anyhow::Result<ExitCode> {
 }
 
 async fn verify(args: &OneArgs) -> anyhow::Result<ExitCode> {
-    let request = VerifyDomainRequest {
-        tenant: args.list.tenant.clone(),
-        name: args.name.clone(),
-    };
+    let request = VerifyDomainRequest { tenant: args.list.tenant.clone(), name: args.name.clone() };
     let client = ApiClient::new(&args.list.server)?;
     let domain = match client.admin().verify_domain(request).await {
         Ok(verified) => verified.into_inner(),

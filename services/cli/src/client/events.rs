@@ -109,10 +109,7 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
     let Some(event) = &response.event else {
         return Ok(());
     };
-    let time = event
-        .occurred_at
-        .as_ref()
-        .and_then(api::timestamp_from_wire);
+    let time = event.occurred_at.as_ref().and_then(api::timestamp_from_wire);
     if args.until.is_some() && time > args.until {
         return Ok(());
     }

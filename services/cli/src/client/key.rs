@@ -76,9 +76,8 @@ struct CommonArgs {
     output: Output,
 }
 
-const SCOPES: [&str; Scope::ALL.len()] = [
-    "send", "read", "domains", "keys", "webhooks", "content", "erase",
-];
+const SCOPES: [&str; Scope::ALL.len()] =
+    ["send", "read", "domains", "keys", "webhooks", "content", "erase"];
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
 pub async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {
@@ -90,18 +89,12 @@ pub async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {
 }
 
 async fn create(args: &CreateArgs) -> anyhow::Result<ExitCode> {
-    let CommonArgs {
-        server,
-        tenant,
-        output,
-    } = &args.common;
+    let CommonArgs { server, tenant, output } = &args.common;
     let scopes = args.scopes.iter().filter_map(|scope| scope.parse().ok());
     let request = CreateKeyRequest {
         tenant: tenant.clone(),
         name: args.name.clone(),
-        scopes: scopes
-            .map(|scope| api::key_scope_to_wire(scope).into())
-            .collect(),
+        scopes: scopes.map(|scope| api::key_scope_to_wire(scope).into()).collect(),
         networks: args.networks.clone(),
         expires_at: args.expires.map(api::timestamp_to_wire),
         sha256: String::new(),
@@ -147,16 +140,8 @@ async fn list(args: &CommonArgs) -> anyhow::Result<ExitCode> {
 }
 
 async fn revoke(args: &RevokeArgs) -> anyhow::Result<ExitCode> {
-    let CommonArgs {
-        server,
-        tenant,
-        output,
-    } = &args.common;
-    let request = RevokeKeyRequest {
-        tenant: tenant.clone(),
-        name: args.name.clone(),
-        revision: 0,
-    };
+    let CommonArgs { server, tenant, output } = &args.common;
+    let request = RevokeKeyRequest { tenant: tenant.clone(), name: args.name.clone(), revision: 0 };
     if let Err(status) = ApiClient::new(server)?.admin().revoke_key(request).await {
         return Ok(report(&server.server, &status));
     }
@@ -169,14 +154,7 @@ async fn revoke(args: &RevokeArgs) -> anyhow::Result<ExitCode> {
 
 /// A row for each key.
 fn table(keys: &[ApiKey]) -> Table {
-    let names = [
-        "KEY",
-        "TENANT",
-        "SCOPES",
-        "EXPIRES",
-        "LAST USED",
-        "NETWORKS",
-    ];
+    let names = ["KEY", "TENANT", "SCOPES", "EXPIRES", "LAST USED", "NETWORKS"];
     let mut table = Table::new(names.map(Column::Text));
     for key in keys {
         let networks = match &key.networks[..] {
@@ -197,10 +175,7 @@ fn table(keys: &[ApiKey]) -> Table {
 }
 
 fn scopes_of(key: &ApiKey) -> String {
-    let scopes = key
-        .scopes
-        .iter()
-        .filter_map(|scope| api::key_scope_from_wire(*scope));
+    let scopes = key.scopes.iter().filter_map(|scope| api::key_scope_from_wire(*scope));
     let scopes: Vec<&str> = scopes.map(Scope::as_str).collect();
     scopes.join(" ")
 }

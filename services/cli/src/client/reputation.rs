@@ -46,27 +46,16 @@ pub async fn run(args: &ReputationArgs) -> anyhow::Result<ExitCode> {
         Output::Json => print(to_json(&found)?),
         Output::Text => args.page(&found).print(),
     };
-    args.common
-        .run(async |client| args.ask(client).await, show)
-        .await
+    args.common.run(async |client| args.ask(client).await, show).await
 }
 
 impl ReputationArgs {
     /// The first page, with the tenants of all pages.
     async fn ask(&self, client: &ApiClient) -> Result<GetReputationResponse, Status> {
         let page = async |page_token| {
-            let request = GetReputationRequest {
-                tenant: self.tenant.clone(),
-                page_token,
-                page_size: 0,
-            };
-            Ok::<_, Status>(
-                client
-                    .reputation()
-                    .get_reputation(request)
-                    .await?
-                    .into_inner(),
-            )
+            let request =
+                GetReputationRequest { tenant: self.tenant.clone(), page_token, page_size: 0 };
+            Ok::<_, Status>(client.reputation().get_reputation(request).await?.into_inner())
         };
         let mut all = page(String::new()).await?;
         while !all.next_page_token.is_empty() {
@@ -94,11 +83,7 @@ impl ReputationArgs {
                 page.text(&sender.name).table(&details(&checks)).text("");
             }
         }
-        let more = if self.all {
-            ""
-        } else {
-            " --all explains every check."
-        };
+        let more = if self.all { "" } else { " --all explains every check." };
         page.text(&format!("The figures are those of the last 7 days.{more}"));
         page
     }
@@ -112,18 +97,10 @@ fn senders(found: &GetReputationResponse) -> Vec<Sender<'_>> {
     };
     let mut senders = Vec::new();
     for source in &found.sources {
-        senders.push(sender(
-            format!("source {}", source.name),
-            source.results,
-            &source.checks[..],
-        ));
+        senders.push(sender(format!("source {}", source.name), source.results, &source.checks[..]));
     }
     for tenant in &found.tenants {
-        senders.push(sender(
-            format!("tenant {}", tenant.name),
-            tenant.results,
-            &tenant.checks[..],
-        ));
+        senders.push(sender(format!("tenant {}", tenant.name), tenant.results, &tenant.checks[..]));
         for domain in &tenant.domains {
             senders.push(sender(
                 format!("domain {}", domain.name),
@@ -138,16 +115,9 @@ fn senders(found: &GetReputationResponse) -> Vec<Sender<'_>> {
 fn describe(finding: &GuardFinding, page: &mut Page) {
     let mail = finding.selection.clone().unwrap_or_default();
     let since = local_time(finding.since.as_ref(), "");
-    let state = if finding.is_paused {
-        "paused"
-    } else {
-        "above a line"
-    };
+    let state = if finding.is_paused { "paused" } else { "above a line" };
     let part = finding.accepted_until.map_or("", |_| "a backlog of ");
-    page.toned(
-        Tone::Bad,
-        &format!("{part}{} is {state} since {since}", words(&mail)),
-    );
+    page.toned(Tone::Bad, &format!("{part}{} is {state} since {since}", words(&mail)));
     page.text(&finding.reason);
     if finding.is_paused {
         let expiry = finding.expires_at.as_ref();
@@ -159,17 +129,10 @@ fn describe(finding: &GuardFinding, page: &mut Page) {
             expiry.unwrap_or_default()
         ));
         let class = api::json::short(mail.class().as_str_name(), "CLASS_");
-        let flags = [
-            ("tenant", &mail.tenant),
-            ("campaign", &mail.campaign),
-            ("class", &class),
-        ];
+        let flags = [("tenant", &mail.tenant), ("campaign", &mail.campaign), ("class", &class)];
         let flags = flags.iter().filter(|(_, value)| !value.is_empty());
         let flags: Vec<String> = flags.map(|(name, value)| shell_flag(name, value)).collect();
-        page.text(&format!(
-            "the administrator can send it: postrider resume {}",
-            flags.join(" ")
-        ));
+        page.text(&format!("the administrator can send it: postrider resume {}", flags.join(" ")));
     }
     page.text("");
 }
@@ -184,12 +147,7 @@ fn overview(senders: &[Sender<'_>]) -> Table {
         Number("COMPLAINTS"),
         Prose("CHECKS"),
     ]);
-    for Sender {
-        name,
-        results,
-        checks,
-    } in senders
-    {
+    for Sender { name, results, checks } in senders {
         table.row([
             Cell::new(name),
             Cell::new(results.tried),
@@ -208,17 +166,12 @@ fn summary(checks: &[ReputationCheck]) -> Cell {
         let checks = checks.iter().filter(|check| check.result() == result);
         checks.map(|check| check.check.as_str()).collect::<Vec<_>>()
     };
-    let [failed, unknown, passed] = [
-        CheckResult::Failed,
-        CheckResult::Unknown,
-        CheckResult::Passed,
-    ]
-    .map(with);
+    let [failed, unknown, passed] =
+        [CheckResult::Failed, CheckResult::Unknown, CheckResult::Passed].map(with);
     let named = [("failed", &failed), ("unknown", &unknown)].into_iter();
     let named = named.filter(|(_, checks)| !checks.is_empty());
-    let mut parts: Vec<String> = named
-        .map(|(word, checks)| format!("{word}: {}", checks.join(", ")))
-        .collect();
+    let mut parts: Vec<String> =
+        named.map(|(word, checks)| format!("{word}: {}", checks.join(", "))).collect();
     parts.extend((!passed.is_empty()).then(|| format!("{} ok", passed.len())));
     match failed.is_empty() {
         true => Cell::new(parts.join("; ")),

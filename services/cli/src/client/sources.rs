@@ -82,8 +82,7 @@ impl LoginArgs {
     /// The password, or an empty text. The error has been printed.
     fn password(&self) -> Result<String, ExitCode> {
         let read = self.password_file.as_deref().map(read_password).transpose();
-        read.map(Option::unwrap_or_default)
-            .map_err(|error| refuse_flags(&error))
+        read.map(Option::unwrap_or_default).map_err(|error| refuse_flags(&error))
     }
 }
 
@@ -95,11 +94,7 @@ pub(super) fn read_password(file: &Path) -> anyhow::Result<String> {
     };
     let text = text.with_context(|| format!("read the password in {}", file.display()))?;
     let password = text.trim_end_matches(['\r', '\n']);
-    ensure!(
-        !password.is_empty(),
-        "{} is empty; write the password into it",
-        file.display()
-    );
+    ensure!(!password.is_empty(), "{} is empty; write the password into it", file.display());
     Ok(password.to_owned())
 }
 

@@ -205,12 +205,7 @@ pub async fn run(args: &SuppressionArgs) -> anyhow::Result<ExitCode> {
 type Done = Result<(), Status>;
 
 async fn add(args: &AddArgs) -> anyhow::Result<Done> {
-    let AddArgs {
-        one,
-        note,
-        until,
-        output,
-    } = args;
+    let AddArgs { one, note, until, output } = args;
     let request = AddSuppressionRequest {
         tenant: one.of.tenant.clone(),
         all_tenants: one.scope.all_tenants,
@@ -243,9 +238,7 @@ async fn list(args: &ListArgs) -> anyhow::Result<Done> {
 /// Prints one page of a list. Only the first page, number 0, has a header.
 fn show(page: &[Suppression], output: Output, number: usize) -> anyhow::Result<()> {
     if output == Output::Json {
-        let lines = page
-            .iter()
-            .map(|known| to_json(known).map(|json| json.to_string()));
+        let lines = page.iter().map(|known| to_json(known).map(|json| json.to_string()));
         return crate::print::print(lines.collect::<Result<Vec<_>, _>>()?.join("\n"));
     }
     let mut table = print::table(page);
@@ -290,10 +283,7 @@ async fn each_page(
     let client = ApiClient::new(&of.server)?;
     let mut page_token = String::new();
     loop {
-        let request = ListSuppressionsRequest {
-            tenant: of.tenant.clone(),
-            page_token,
-        };
+        let request = ListSuppressionsRequest { tenant: of.tenant.clone(), page_token };
         let page = match client.suppressions().list(request).await {
             Ok(page) => page.into_inner(),
             Err(status) => return Ok(Err(status)),

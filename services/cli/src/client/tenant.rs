@@ -148,9 +148,7 @@ impl QuotaArgs {
     fn change(&self, known: Quotas) -> Quotas {
         let per_day = self.messages_per_day.map(u64::from);
         Quotas {
-            messages_per_second: self
-                .messages_per_second
-                .unwrap_or(known.messages_per_second),
+            messages_per_second: self.messages_per_second.unwrap_or(known.messages_per_second),
             messages_per_day: per_day.unwrap_or(known.messages_per_day),
             max_recipients: self.max_recipients.unwrap_or(known.max_recipients),
             max_message_bytes: self.max_message_size.unwrap_or(known.max_message_bytes),
@@ -187,9 +185,7 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
         (TenantCommand::Remove(args), Output::Text) => print(format!("removed {}", args.name))?,
         (TenantCommand::Remove(args), Output::Json) => print(json!({ "removed": args.name }))?,
         (_, Output::Text) => Page::new().table(&table(&tenants)).print()?,
-        (_, Output::Json) => tenants
-            .iter()
-            .try_for_each(|tenant| print(to_json(tenant)?))?,
+        (_, Output::Json) => tenants.iter().try_for_each(|tenant| print(to_json(tenant)?))?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -246,10 +242,7 @@ async fn set_subjects(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenan
 }
 
 async fn set_counted_tags(client: &ApiClient, args: &TagsArgs) -> Result<Vec<Tenant>, Status> {
-    let request = SetCountedTagsRequest {
-        tenant: args.name.clone(),
-        tags: args.tags.clone(),
-    };
+    let request = SetCountedTagsRequest { tenant: args.name.clone(), tags: args.tags.clone() };
     let changed = client.admin().set_counted_tags(request).await?;
     Ok(vec![changed.into_inner()])
 }
@@ -295,11 +288,7 @@ fn table(tenants: &[Tenant]) -> Table {
             Cell::new(quota(quotas.messages_per_day)),
             Cell::new(quota(quotas.max_recipients.into())),
             Cell::new(size),
-            Cell::new(if tenant.without_bounce_mail {
-                "off"
-            } else {
-                "on"
-            }),
+            Cell::new(if tenant.without_bounce_mail { "off" } else { "on" }),
         ]);
         table.note(Text("COUNTED TAGS"), &tenant.counted_tags.join(", "));
         if tenant.keep_content {

@@ -149,54 +149,31 @@ async fn call(
     let mut tracking = client.tracking();
     Ok(match command {
         Show { address: None, .. } => Answer::Tenants(tenants(client, &tenant).await?),
-        Show {
-            address: Some(address),
-            ..
-        } => {
-            let request = GetOptOutRequest {
-                tenant,
-                address: address.clone(),
-            };
+        Show { address: Some(address), .. } => {
+            let request = GetOptOutRequest { tenant, address: address.clone() };
             Answer::OptOut(tracking.get_opt_out(request).await?.into_inner())
         }
         Set(args) => {
             let mut known = tenants(client, &tenant).await?.pop().unwrap_or_default();
             let settings = Some(args.change(known.tracking.unwrap_or_default()));
             let changed = tracking
-                .set_tracking(SetTrackingRequest {
-                    tenant,
-                    settings,
-                    revision: known.revision,
-                })
+                .set_tracking(SetTrackingRequest { tenant, settings, revision: known.revision })
                 .await?;
             known.tracking = Some(changed.into_inner());
             Answer::Tenants(vec![known])
         }
         Host(args) => {
             let (name, label) = (args.domain.clone(), args.label.clone().unwrap_or_default());
-            let request = SetTrackingHostRequest {
-                tenant,
-                name,
-                label,
-            };
-            Answer::Domain(Box::new(
-                tracking.set_tracking_host(request).await?.into_inner(),
-            ))
+            let request = SetTrackingHostRequest { tenant, name, label };
+            Answer::Domain(Box::new(tracking.set_tracking_host(request).await?.into_inner()))
         }
         OptOut(args) | OptIn(args) => {
             let (address, opted_out) = (args.address.clone(), matches!(command, OptOut(_)));
-            let request = SetOptOutRequest {
-                tenant,
-                address,
-                opted_out,
-            };
+            let request = SetOptOutRequest { tenant, address, opted_out };
             Answer::OptOut(tracking.set_opt_out(request).await?.into_inner())
         }
         Block(_) | Unblock(_) => {
-            let request = BlockLinksRequest {
-                tenant,
-                blocked: matches!(command, Block(_)),
-            };
+            let request = BlockLinksRequest { tenant, blocked: matches!(command, Block(_)) };
             Answer::Tenants(vec![tracking.block_links(request).await?.into_inner()])
         }
     })
@@ -236,9 +213,9 @@ impl SetArgs {
 fn show(answer: &Answer, output: Output) -> anyhow::Result<()> {
     match (answer, output) {
         (Answer::Tenants(tenants), Output::Text) => Page::new().table(&table(tenants)).print(),
-        (Answer::Tenants(tenants), Output::Json) => tenants
-            .iter()
-            .try_for_each(|tenant| print(to_json(tenant)?)),
+        (Answer::Tenants(tenants), Output::Json) => {
+            tenants.iter().try_for_each(|tenant| print(to_json(tenant)?))
+        }
         (Answer::Domain(domain), Output::Text) => findings(domain).print(),
         (Answer::Domain(domain), Output::Json) => print(to_json(&**domain)?),
         (Answer::OptOut(OptOut { address, opted_out }), Output::Text) => {
@@ -263,11 +240,7 @@ fn table(tenants: &[Tenant]) -> Table {
             Cell::new(switch(settings.opens)),
             Cell::new(switch(settings.clicks)),
             Cell::new(short(mode.as_str_name(), "TRACKING_MODE_")),
-            Cell::new(if tenant.links_are_blocked {
-                "blocked"
-            } else {
-                "redirect"
-            }),
+            Cell::new(if tenant.links_are_blocked { "blocked" } else { "redirect" }),
             Cell::new(settings.exempt_hosts.join(", ")),
         ]);
     }

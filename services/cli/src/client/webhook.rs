@@ -150,17 +150,8 @@ pub async fn run(args: &WebhookArgs) -> anyhow::Result<ExitCode> {
 
 impl Call {
     async fn add(self, settings: WebhookSettings) -> anyhow::Result<()> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
-        let request = AddWebhookRequest {
-            tenant,
-            name,
-            settings: Some(settings),
-        };
+        let Self { client, tenant, name, output } = self;
+        let request = AddWebhookRequest { tenant, name, settings: Some(settings) };
         let added = client.webhooks().add(request).await?.into_inner();
         let webhook = added.webhook.unwrap_or_default();
         match output {
@@ -182,21 +173,9 @@ impl Call {
     }
 
     async fn change(self, settings: WebhookSettings) -> anyhow::Result<()> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
-        let request = ChangeWebhookRequest {
-            tenant,
-            name,
-            settings: Some(settings),
-        };
-        print::webhooks(
-            &[client.webhooks().change(request).await?.into_inner()],
-            output,
-        )
+        let Self { client, tenant, name, output } = self;
+        let request = ChangeWebhookRequest { tenant, name, settings: Some(settings) };
+        print::webhooks(&[client.webhooks().change(request).await?.into_inner()], output)
     }
 
     async fn list(self) -> anyhow::Result<()> {
@@ -204,60 +183,30 @@ impl Call {
     }
 
     async fn test(self) -> anyhow::Result<ExitCode> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
-        let attempt = client
-            .webhooks()
-            .test(TestWebhookRequest { tenant, name })
-            .await?
-            .into_inner();
+        let Self { client, tenant, name, output } = self;
+        let attempt =
+            client.webhooks().test(TestWebhookRequest { tenant, name }).await?.into_inner();
         let code = u8::from(!attempt.succeeded);
         print::attempts(&[attempt], output).map(|()| code.into())
     }
 
     async fn attempts(self) -> anyhow::Result<()> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
+        let Self { client, tenant, name, output } = self;
         let request = ListWebhookAttemptsRequest { tenant, name };
         print::attempts(
-            &client
-                .webhooks()
-                .list_attempts(request)
-                .await?
-                .into_inner()
-                .attempts,
+            &client.webhooks().list_attempts(request).await?.into_inner().attempts,
             output,
         )
     }
 
     async fn replay(self, since: Timestamp) -> anyhow::Result<()> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
+        let Self { client, tenant, name, output } = self;
         let since = Some(api::timestamp_to_wire(since));
         let all = client.all_webhooks(&tenant).await?;
-        let is_listmonk = all
-            .iter()
-            .any(|one| one.name == name && one.format() == WebhookFormat::Listmonk);
-        let started = client
-            .webhooks()
-            .replay(ReplayWebhookRequest {
-                tenant,
-                name,
-                since,
-            })
-            .await?;
+        let is_listmonk =
+            all.iter().any(|one| one.name == name && one.format() == WebhookFormat::Listmonk);
+        let started =
+            client.webhooks().replay(ReplayWebhookRequest { tenant, name, since }).await?;
         let replay = started.into_inner().replay.unwrap_or_default();
         if is_listmonk {
             print_stderr(
@@ -277,12 +226,7 @@ impl Call {
     }
 
     async fn rotate(self) -> anyhow::Result<()> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
+        let Self { client, tenant, name, output } = self;
         let request = RotateWebhookSecretRequest { tenant, name };
         let rotated = client.webhooks().rotate_secret(request).await?.into_inner();
         if output == Output::Json {
@@ -296,38 +240,15 @@ impl Call {
     }
 
     async fn switch(self, command: &WebhookCommand) -> anyhow::Result<()> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
+        let Self { client, tenant, name, output } = self;
         let enabled = matches!(command, WebhookCommand::Enable(_));
-        let request = SetWebhookEnabledRequest {
-            tenant,
-            name,
-            enabled,
-        };
-        print::webhooks(
-            &[client.webhooks().set_enabled(request).await?.into_inner()],
-            output,
-        )
+        let request = SetWebhookEnabledRequest { tenant, name, enabled };
+        print::webhooks(&[client.webhooks().set_enabled(request).await?.into_inner()], output)
     }
 
     async fn remove(self) -> anyhow::Result<()> {
-        let Self {
-            client,
-            tenant,
-            name,
-            output,
-        } = self;
-        client
-            .webhooks()
-            .remove(RemoveWebhookRequest {
-                tenant,
-                name: name.clone(),
-            })
-            .await?;
+        let Self { client, tenant, name, output } = self;
+        client.webhooks().remove(RemoveWebhookRequest { tenant, name: name.clone() }).await?;
         match output {
             Output::Text => print(format!("removed {name}")),
             Output::Json => print(json!({ "removed": name })),

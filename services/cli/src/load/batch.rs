@@ -53,9 +53,7 @@ async fn call(
     let messages = numbers.iter().map(|number| mail.message(*number)).collect();
     let began = Instant::now();
     let mut submission = client.submission();
-    let answered = submission
-        .submit_batch(SubmitBatchRequest { messages })
-        .await;
+    let answered = submission.submit_batch(SubmitBatchRequest { messages }).await;
     let results: Vec<SubmitResult> = answered.context("submit a batch")?.into_inner().results;
     ensure!(
         results.len() == numbers.len(),
@@ -64,10 +62,7 @@ async fn call(
         numbers.len()
     );
     for result in results {
-        let answer = Answer {
-            took: began.elapsed(),
-            refused: refusal(Some(result)),
-        };
+        let answer = Answer { took: began.elapsed(), refused: refusal(Some(result)) };
         answers.send(answer).await.context("count an answer")?;
     }
     Ok(())

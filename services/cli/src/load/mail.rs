@@ -70,16 +70,11 @@ impl Mail {
                 Destination::parse(pattern).with_context(|| format!("--to {text:?}"))?;
             destinations.extend(std::iter::repeat_n(destination, weight));
         }
-        anyhow::ensure!(
-            !destinations.is_empty(),
-            "--to names no domain with a weight above 0"
-        );
+        anyhow::ensure!(!destinations.is_empty(), "--to names no domain with a weight above 0");
         let texts = (MAX_TOTAL_BYTES / size.0.max(1)).clamp(1, TEXTS);
         let from = from.to_string();
         Ok(Self {
-            contents: (0..texts)
-                .map(|number| text_from(&from, number, size))
-                .collect(),
+            contents: (0..texts).map(|number| text_from(&from, number, size)).collect(),
             class,
             destinations,
             plan: None,
@@ -117,10 +112,7 @@ impl Mail {
                 .keys
                 .as_ref()
                 .map_or_else(String::new, |run| format!("{run}-{number}")),
-            send_at: self
-                .plan
-                .and_then(|plan| plan.at(number))
-                .map(api::timestamp_to_wire),
+            send_at: self.plan.and_then(|plan| plan.at(number)).map(api::timestamp_to_wire),
             ..SubmitRequest::default()
         }
     }
@@ -142,11 +134,8 @@ fn text_from(from: &str, number: u64, size: ByteSize) -> Bytes {
         // Some words are common and most are rare.
         let rank = random.random::<f64>().powi(3) * VOCABULARY as f64;
         let word = &words[rank as usize % VOCABULARY];
-        let (end, next) = if column + word.len() > LINE {
-            ("\r\n", 0)
-        } else {
-            (" ", column + word.len() + 1)
-        };
+        let (end, next) =
+            if column + word.len() > LINE { ("\r\n", 0) } else { (" ", column + word.len() + 1) };
         content.extend_from_slice(word.as_bytes());
         content.extend_from_slice(end.as_bytes());
         column = next;
@@ -157,9 +146,7 @@ fn text_from(from: &str, number: u64, size: ByteSize) -> Bytes {
 
 fn word(random: &mut StdRng) -> String {
     let length = random.random_range(2..9);
-    (0..length)
-        .map(|_| char::from(random.random_range(b'a'..=b'z')))
-        .collect()
+    (0..length).map(|_| char::from(random.random_range(b'a'..=b'z'))).collect()
 }
 
 /// A domain, or many: in "d{1000}.example" the braces stand for a number below 1,000, which goes up with every message.
@@ -177,17 +164,13 @@ impl Destination {
         let mut rest = pattern;
         while let Some((before, after)) = rest.split_once('{') {
             let (count, after) = after.split_once('}').context("a { has no }")?;
-            let count: usize = count
-                .parse()
-                .with_context(|| format!("{{{count}}} is not a number"))?;
+            let count: usize =
+                count.parse().with_context(|| format!("{{{count}}} is not a number"))?;
             anyhow::ensure!(count > 0, "the number in braces must be at least 1");
             numbered.push((before.to_owned(), count));
             rest = after;
         }
-        let destination = Self {
-            numbered,
-            rest: rest.to_owned(),
-        };
+        let destination = Self { numbered, rest: rest.to_owned() };
         let _: Domain = destination.domain(0).parse()?;
         Ok(destination)
     }

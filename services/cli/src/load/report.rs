@@ -51,9 +51,7 @@ impl Report {
         if at.elapsed() >= LINE_INTERVAL {
             let rate = (self.accepted - before) as f64 / at.elapsed().as_secs_f64();
             let (accepted, expected) = (self.accepted, self.expected);
-            print_stderr(format!(
-                "{accepted:>9} of {expected} accepted, {rate:>7.0}/s"
-            ));
+            print_stderr(format!("{accepted:>9} of {expected} accepted, {rate:>7.0}/s"));
             self.last_line = (Instant::now(), self.accepted);
         }
     }
@@ -62,11 +60,7 @@ impl Report {
     pub(crate) fn finish(&self) -> anyhow::Result<ExitCode> {
         let seconds = self.began.elapsed().as_secs_f64();
         let rate = self.accepted as f64 / seconds;
-        let percentile = |p| {
-            self.latency_us
-                .as_ref()
-                .map_or(0, |h| h.value_at_quantile(p))
-        };
+        let percentile = |p| self.latency_us.as_ref().map_or(0, |h| h.value_at_quantile(p));
         let [p50, p90, p99, max] = [0.5, 0.9, 0.99, 1.0].map(|p| percentile(p) as f64 / 1000.0);
         match self.output {
             Output::Json => print(json!({
@@ -86,10 +80,6 @@ impl Report {
                 print(text)?;
             }
         }
-        Ok(if self.accepted == self.expected {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
+        Ok(if self.accepted == self.expected { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }

@@ -35,17 +35,11 @@ pub(super) async fn submit(
             if let Some(pace) = &mut pace {
                 pace.tick().await;
             }
-            window
-                .acquire()
-                .await
-                .context("wait for the window")?
-                .forget();
+            window.acquire().await.context("wait for the window")?.forget();
             lock().insert(number.to_string(), Instant::now());
             let message = mail.message(*number);
-            let request = SubmitStreamRequest {
-                reference: number.to_string(),
-                message: Some(message),
-            };
+            let request =
+                SubmitStreamRequest { reference: number.to_string(), message: Some(message) };
             if requests.send(request).await.is_err() {
                 // The receiving half reports the error.
                 return Ok(());
@@ -64,10 +58,7 @@ pub(super) async fn submit(
             missing -= 1;
             let took = began.map_or(Duration::ZERO, |began| began.elapsed());
             answers
-                .send(Answer {
-                    took,
-                    refused: refusal(response.result),
-                })
+                .send(Answer { took, refused: refusal(response.result) })
                 .await
                 .context("count an answer")?;
         }

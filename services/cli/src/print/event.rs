@@ -9,12 +9,7 @@ use super::time_in;
 
 /// The kind of an event in a word: "delivered".
 pub fn event_kind(event: &Event) -> String {
-    short(
-        EventKind::try_from(event.kind)
-            .unwrap_or_default()
-            .as_str_name(),
-        "EVENT_KIND_",
-    )
+    short(EventKind::try_from(event.kind).unwrap_or_default().as_str_name(), "EVENT_KIND_")
 }
 
 /// One event on one line: its time in `zone`, its kind and its details.
@@ -26,10 +21,7 @@ pub fn event_line(event: &Event, zone: &TimeZone) -> String {
 
 /// The fields of an audited call as `name=value`, and the calls that its entry also stands for. Not escaped.
 pub fn audited_request(call: &AuditEntry) -> String {
-    let fields = call
-        .request
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"));
+    let fields = call.request.iter().map(|(name, value)| format!("{name}={value}"));
     let mut fields: Vec<String> = fields.collect();
     fields.sort();
     fields.extend((call.omitted > 0).then(|| format!("(and {} more calls)", call.omitted)));
@@ -40,12 +32,7 @@ pub fn audited_request(call: &AuditEntry) -> String {
 pub fn event_details(event: &Event, zone: &TimeZone) -> String {
     let mut line = String::new();
     if let Some(call) = &event.audit {
-        line.push_str(&format!(
-            "{} {} {}",
-            call.method,
-            call.result,
-            audited_request(call)
-        ));
+        line.push_str(&format!("{} {} {}", call.method, call.result, audited_request(call)));
     }
     if event.attempt > 0 {
         line.push_str(&format!(" attempt {}", event.attempt));
@@ -73,18 +60,13 @@ pub fn event_details(event: &Event, zone: &TimeZone) -> String {
     }
     let bounce = BounceClass::try_from(event.bounce_class).unwrap_or_default();
     if bounce != BounceClass::Unspecified {
-        line.push_str(&format!(
-            "  ({})",
-            short(bounce.as_str_name(), "BOUNCE_CLASS_")
-        ));
+        line.push_str(&format!("  ({})", short(bounce.as_str_name(), "BOUNCE_CLASS_")));
     }
     if let Some(next) = time_in(event.next_attempt_at.as_ref(), zone) {
         line.push_str(&format!("  next at {next}"));
     }
-    if let Some(hop) = event
-        .hop
-        .as_ref()
-        .filter(|hop| !hop.mx_host.is_empty() && !hop.address.is_empty())
+    if let Some(hop) =
+        event.hop.as_ref().filter(|hop| !hop.mx_host.is_empty() && !hop.address.is_empty())
     {
         // Only the version: JSON output has the cipher suite.
         let tls = hop.tls.split_whitespace().next().unwrap_or("no TLS");

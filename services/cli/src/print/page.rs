@@ -92,10 +92,7 @@ impl Page {
 
     /// An empty page that is `width` columns wide.
     pub fn with_width(width: usize) -> Self {
-        Self {
-            width: width.max(MIN_WIDTH),
-            lines: Vec::new(),
-        }
+        Self { width: width.max(MIN_WIDTH), lines: Vec::new() }
     }
 
     /// Adds a paragraph, or an empty line.
@@ -106,8 +103,7 @@ impl Page {
     /// Adds a coloured paragraph.
     pub fn toned(&mut self, tone: Tone, text: &str) -> &mut Self {
         let lines = wrap(&escape_line(text), self.width);
-        self.lines
-            .extend(lines.iter().map(|line| paint(tone, line)));
+        self.lines.extend(lines.iter().map(|line| paint(tone, line)));
         self
     }
 

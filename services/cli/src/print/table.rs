@@ -78,9 +78,7 @@ impl Cell {
         };
         let indents = std::iter::once("  ").chain(std::iter::repeat("    "));
         let lines = indents.zip(lines);
-        lines
-            .map(|(indent, line)| format!("{indent}{}", paint(self.tone, &line)))
-            .collect()
+        lines.map(|(indent, line)| format!("{indent}{}", paint(self.tone, &line))).collect()
     }
 }
 
@@ -101,11 +99,7 @@ pub struct Table {
 impl Table {
     /// A table with a header. Put the most important columns first.
     pub fn new(columns: impl Into<Vec<Column>>) -> Self {
-        Self {
-            columns: columns.into(),
-            rows: Vec::new(),
-            has_header: true,
-        }
+        Self { columns: columns.into(), rows: Vec::new(), has_header: true }
     }
 
     /// Leaves the header out: for names with their values, or for the later pages of a list.

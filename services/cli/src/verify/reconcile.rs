@@ -66,10 +66,7 @@ impl Reconciler {
     /// Reports a job as a fault if it was due before `before` and has no outcome. With `None`, such
     /// jobs count as waiting.
     pub fn with_overdue_cutoff(before: Option<Timestamp>) -> Self {
-        Self {
-            overdue_before: before,
-            ..Self::default()
-        }
+        Self { overdue_before: before, ..Self::default() }
     }
 
     /// An event was seen, perhaps not for the first time.
@@ -103,11 +100,7 @@ impl Reconciler {
         for entry in ledger::entries(file).context("read the ledger")? {
             let entry = entry.context("read the ledger")?;
             if entry.outcome == Outcome::Accepted {
-                let what = if known.contains(&entry.time) {
-                    "r"
-                } else {
-                    "o"
-                };
+                let what = if known.contains(&entry.time) { "r" } else { "o" };
                 // Postrider's Message-ID is `<message id@sender's domain>`.
                 let id = entry.message_id.unwrap_or_default();
                 let id = id.split('@').next().unwrap_or_default();
@@ -169,11 +162,7 @@ struct JobRecord {
 
 impl JobRecord {
     fn of(message: &str, recipient: &str) -> Self {
-        Self {
-            message: message.to_owned(),
-            recipient: recipient.to_owned(),
-            ..Self::default()
-        }
+        Self { message: message.to_owned(), recipient: recipient.to_owned(), ..Self::default() }
     }
 
     fn add(&mut self, what: &str, job: &str, event: &str, kind: &str) {
@@ -194,19 +183,13 @@ impl JobRecord {
 
 impl Reconciliation {
     fn close(&mut self, record: &JobRecord, has_ledger: bool, overdue_before: Option<Timestamp>) {
-        let JobRecord {
-            job,
-            recipient: to,
-            copies,
-            ..
-        } = record;
+        let JobRecord { job, recipient: to, copies, .. } = record;
         self.accepted += usize::from(record.is_accepted);
         self.ended += usize::from(!record.endings.is_empty());
         if job.is_empty() {
             if *copies > record.outside {
                 let message = &record.message;
-                self.faults
-                    .add(format!("{to} got {message}, which was not submitted"));
+                self.faults.add(format!("{to} got {message}, which was not submitted"));
             }
             return;
         }
@@ -224,13 +207,11 @@ impl Reconciliation {
                     && due < latest.as_second()
                 {
                     let due = Timestamp::from_second(due).unwrap_or_default();
-                    self.faults
-                        .add(format!("{job} to {to} was due at {due} and has not ended"));
+                    self.faults.add(format!("{job} to {to} was due at {due} and has not ended"));
                 }
             }
             [(_, kind)] if has_ledger && kind == delivered && *copies == 0 => {
-                self.faults
-                    .add(format!("{job} is delivered, but {to} did not get it"));
+                self.faults.add(format!("{job} is delivered, but {to} did not get it"));
             }
             // The worker died before recording the delivery, and the recipient bounced or
             // complained before the next attempt.
@@ -240,8 +221,7 @@ impl Reconciliation {
             }
             [_] => {}
             [(first, _), (second, _), ..] => {
-                self.faults
-                    .add(format!("{job} has two outcomes: {first} and {second}"));
+                self.faults.add(format!("{job} has two outcomes: {first} and {second}"));
             }
         }
     }
@@ -346,10 +326,7 @@ mod tests {
     #[test]
     fn overdue_jobs_are_faults_on_request() {
         let at = |seconds| Some(prost_types::Timestamp { seconds, nanos: 0 });
-        let accepted = Event {
-            occurred_at: at(1000),
-            ..event("a", 0, EventKind::Accepted)
-        };
+        let accepted = Event { occurred_at: at(1000), ..event("a", 0, EventKind::Accepted) };
         let deferred = Event {
             occurred_at: at(1001),
             next_attempt_at: at(2000),
@@ -368,9 +345,8 @@ mod tests {
 
     #[test]
     fn of_many_the_first_are_told_and_all_are_counted() {
-        let events: Vec<Event> = (0..100)
-            .map(|job| event(&format!("{job:02}"), 1, EventKind::Deferred))
-            .collect();
+        let events: Vec<Event> =
+            (0..100).map(|job| event(&format!("{job:02}"), 1, EventKind::Deferred)).collect();
         let waiting = reconciled(&events, &[]).waiting;
         assert_eq!((waiting.count, waiting.examples.len()), (100, MAX_EXAMPLES));
         assert!(waiting.examples[0].starts_with("00 "));

@@ -27,12 +27,7 @@ impl Default for Sorter {
 
 impl Sorter {
     fn with_runs_of(bytes: usize) -> Self {
-        Self {
-            lines: Vec::new(),
-            bytes: 0,
-            run: bytes,
-            runs: Vec::new(),
-        }
+        Self { lines: Vec::new(), bytes: 0, run: bytes, runs: Vec::new() }
     }
 
     /// Adds a line, which must not contain a line break.

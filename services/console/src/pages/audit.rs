@@ -25,23 +25,11 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         Ok(listed) => {
             let listed = listed.into_inner();
             removed_until = listed.removed_until;
-            let columns = [
-                Main("Call"),
-                Label("Result"),
-                Text("Key"),
-                Prose("Request"),
-                Aside("Time"),
-            ];
-            Table::new(
-                &columns,
-                listed.entries.into_iter().map(|event| row(&visit, event)),
-            )
-            .next_page(next_page(&visit, &listed.next_page_token))
-            .or(empty(
-                Icon::LIST,
-                "No entries",
-                "They appear a few seconds after their calls.",
-            ))
+            let columns =
+                [Main("Call"), Label("Result"), Text("Key"), Prose("Request"), Aside("Time")];
+            Table::new(&columns, listed.entries.into_iter().map(|event| row(&visit, event)))
+                .next_page(next_page(&visit, &listed.next_page_token))
+                .or(empty(Icon::LIST, "No entries", "They appear a few seconds after their calls."))
         }
         Err(status) => problem::log_block(&status),
     };
@@ -50,11 +38,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         .actions(is_filtered.then(|| button(visit.url("/audit"), "Show all")))
         .with_all(removed_until.map(|until| {
             let text = html!("It lacks entries before {}.", time(Some(until)));
-            notice(
-                Tone::Warning,
-                "The audit trail has reached its size limit",
-                text,
-            )
+            notice(Tone::Warning, "The audit trail has reached its size limit", text)
         }))
         .with(Card::new("").with(table));
     Ok(page.into())
@@ -72,23 +56,13 @@ fn row(visit: &Visit, event: Event) -> Vec<Html> {
     fields.extend(
         (entry.omitted > 0).then(|| format!("{} not listed", count(entry.omitted, "more call"))),
     );
-    let tone = if entry.result == "OK" {
-        Tone::Good
-    } else {
-        Tone::Bad
-    };
-    let address = if entry.forwarded_for.is_empty() {
-        &entry.client_address
-    } else {
-        &entry.forwarded_for
-    };
+    let tone = if entry.result == "OK" { Tone::Good } else { Tone::Bad };
+    let address =
+        if entry.forwarded_for.is_empty() { &entry.client_address } else { &entry.forwarded_for };
     let key = link(visit.here_with("key", &entry.key_name), &entry.key_name);
     let role = if entry.is_admin { "admin key, " } else { "" };
     parts![
-        stack(
-            link(visit.here_with("call", &entry.method), &entry.method),
-            &entry.tenant
-        ),
+        stack(link(visit.here_with("call", &entry.method), &entry.method), &entry.tenant),
         badge(tone, &words(&entry.result, "")),
         stack(key, format!("{role}{address}")),
         Html::all(fields.iter().map(|field| tag(field))),

@@ -28,27 +28,16 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let answer = match report.ask(request).await {
         Ok(answer) => answer,
         Err(status) => {
-            return Ok(page
-                .with(Card::new("").with(problem::log_block(&status)))
-                .into());
+            return Ok(page.with(Card::new("").with(problem::log_block(&status))).into());
         }
     };
-    let named = answer
-        .rows
-        .into_iter()
-        .filter(|row| !row.campaign.is_empty());
+    let named = answer.rows.into_iter().filter(|row| !row.campaign.is_empty());
     let groups: Vec<_> = named
         .map(|row| {
-            let url = url(&visit, &row.campaign).with(
-                "range",
-                shortest_range(&row, &visit).unwrap_or(report.range_name()),
-            );
+            let url = url(&visit, &row.campaign)
+                .with("range", shortest_range(&row, &visit).unwrap_or(report.range_name()));
             let name = link(url, stack(&row.campaign, days(&row)));
-            (
-                name,
-                term("campaign", &row.campaign),
-                row.counts.unwrap_or_default(),
-            )
+            (name, term("campaign", &row.campaign), row.counts.unwrap_or_default())
         })
         .collect();
     let advice = html!(
@@ -60,23 +49,19 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         false => report.table("Campaign", groups),
     };
     let page = match answer.is_truncated {
-        true => page.lead(format!(
-            "The latest {MAX_CAMPAIGNS}. Search the messages for an older one."
-        )),
+        true => {
+            page.lead(format!("The latest {MAX_CAMPAIGNS}. Search the messages for an older one."))
+        }
         false => page,
     };
-    let page = page
-        .actions([report.range_tabs()])
-        .with_all(gaps(answer.coverage.as_ref()));
+    let page = page.actions([report.range_tabs()]).with_all(gaps(answer.coverage.as_ref()));
     Ok(page.with(Card::new("").with(table)).into())
 }
 
 /// The name of the shortest time range that has all mail of `row`.
 fn shortest_range(row: &StatisticsRow, visit: &Visit) -> Option<&'static str> {
     let first = row.first_hour?.seconds;
-    let range = RANGES
-        .into_iter()
-        .find(|range| start(*range, visit.now) <= first);
+    let range = RANGES.into_iter().find(|range| start(*range, visit.now) <= first);
     range.map(|(name, ..)| name)
 }
 
@@ -84,9 +69,7 @@ fn shortest_range(row: &StatisticsRow, visit: &Visit) -> Option<&'static str> {
 fn days(row: &StatisticsRow) -> String {
     let hours = [row.first_hour, row.last_hour].into_iter().flatten();
     let times = hours.filter_map(|hour| api::timestamp_from_wire(&hour));
-    let mut days: Vec<String> = times
-        .map(|time| time.strftime("%b %-d").to_string())
-        .collect();
+    let mut days: Vec<String> = times.map(|time| time.strftime("%b %-d").to_string()).collect();
     days.dedup();
     days.join(" to ")
 }
@@ -104,9 +87,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let over_time = match over_time {
         Ok(over_time) => over_time,
         Err(status) => {
-            return Ok(page
-                .with(Card::new("").with(problem::log_block(&status)))
-                .into());
+            return Ok(page.with(Card::new("").with(problem::log_block(&status))).into());
         }
     };
     let mut suspensions = suspensions?.into_inner().suspensions;
@@ -118,9 +99,8 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     });
     let total = over_time.total.unwrap_or_default();
     let is_waiting = total.queued + total.deferred > 0;
-    let providers = report.groups("Provider", "provider", providers?.rows, |row| {
-        row.provider.clone()
-    });
+    let providers =
+        report.groups("Provider", "provider", providers?.rows, |row| row.provider.clone());
     let page = page
         .actions([report.range_tabs()])
         .actions(controls(&visit, &name).into_iter().filter(|_| is_waiting))
@@ -129,10 +109,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .with(report.tiles(&total))
         .with(report.volume(&over_time.rows))
         .with(Card::new("By provider").with(providers))
-        .with(columns(
-            report.bounce_reasons(&total),
-            statistics::delivery_times(&total),
-        ));
+        .with(columns(report.bounce_reasons(&total), statistics::delivery_times(&total)));
     Ok(if is_waiting { page.live() } else { page }.into())
 }
 
@@ -140,11 +117,8 @@ fn controls(visit: &Visit, campaign: &str) -> Vec<Html> {
     if !visit.may(Scope::Send) {
         return Vec::new();
     }
-    let selection = Selection {
-        tenant: visit.tenant.clone(),
-        campaign: campaign.into(),
-        ..Default::default()
-    };
+    let selection =
+        Selection { tenant: visit.tenant.clone(), campaign: campaign.into(), ..Default::default() };
     vec![
         queue::suspend_form(visit, &selection).dialog("Suspend", Look::Plain),
         queue::cancel_form(visit, &selection).dialog("Cancel the rest", Look::Danger),

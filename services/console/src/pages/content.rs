@@ -20,16 +20,8 @@ const PROLOGUE: &str = "<!doctype html><base target=\"_blank\">";
 const CONNECTING: [&str; 4] = ["link", "iframe", "frame", "meta"];
 
 async fn load(visit: &Visit) -> Result<KeptContent, Status> {
-    let request = GetContentRequest {
-        id: visit.text("id"),
-        tenant: visit.tenant.clone(),
-    };
-    Ok(visit
-        .api
-        .contents()
-        .get_content(request)
-        .await?
-        .into_inner())
+    let request = GetContentRequest { id: visit.text("id"), tenant: visit.tenant.clone() };
+    Ok(visit.api.contents().get_content(request).await?.into_inner())
 }
 
 /// The `view` of the message: "text", "source", or else the preview.
@@ -53,47 +45,26 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
             "Without the fields for each recipient.",
             text(&String::from_utf8_lossy(&content.raw)),
         ),
-        "text" if content.text.is_empty() => (
-            "Text",
-            "",
-            empty(Icon::MAIL, "No text part", "This message has only HTML."),
-        ),
+        "text" if content.text.is_empty() => {
+            ("Text", "", empty(Icon::MAIL, "No text part", "This message has only HTML."))
+        }
         _ if view == "text" || content.html.is_empty() => ("Text", "", text(&content.text)),
         _ => {
             let frame = html!(
                 r#"<iframe sandbox title="The message" src="{}"></iframe>"#,
                 url.clone().segment("html")
             );
-            (
-                "Preview",
-                "Remote and attached images, scripts and links are switched off.",
-                frame,
-            )
+            ("Preview", "Remote and attached images, scripts and links are switched off.", frame)
         }
     };
-    let cut = if content.is_truncated {
-        "Only the beginning was kept."
-    } else {
-        ""
-    };
-    let attachments = content.attachments.iter().map(|file| {
-        parts![
-            &file.filename,
-            &file.content_type,
-            size(file.size_bytes.into())
-        ]
-    });
-    let attachments = Table::new(
-        &[Main("Attachment"), Text("Type"), Number("Size")],
-        attachments,
-    );
+    let cut = if content.is_truncated { "Only the beginning was kept." } else { "" };
+    let attachments = content
+        .attachments
+        .iter()
+        .map(|file| parts![&file.filename, &file.content_type, size(file.size_bytes.into())]);
+    let attachments = Table::new(&[Main("Attachment"), Text("Type"), Number("Size")], attachments);
     Card::new(title)
-        .note(html!(
-            "{} {} It is deleted {}.",
-            note,
-            cut,
-            ago(content.kept_until, visit.now)
-        ))
+        .note(html!("{} {} It is deleted {}.", note, cut, ago(content.kept_until, visit.now)))
         .actions([button(url.segment("download"), "Download")])
         .with(attachments.or(Html::default()))
         .with(body)
@@ -108,22 +79,15 @@ pub(crate) async fn html(visit: Visit) -> Outcome {
     }
     let page = format!("{PROLOGUE}{}", disarm(&content.html));
     let policy = [(header::CONTENT_SECURITY_POLICY, POLICY)];
-    Ok(Answer::Other(
-        (policy, axum::response::Html(page)).into_response(),
-    ))
+    Ok(Answer::Other((policy, axum::response::Html(page)).into_response()))
 }
 
 pub(crate) async fn download(visit: Visit) -> Outcome {
     let fields = [
         (header::CONTENT_TYPE, "application/octet-stream"),
-        (
-            header::CONTENT_DISPOSITION,
-            "attachment; filename=\"message.eml\"",
-        ),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"message.eml\""),
     ];
-    Ok(Answer::Other(
-        (fields, load(&visit).await?.raw).into_response(),
-    ))
+    Ok(Answer::Other((fields, load(&visit).await?.raw).into_response()))
 }
 
 /// Renames the [`CONNECTING`] elements to one that has no effect. HTML has no other way to write a tag's name.
@@ -132,15 +96,9 @@ fn disarm(html: &str) -> String {
     let mut disarmed = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         let is_named = |name: &&str| {
-            piece
-                .get(..name.len())
-                .is_some_and(|start| start.eq_ignore_ascii_case(name))
+            piece.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name))
         };
-        disarmed += if CONNECTING.iter().any(is_named) {
-            "<wbr hidden "
-        } else {
-            "<"
-        };
+        disarmed += if CONNECTING.iter().any(is_named) { "<wbr hidden " } else { "<" };
         disarmed += piece;
     }
     disarmed

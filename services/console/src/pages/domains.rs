@@ -46,19 +46,14 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         "Add the domain of your From address, and publish its DNS records.",
     );
     let page = Page::new("Domains").lead("The domains that you send from.");
-    Ok(page
-        .actions(add_dialog(&visit))
-        .with(Card::new("").with(table.or(none)))
-        .into())
+    Ok(page.actions(add_dialog(&visit)).with(Card::new("").with(table.or(none))).into())
 }
 
 pub(super) fn add_dialog(visit: &Visit) -> Option<Html> {
     let form = Form::new(visit.url("/domains"), "Add domain")
         .about("Postrider creates a DKIM key, and shows the DNS records to publish.")
         .field(Field::text("name", "Domain").example("example.com"));
-    visit
-        .may(Scope::Domains)
-        .then(|| form.dialog("Add a domain", Look::Primary))
+    visit.may(Scope::Domains).then(|| form.dialog("Add a domain", Look::Primary))
 }
 
 pub(crate) async fn add(visit: Visit) -> Outcome {
@@ -72,37 +67,24 @@ pub(crate) async fn add(visit: Visit) -> Outcome {
 }
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
-    let request = GetDomainRequest {
-        tenant: visit.tenant.clone(),
-        name: visit.text("name"),
-    };
+    let request = GetDomainRequest { tenant: visit.tenant.clone(), name: visit.text("name") };
     let domain = visit.api.admin().get_domain(request).await?.into_inner();
     Ok(page(&visit, &domain).await.into())
 }
 
 /// Only this call says what DNS has, so its answer is the page.
 pub(crate) async fn verify(visit: Visit) -> Outcome {
-    let request = VerifyDomainRequest {
-        tenant: visit.tenant.clone(),
-        name: visit.text("name"),
-    };
+    let request = VerifyDomainRequest { tenant: visit.tenant.clone(), name: visit.text("name") };
     let domain = visit.api.admin().verify_domain(request).await?.into_inner();
     Ok(page(&visit, &domain).await.into())
 }
 
 async fn page(visit: &Visit, domain: &SendingDomain) -> Page {
-    let faults = Html::all(
-        domain
-            .faults
-            .iter()
-            .map(|fault| html!("<p>{}</p>", sentence(fault))),
-    );
+    let faults = Html::all(domain.faults.iter().map(|fault| html!("<p>{}</p>", sentence(fault))));
     let advice = match domain.state() {
-        DomainState::Degraded => Some(notice(
-            Tone::Bad,
-            "Some records are missing or wrong",
-            faults,
-        )),
+        DomainState::Degraded => {
+            Some(notice(Tone::Bad, "Some records are missing or wrong", faults))
+        }
         DomainState::Pending => {
             let text = "Add them at your DNS provider. Postrider checks them regularly, and changes can take some hours to spread.";
             Some(notice(Tone::Info, "Publish these records", text))
@@ -116,28 +98,24 @@ async fn page(visit: &Visit, domain: &SendingDomain) -> Page {
         .with_all(advice)
         .with_all(records);
     match visit.may(Scope::Domains) {
-        true => page
-            .actions(controls(visit, domain))
-            .with(reports(visit, domain).await),
+        true => page.actions(controls(visit, domain)).with(reports(visit, domain).await),
         false => page,
     }
 }
 
 fn record(record: &DnsRecord) -> Card {
     let (title, note) = match record.purpose() {
-        RecordPurpose::Dkim if record.is_new => (
-            "New DKIM key",
-            "It signs your mail once this record is found.",
-        ),
+        RecordPurpose::Dkim if record.is_new => {
+            ("New DKIM key", "It signs your mail once this record is found.")
+        }
         RecordPurpose::Dkim => ("DKIM", "Lets receivers verify the signature of your mail."),
         RecordPurpose::ReturnPathMx => ("Return path", "Brings bounces back to Postrider."),
         RecordPurpose::ReturnPathSpf => ("SPF", "Names the servers that may send your mail."),
         RecordPurpose::Dmarc => ("DMARC", "Tells receivers what to do with forged mail."),
         RecordPurpose::Tracking => ("Tracking", "Puts tracked links under your own domain."),
-        RecordPurpose::Spf | RecordPurpose::Unspecified => (
-            "Another record",
-            "Postrider does not need it, but it is broken.",
-        ),
+        RecordPurpose::Spf | RecordPurpose::Unspecified => {
+            ("Another record", "Postrider does not need it, but it is broken.")
+        }
     };
     let was_checked = record.status() != RecordStatus::Unspecified;
     let found = match record.found.as_slice() {
@@ -154,10 +132,7 @@ fn record(record: &DnsRecord) -> Card {
         .with(facts([
             ("Type", code(&record.r#type)),
             ("Name", copyable(&record.name)),
-            (
-                if was_checked { "Expected" } else { "Value" },
-                Html::all(expected),
-            ),
+            (if was_checked { "Expected" } else { "Value" }, Html::all(expected)),
             ("Found", found),
             ("Advice", sentence(&record.advice).into()),
             ("Remove after", time(record.remove_after)),
@@ -192,10 +167,7 @@ async fn reports(visit: &Visit, domain: &SendingDomain) -> Card {
     ];
     let senders = summary.senders.iter().map(|sender| {
         let origin = words(sender.origin().as_str_name(), "DMARC_ORIGIN_");
-        row(
-            stack(&sender.address, format!("{origin} {}", sender.name)),
-            sender.counts,
-        )
+        row(stack(&sender.address, format!("{origin} {}", sender.name)), sender.counts)
     });
     let columns = |name| [Main(name), Number("Messages"), Number("Passed")];
     let readiness = words(summary.readiness().as_str_name(), "REJECT_READINESS_");
@@ -205,26 +177,18 @@ async fn reports(visit: &Visit, domain: &SendingDomain) -> Card {
         summary.days,
         summary.unauthenticated_reports
     ))
-    .actions([badge(
-        Tone::of(&readiness),
-        &format!("p=reject: {}", readiness.to_lowercase()),
-    )])
+    .actions([badge(Tone::of(&readiness), &format!("p=reject: {}", readiness.to_lowercase()))])
     .with(html!(
         "<p>{}</p>",
         Vec::from_iter(summary.advice.iter().map(|text| sentence(text))).join(" ")
     ))
-    .with(Table::new(
-        &columns("Origin"),
-        origins.map(|(name, counts)| row(name.into(), counts)),
-    ))
+    .with(Table::new(&columns("Origin"), origins.map(|(name, counts)| row(name.into(), counts))))
     .with(Table::new(&columns("Sender"), senders).or(Html::default()))
 }
 
 fn controls(visit: &Visit, domain: &SendingDomain) -> [Html; 4] {
     let form = |action, verb| Form::new(url(visit, &domain.name).segment(action), verb);
-    let label = Field::text("label", "First label")
-        .example("links")
-        .value(&domain.tracking_label);
+    let label = Field::text("label", "First label").example("links").value(&domain.tracking_label);
     [
         form("remove", "Remove domain")
             .about(&format!(
@@ -234,11 +198,7 @@ fn controls(visit: &Visit, domain: &SendingDomain) -> [Html; 4] {
             .dialog("Remove", Look::Danger),
         form("tracking", "Set tracking host")
             .about("Tracked links then use a host of this domain. It needs one more DNS record.")
-            .field(
-                label
-                    .optional()
-                    .hint("Leave it empty to use the installation's host."),
-            )
+            .field(label.optional().hint("Leave it empty to use the installation's host."))
             .dialog("Tracking host", Look::Plain),
         form("rotate", "Rotate DKIM key")
             .about("You get a new record to publish. The old key signs until that record is found.")
@@ -254,10 +214,7 @@ pub(crate) async fn rotate(visit: Visit) -> Outcome {
         ..Default::default()
     };
     let domain = visit.api.admin().rotate_dkim(request).await?.into_inner();
-    done(
-        url(&visit, &domain.name),
-        "Publish the record of the new key.",
-    )
+    done(url(&visit, &domain.name), "Publish the record of the new key.")
 }
 
 pub(crate) async fn set_tracking_host(visit: Visit) -> Outcome {
@@ -266,12 +223,7 @@ pub(crate) async fn set_tracking_host(visit: Visit) -> Outcome {
         name: visit.text("name"),
         label: visit.text("label"),
     };
-    let domain = visit
-        .api
-        .tracking()
-        .set_tracking_host(request)
-        .await?
-        .into_inner();
+    let domain = visit.api.tracking().set_tracking_host(request).await?.into_inner();
     done(url(&visit, &domain.name), "The tracking host was saved.")
 }
 

@@ -12,10 +12,7 @@ use crate::view::{
 use crate::visit::Visit;
 
 const SCOPES: [(Scope, &str); 7] = [
-    (
-        Scope::Send,
-        "Send, suspend and cancel mail, and change suppressions.",
-    ),
+    (Scope::Send, "Send, suspend and cancel mail, and change suppressions."),
     (Scope::Read, "See messages, statistics and settings."),
     (Scope::Domains, "Manage domains and tracking."),
     (Scope::Webhooks, "Manage webhooks."),
@@ -31,13 +28,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         page_size: PAGE_SIZE,
     };
     let listed = visit.api.admin().list_keys(request).await?.into_inner();
-    let columns = [
-        Main("Name"),
-        Prose("Scopes"),
-        Text("Last used"),
-        Text("Expires"),
-        Actions,
-    ];
+    let columns = [Main("Name"), Prose("Scopes"), Text("Last used"), Text("Expires"), Actions];
     let table = Table::new(&columns, listed.keys.iter().map(|key| row(&visit, key)))
         .next_page(next_page(&visit, &listed.next_page_token));
     let none = empty(
@@ -46,38 +37,25 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         "Create one for each application, and for each person who logs in here.",
     );
     let page = Page::new("API keys").lead("A key is the bearer token of the API, the password of SMTP, and the login of this console.");
-    Ok(page
-        .actions(create_dialog(&visit))
-        .with(Card::new("").with(table.or(none)))
-        .into())
+    Ok(page.actions(create_dialog(&visit)).with(Card::new("").with(table.or(none))).into())
 }
 
 fn row(visit: &Visit, key: &ApiKey) -> Vec<Html> {
     let or_never = |at: Option<_>| {
-        if at.is_some() {
-            ago(at, visit.now)
-        } else {
-            muted("Never")
-        }
+        if at.is_some() { ago(at, visit.now) } else { muted("Never") }
     };
-    let revoke = Form::new(
-        visit.url("/keys").segment(&key.name).segment("revoke"),
-        "Revoke key",
-    )
-    .about(&format!(
-        "Everything that uses the key {} stops working within seconds. This cannot be undone.",
-        key.name
-    ));
+    let revoke = Form::new(visit.url("/keys").segment(&key.name).segment("revoke"), "Revoke key")
+        .about(&format!(
+            "Everything that uses the key {} stops working within seconds. This cannot be undone.",
+            key.name
+        ));
     let (note, revoke) = match (key.revision, key.networks.join(", ")) {
         (0, _) => ("From the configuration file".into(), Html::default()),
         (_, networks) => (networks, revoke.dialog("Revoke", Look::Danger)),
     };
     parts![
         stack(&key.name, note),
-        Html::all(
-            key.scopes()
-                .map(|scope| tag(&short(scope.as_str_name(), "SCOPE_")))
-        ),
+        Html::all(key.scopes().map(|scope| tag(&short(scope.as_str_name(), "SCOPE_")))),
         or_never(key.last_used_at),
         or_never(key.expires_at),
         revoke,
@@ -86,12 +64,9 @@ fn row(visit: &Visit, key: &ApiKey) -> Vec<Html> {
 
 pub(super) fn create_dialog(visit: &Visit) -> Option<Html> {
     let own = SCOPES.into_iter().filter(|(scope, _)| visit.may(*scope));
-    let scopes = own.fold(
-        Field::checkboxes("scopes", "Scopes"),
-        |field, (scope, note)| {
-            field.choice(scope as i32, &words(scope.as_str_name(), "SCOPE_"), note)
-        },
-    );
+    let scopes = own.fold(Field::checkboxes("scopes", "Scopes"), |field, (scope, note)| {
+        field.choice(scope as i32, &words(scope.as_str_name(), "SCOPE_"), note)
+    });
     let days = Field::select("days", "Expires")
         .choice("", "Never", "")
         .choice(30, "In 30 days", "")
@@ -101,13 +76,9 @@ pub(super) fn create_dialog(visit: &Visit) -> Option<Html> {
         .field(scopes.chosen([Scope::Send as i32, Scope::Read as i32]))
         .field(days)
         .field(
-            Field::text("networks", "Only from these networks")
-                .example("192.0.2.0/24")
-                .optional(),
+            Field::text("networks", "Only from these networks").example("192.0.2.0/24").optional(),
         );
-    visit
-        .may(Scope::Keys)
-        .then(|| form.dialog("Create a key", Look::Primary))
+    visit.may(Scope::Keys).then(|| form.dialog("Create a key", Look::Primary))
 }
 
 pub(crate) async fn create(visit: Visit) -> Outcome {
@@ -123,18 +94,12 @@ pub(crate) async fn create(visit: Visit) -> Outcome {
     };
     let created = visit.api.admin().create_key(request).await?.into_inner();
     let title = format!("The key {} was created", visit.text("name"));
-    let usage = format!(
-        "Use it as bearer token, or as SMTP password of the user {}.",
-        visit.tenant
-    );
+    let usage =
+        format!("Use it as bearer token, or as SMTP password of the user {}.", visit.tenant);
     let example = Card::new("Try it")
         .note("Put the secret into POSTRIDER_API_KEY, and use your own addresses.")
         .with(first_command(&visit, "example.com"));
-    Ok(
-        secret_page(&title, &created.secret, &usage, visit.url("/keys"))
-            .with(example)
-            .into(),
-    )
+    Ok(secret_page(&title, &created.secret, &usage, visit.url("/keys")).with(example).into())
 }
 
 pub(crate) async fn revoke(visit: Visit) -> Outcome {

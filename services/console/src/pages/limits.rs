@@ -10,30 +10,14 @@ use crate::view::{
 use crate::visit::Visit;
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
-    let limits = visit
-        .api
-        .limits()
-        .list_limits(ListLimitsRequest::default())
-        .await?
-        .into_inner();
-    let columns = [
-        Main("Provider"),
-        Number("Rate"),
-        Number("Connections"),
-        Prose("Last cut"),
-    ];
-    let learned = Table::new(
-        &columns,
-        limits.learned.iter().map(|it| learned(&visit, it)),
-    );
+    let limits = visit.api.limits().list_limits(ListLimitsRequest::default()).await?.into_inner();
+    let columns = [Main("Provider"), Number("Rate"), Number("Connections"), Prose("Last cut")];
+    let learned = Table::new(&columns, limits.learned.iter().map(|it| learned(&visit, it)));
     let advice =
         "When a provider refuses mail for its pace, Postrider slows down, and shows that here.";
     let note = match limits.more_learned {
         0 => "From refusals, for each source or sending domain.".into(),
-        more => format!(
-            "The latest cuts. {} more are not shown.",
-            count(more, "row")
-        ),
+        more => format!("The latest cuts. {} more are not shown.", count(more, "row")),
     };
     let rows = limits.providers.iter().map(|it| {
         let values = [
@@ -44,24 +28,14 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
             &it.messages_per_connection,
             &it.start_rate,
         ];
-        let mut cells = parts![stack(
-            &it.provider,
-            if it.learning { "" } else { "does not learn" }
-        )];
+        let mut cells =
+            parts![stack(&it.provider, if it.learning { "" } else { "does not learn" })];
         cells.extend(values.map(|limit| limit.as_ref().map_or_else(|| muted("–"), value)));
         cells
     });
     let mut columns = vec![Main("Provider")];
     columns.extend(
-        [
-            "Rate",
-            "Per hour",
-            "Per day",
-            "Connections",
-            "Per connection",
-            "Starts at",
-        ]
-        .map(Text),
+        ["Rate", "Per hour", "Per day", "Connections", "Per connection", "Starts at"].map(Text),
     );
     let no_worker = empty(
         Icon::ALERT,

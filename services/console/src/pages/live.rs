@@ -44,11 +44,8 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
         Some(since) => Start::Since(at(since)),
         None => Start::AfterCursor(visit.text("cursor")),
     };
-    let request = WatchRequest {
-        tenant: visit.tenant.clone(),
-        start: Some(start),
-        ..Default::default()
-    };
+    let request =
+        WatchRequest { tenant: visit.tenant.clone(), start: Some(start), ..Default::default() };
     // A connection has a limited number of calls, and those of the shared one are for pages.
     let api = visit.api.on(visit.app.endpoint.connect_lazy());
     let answers = api.messages().watch(request).await?.into_inner();
@@ -65,10 +62,7 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
     let parts = batches.map(move |batch: Vec<WatchResponse>| {
         let cursor = batch.last().map_or("", |answer| &answer.cursor);
         let next = visit.url("/live/events").with("cursor", cursor);
-        let events: Vec<Event> = batch
-            .into_iter()
-            .filter_map(|answer| answer.event)
-            .collect();
+        let events: Vec<Event> = batch.into_iter().filter_map(|answer| answer.event).collect();
         let part = tail(&visit, &events, next).to_string();
         Ok::<_, Infallible>(sse::Event::default().data(part))
     });
@@ -80,16 +74,12 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
 
 fn tail(visit: &Visit, events: &[Event], next: Url) -> Html {
     let rows = events.iter().rev().take(MAX_ROWS).map(|event| {
-        let subject = event
-            .message
-            .as_ref()
-            .map_or("", |message| &message.subject);
+        let subject = event.message.as_ref().map_or("", |message| &message.subject);
         let about = match event.recipient.as_str() {
             "" => muted("Anonymous"),
-            recipient => link(
-                visit.url("/messages").segment(&event.job_id),
-                stack(recipient, subject),
-            ),
+            recipient => {
+                link(visit.url("/messages").segment(&event.job_id), stack(recipient, subject))
+            }
         };
         parts![
             html!(r#"<div data-event="{}">{}</div>"#, &event.id, about),
@@ -98,12 +88,7 @@ fn tail(visit: &Visit, events: &[Event], next: Url) -> Html {
             time(event.occurred_at),
         ]
     });
-    let columns = [
-        Main("Message"),
-        Label("Event"),
-        Prose("Reply"),
-        Aside("Time"),
-    ];
+    let columns = [Main("Message"), Label("Event"), Prose("Reply"), Aside("Time")];
     html!(
         r#"<div data-tail="{}" data-skips="{}"><p>Events arrive faster than they can be shown, so some are left out.</p>{}{}</div>"#,
         next,

@@ -14,12 +14,8 @@ use crate::view::{
 };
 use crate::visit::Visit;
 
-const VIEWS: [(&str, &str); 4] = [
-    ("Timeline", ""),
-    ("Preview", "preview"),
-    ("Text", "text"),
-    ("Source", "source"),
-];
+const VIEWS: [(&str, &str); 4] =
+    [("Timeline", ""), ("Preview", "preview"), ("Text", "text"), ("Source", "source")];
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let request = GetRequest {
@@ -71,10 +67,7 @@ fn state(job: &JobStatus) -> Html {
 
 /// Why the job waits, and until when. Nothing if it has ended in the meantime.
 async fn explain(visit: &Visit, job: &JobStatus) -> Option<Html> {
-    let request = ExplainRequest {
-        id: job.job_id.clone(),
-        tenant: visit.tenant.clone(),
-    };
+    let request = ExplainRequest { id: job.job_id.clone(), tenant: visit.tenant.clone() };
     let why: Explanation = match visit.api.operations().explain(request).await {
         Ok(answer) => answer.into_inner().jobs.pop()?,
         Err(status) => {
@@ -98,18 +91,11 @@ async fn explain(visit: &Visit, job: &JobStatus) -> Option<Html> {
         ("To speed it up", Html::from(&why.remedy)),
     ]);
     let domain = job.recipient.rsplit('@').next().unwrap_or_default();
-    let selection = Selection {
-        tenant: visit.tenant.clone(),
-        domain: domain.into(),
-        ..Default::default()
-    };
+    let selection =
+        Selection { tenant: visit.tenant.clone(), domain: domain.into(), ..Default::default() };
     let retry = (why.cause() == Cause::Retry && visit.may(Scope::Send))
         .then(|| queue::retry_button(visit, &selection, &format!("Retry all mail to {domain}")));
-    let text = html!(
-        r#"{}<div class="actions">{}</div>"#,
-        facts,
-        Html::all(retry)
-    );
+    let text = html!(r#"{}<div class="actions">{}</div>"#, facts, Html::all(retry));
     Some(notice(tone, "Why it waits", text))
 }
 
@@ -148,49 +134,35 @@ fn jobs(visit: &Visit, message: &GetResponse) -> Card {
         let url = visit.url("/messages").segment(&job.job_id);
         parts![link(url, &job.recipient), state(job), code(&reply)]
     });
-    let table = Table::new(
-        &[Main("Recipient"), Label("Status"), Prose("Last reply")],
-        rows,
-    );
+    let table = Table::new(&[Main("Recipient"), Label("Status"), Prose("Last reply")], rows);
     Card::new("Recipients").with(table.next_page(next_page(visit, &message.next_page_token)))
 }
 
 fn details(visit: &Visit, message_id: &str, first: &Event, summary: &MessageSummary) -> Card {
-    let mut tags: Vec<String> = first
-        .tags
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
+    let mut tags: Vec<String> =
+        first.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
     tags.sort();
     let campaign = Some(&first.campaign).filter(|name| !name.is_empty());
     let campaign = campaign.map(|name| link(campaigns::url(visit, name), name));
     let everyone =
         (visit.text("id") != message_id).then(|| visit.url("/messages").segment(message_id));
-    Card::new("Details")
-        .actions(everyone.map(|url| link(url, "All its recipients")))
-        .with(facts([
-            ("From", Html::from(&summary.from)),
-            ("Accepted", time(first.accepted_at)),
-            ("Class", words(first.class().as_str_name(), "CLASS_").into()),
-            ("Campaign", Html::all(campaign)),
-            ("List", Html::from(&first.list)),
-            ("Tags", Html::all(tags.iter().map(|text| tag(text)))),
-            (
-                "Size",
-                Html::all((summary.size_bytes > 0).then(|| size(summary.size_bytes))),
-            ),
-            ("API key", Html::from(&summary.api_key)),
-            ("Id", copyable(message_id)),
-            ("Message-ID", code(&summary.header_message_id)),
-        ]))
+    Card::new("Details").actions(everyone.map(|url| link(url, "All its recipients"))).with(facts([
+        ("From", Html::from(&summary.from)),
+        ("Accepted", time(first.accepted_at)),
+        ("Class", words(first.class().as_str_name(), "CLASS_").into()),
+        ("Campaign", Html::all(campaign)),
+        ("List", Html::from(&first.list)),
+        ("Tags", Html::all(tags.iter().map(|text| tag(text)))),
+        ("Size", Html::all((summary.size_bytes > 0).then(|| size(summary.size_bytes)))),
+        ("API key", Html::from(&summary.api_key)),
+        ("Id", copyable(message_id)),
+        ("Message-ID", code(&summary.header_message_id)),
+    ]))
 }
 
 /// The API lets only a tenant's key cancel a single message.
 fn cancel_dialog(visit: &Visit) -> Option<Html> {
-    let action = visit
-        .url("/messages")
-        .segment(&visit.text("id"))
-        .segment("cancel");
+    let action = visit.url("/messages").segment(&visit.text("id")).segment("cancel");
     let form = Form::new(action, "Cancel message")
         .about("It will not be sent. A copy that is being sent right now may still arrive.");
     let is_allowed = visit.may(Scope::Send) && !visit.caller.is_admin;
@@ -200,15 +172,7 @@ fn cancel_dialog(visit: &Visit) -> Option<Html> {
 pub(crate) async fn cancel(visit: Visit) -> Outcome {
     let id = visit.text("id");
     let url = visit.url("/messages").segment(&id);
-    let answer = visit
-        .api
-        .messages()
-        .cancel(CancelRequest { id })
-        .await?
-        .into_inner();
+    let answer = visit.api.messages().cancel(CancelRequest { id }).await?.into_inner();
     let recipients = count(answer.cancelling_job_ids.len() as u64, "recipient");
-    done(
-        url,
-        format!("The message is being cancelled for {recipients}."),
-    )
+    done(url, format!("The message is being cancelled for {recipients}."))
 }

@@ -52,9 +52,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
     let request = match request(&visit) {
         Ok(request) => request,
         Err(status) => {
-            return Ok(page
-                .with(Card::new("").with(problem::block(&status)))
-                .into());
+            return Ok(page.with(Card::new("").with(problem::block(&status))).into());
         }
     };
     let is_one_address = request.recipient.find('@').is_some_and(|at| at > 0);
@@ -83,29 +81,16 @@ pub(super) async fn results(
         Ok(found) => found.into_inner(),
         Err(status) => return (Vec::new(), problem::log_block(&status)),
     };
-    let columns = [
-        Main("Message"),
-        Label("Status"),
-        Aside("Campaign"),
-        Aside("Accepted"),
-    ];
-    let table = Table::new(
-        &columns,
-        found.entries.iter().map(|entry| row(visit, entry)),
-    );
+    let columns = [Main("Message"), Label("Status"), Aside("Campaign"), Aside("Accepted")];
+    let table = Table::new(&columns, found.entries.iter().map(|entry| row(visit, entry)));
     let table = table.next_page(next_page(visit, &found.next_page_token));
     (gaps(found.coverage.as_ref()), table.or(none))
 }
 
 fn row(visit: &Visit, entry: &LogEntry) -> Vec<Html> {
-    let subject = entry
-        .message
-        .as_ref()
-        .map_or("", |message| &message.subject);
+    let subject = entry.message.as_ref().map_or("", |message| &message.subject);
     let state = match entry {
-        LogEntry {
-            complained: true, ..
-        } => "Complained".into(),
+        LogEntry { complained: true, .. } => "Complained".into(),
         LogEntry { clicks: 1.., .. } => "Clicked".into(),
         LogEntry { opens: 1.., .. } => "Opened".into(),
         _ => words(entry.state().as_str_name(), "JOB_STATE_"),
@@ -121,9 +106,7 @@ fn row(visit: &Visit, entry: &LogEntry) -> Vec<Html> {
 
 fn request(visit: &Visit) -> Result<SearchRequest, Status> {
     let mut request = query::parse(&visit.text("q"))?;
-    request
-        .statuses
-        .extend(query::statuses(&visit.text("status"))?);
+    request.statuses.extend(query::statuses(&visit.text("status"))?);
     let range = visit.text("range");
     if let Some(range) = RANGES.into_iter().find(|(name, ..)| *name == range) {
         request.since = Some(at(start(range, visit.now)));
@@ -137,15 +120,12 @@ fn request(visit: &Visit) -> Result<SearchRequest, Status> {
 
 fn search_box(visit: &Visit) -> SearchBox {
     let any = Field::select("status", "Status").choice("", "Any status", "");
-    let statuses = STATUSES
-        .iter()
-        .fold(any, |list, name| list.choice(name, &capital(name), ""));
+    let statuses = STATUSES.iter().fold(any, |list, name| list.choice(name, &capital(name), ""));
     let mut ranges = Field::select("range", "Time range");
     let mut kept = vec![("tenant", visit.text("tenant"))];
-    if let ("", Ok(since)) = (
-        visit.text("range").as_str(),
-        visit.text("since").parse::<Timestamp>(),
-    ) {
+    if let ("", Ok(since)) =
+        (visit.text("range").as_str(), visit.text("since").parse::<Timestamp>())
+    {
         let end = visit.text("until").parse().unwrap_or(visit.now);
         let [since, end] =
             [since, end].map(|end: Timestamp| end.strftime("%b %-d %H:%M").to_string());
@@ -188,9 +168,7 @@ pub(super) fn test_dialog(visit: &Visit) -> Option<Html> {
         let hint = "An admin key cannot send mail. Use a key of this tenant.";
         form = form.field(Field::secret("key", "API key").hint(hint));
     }
-    visit
-        .may(Scope::Send)
-        .then(|| form.dialog("Send a test", Look::Plain))
+    visit.may(Scope::Send).then(|| form.dialog("Send a test", Look::Plain))
 }
 
 pub(crate) async fn send_test(visit: Visit) -> Outcome {
@@ -205,20 +183,13 @@ pub(crate) async fn send_test(visit: Visit) -> Outcome {
         text: "This is a test message from the Postrider console.\n".into(),
         ..Default::default()
     };
-    let request = SubmitRequest {
-        content: Some(Content::Parts(parts)),
-        ..Default::default()
-    };
+    let request = SubmitRequest { content: Some(Content::Parts(parts)), ..Default::default() };
     let accepted = api.submission().submit(request).await?.into_inner();
-    let refusal = accepted
-        .recipients
-        .into_iter()
-        .find_map(|recipient| recipient.error);
+    let refusal = accepted.recipients.into_iter().find_map(|recipient| recipient.error);
     match refusal {
         Some(refusal) => Err(Status::failed_precondition(refusal.detail)),
-        None => done(
-            visit.url("/messages").segment(&accepted.message_id),
-            "The message was accepted.",
-        ),
+        None => {
+            done(visit.url("/messages").segment(&accepted.message_id), "The message was accepted.")
+        }
     }
 }

@@ -23,11 +23,8 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         return Ok(Answer::Redirect(visit.url("/tenants")));
     }
     let report = Report::new(&visit, "30d", None);
-    let (over_time, providers, standing) = tokio::join!(
-        report.over_time(),
-        report.by(Dimension::Provider),
-        standing(&visit)
-    );
+    let (over_time, providers, standing) =
+        tokio::join!(report.over_time(), report.by(Dimension::Provider), standing(&visit));
     // The figures are worth showing without the guard's lines.
     let standing = standing.unwrap_or_default();
     let page = Page::new("Overview").with_all(reputation::findings(&visit, &standing.findings));
@@ -46,11 +43,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .with_all(gaps(over_time.coverage.as_ref()))
         .with(report.tiles(&total))
         .with(report.volume(&over_time.rows))
-        .with(rates(
-            &report,
-            &over_time.rows,
-            &standing.policy.unwrap_or_default(),
-        ))
+        .with(rates(&report, &over_time.rows, &standing.policy.unwrap_or_default()))
         .with(columns(
             top_providers(&visit, &report, providers?.rows, &total),
             report.bounce_reasons(&total),
@@ -66,20 +59,14 @@ async fn without_log(visit: &Visit, page: Page, status: &Status) -> Outcome {
 }
 
 async fn standing(visit: &Visit) -> Option<TenantReputation> {
-    let request = GetReputationRequest {
-        tenant: visit.tenant.clone(),
-        ..Default::default()
-    };
+    let request = GetReputationRequest { tenant: visit.tenant.clone(), ..Default::default() };
     let answer = visit.api.reputation().get_reputation(request).await.ok()?;
     answer.into_inner().tenants.pop()
 }
 
 async fn has_sent(visit: &Visit) -> Result<bool, Status> {
-    let request = SearchRequest {
-        tenant: visit.tenant.clone(),
-        page_size: 1,
-        ..Default::default()
-    };
+    let request =
+        SearchRequest { tenant: visit.tenant.clone(), page_size: 1, ..Default::default() };
     let found = visit.api.log().search(request).await?.into_inner();
     Ok(!found.entries.is_empty())
 }
@@ -89,23 +76,17 @@ fn rates(report: &Report<'_>, rows: &[StatisticsRow], policy: &GuardPolicy) -> H
     let bounces = Chart {
         unit: Unit::Percent,
         series: vec![("Bounced", Tone::Info)],
-        bars: report.bars(rows, "bounced", |counts| {
-            share(counts.bounced, ended(counts))
-        }),
+        bars: report.bars(rows, "bounced", |counts| share(counts.bounced, ended(counts))),
         limit: policy.dead_address_percent,
     };
     let complaints = Chart {
         unit: Unit::Percent,
         series: vec![("Complaints", Tone::Info)],
-        bars: report.bars(rows, "complained", |counts| {
-            share(counts.complained, counts.delivered)
-        }),
+        bars: report.bars(rows, "complained", |counts| share(counts.complained, counts.delivered)),
         limit: policy.complaint_percent,
     };
     columns(
-        Card::new("Bounce rate")
-            .note("Only dead addresses count against the limit.")
-            .with(bounces),
+        Card::new("Bounce rate").note("Only dead addresses count against the limit.").with(bounces),
         Card::new("Complaint rate")
             .note("Delivered mail that was reported as spam.")
             .with(complaints),
@@ -118,61 +99,37 @@ fn top_providers(
     rows: Vec<StatisticsRow>,
     total: &Counts,
 ) -> Card {
-    let counted = rows
-        .into_iter()
-        .map(|row| (row.counts.unwrap_or_default().delivered, row.provider));
+    let counted =
+        rows.into_iter().map(|row| (row.counts.unwrap_or_default().delivered, row.provider));
     let mut counted: Vec<(u64, String)> = counted.filter(|(delivered, _)| *delivered > 0).collect();
     counted.sort_by(|one, other| other.cmp(one));
-    let rows = counted
-        .iter()
-        .take(TOP_PROVIDERS)
-        .map(|(delivered, provider)| {
-            let url = report.messages("delivered", &term("provider", provider));
-            parts![
-                provider,
-                meter(Tone::Info, *delivered, total.delivered),
-                link(url, number(*delivered))
-            ]
-        });
-    let table = Table::new(
-        &[Main("Provider"), Prose("Share"), Number("Delivered")],
-        rows,
-    );
+    let rows = counted.iter().take(TOP_PROVIDERS).map(|(delivered, provider)| {
+        let url = report.messages("delivered", &term("provider", provider));
+        parts![
+            provider,
+            meter(Tone::Info, *delivered, total.delivered),
+            link(url, number(*delivered))
+        ]
+    });
+    let table = Table::new(&[Main("Provider"), Prose("Share"), Number("Delivered")], rows);
     let all = visit.url("/statistics").with("range", report.range_name());
-    Card::new("Where mail went")
-        .actions([link(all, "All statistics")])
-        .with(table.or(no_mail()))
+    Card::new("Where mail went").actions([link(all, "All statistics")]).with(table.or(no_mail()))
 }
 
 async fn first_steps(visit: &Visit) -> Result<Card, Status> {
-    let request = ListDomainsRequest {
-        tenant: visit.tenant.clone(),
-        page_size: 1,
-        ..Default::default()
-    };
-    let domain = visit
-        .api
-        .admin()
-        .list_domains(request)
-        .await?
-        .into_inner()
-        .domains
-        .pop();
+    let request =
+        ListDomainsRequest { tenant: visit.tenant.clone(), page_size: 1, ..Default::default() };
+    let domain = visit.api.admin().list_domains(request).await?.into_inner().domains.pop();
     let domain_step = match &domain {
         Some(domain) if domain.state() == api::v1::DomainState::Verified => None,
-        Some(domain) => Some(button(
-            visit.url("/domains").segment(&domain.name),
-            "Publish its records",
-        )),
+        Some(domain) => {
+            Some(button(visit.url("/domains").segment(&domain.name), "Publish its records"))
+        }
         None => Some(Html::all(domains::add_dialog(visit))),
     };
     let key_step = (!has_key(visit).await?).then(|| Html::all(keys::create_dialog(visit)));
     let name = domain.as_ref().map_or("example.com", |domain| &domain.name);
-    let send = html!(
-        "{}{}",
-        first_command(visit, name),
-        Html::all(messages::test_dialog(visit))
-    );
+    let send = html!("{}{}", first_command(visit, name), Html::all(messages::test_dialog(visit)));
     let steps = [
         step(
             "Add a domain",
@@ -184,11 +141,7 @@ async fn first_steps(visit: &Visit) -> Result<Card, Status> {
             "Your application sends with it, by HTTP, SMTP or gRPC.",
             key_step,
         ),
-        step(
-            "Send your first message",
-            "This page then shows how your mail is doing.",
-            Some(send),
-        ),
+        step("Send your first message", "This page then shows how your mail is doing.", Some(send)),
     ];
     Ok(Card::new("First steps").with(html!(r#"<ol class="steps">{}</ol>"#, Html::all(steps))))
 }
@@ -197,11 +150,8 @@ async fn has_key(visit: &Visit) -> Result<bool, Status> {
     if !visit.caller.is_admin && visit.may(Scope::Send) || !visit.may(Scope::Keys) {
         return Ok(true);
     }
-    let request = ListKeysRequest {
-        tenant: visit.tenant.clone(),
-        page_size: 1,
-        ..Default::default()
-    };
+    let request =
+        ListKeysRequest { tenant: visit.tenant.clone(), page_size: 1, ..Default::default() };
     let listed = visit.api.admin().list_keys(request).await?.into_inner();
     Ok(!listed.keys.is_empty())
 }

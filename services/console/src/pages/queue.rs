@@ -22,19 +22,13 @@ const GROUPINGS: [(&str, &str, Grouping); 3] = [
 ];
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
-    let chosen = GROUPINGS
-        .into_iter()
-        .find(|(_, by, _)| *by == visit.text("by"));
+    let chosen = GROUPINGS.into_iter().find(|(_, by, _)| *by == visit.text("by"));
     let (name, by, grouping) = chosen.unwrap_or(GROUPINGS[0]);
-    let request = TopRequest {
-        by: grouping.into(),
-        ..Default::default()
-    };
+    let request = TopRequest { by: grouping.into(), ..Default::default() };
     let top = visit.api.operations().top(request).await?.into_inner();
     let offered = &GROUPINGS[..if visit.caller.is_admin { 3 } else { 2 }];
-    let groupings = offered
-        .iter()
-        .map(|&(name, it, _)| (name, visit.here_with("by", it), it == by));
+    let groupings =
+        offered.iter().map(|&(name, it, _)| (name, visit.here_with("by", it), it == by));
     let columns = [
         Main(name),
         Number("Waiting"),
@@ -44,10 +38,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         Prose("Limited by"),
         Actions,
     ];
-    let table = Table::new(
-        &columns,
-        top.rows.iter().map(|it| row(&visit, grouping, it)),
-    );
+    let table = Table::new(&columns, top.rows.iter().map(|it| row(&visit, grouping, it)));
     let none = empty(
         Icon::CHECK,
         "Nothing is waiting",
@@ -58,11 +49,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         (false, 0) => String::new(),
         (false, more) => format!("{} with less mail are not shown.", count(more, "row")),
     };
-    let whose = if visit.caller.is_admin {
-        "The mail of all tenants"
-    } else {
-        "Your mail"
-    };
+    let whose = if visit.caller.is_admin { "The mail of all tenants" } else { "Your mail" };
     let page = Page::new("Queue")
         .lead(format!("{whose} that is waiting, and what holds it back."))
         .actions(visit.may(Scope::Send).then(|| suspend_any(&visit)))
@@ -80,37 +67,18 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
 
 /// The totals of the visit's tenant.
 pub(super) async fn summary(visit: &Visit) -> Result<Html, Status> {
-    let request = TopRequest {
-        tenant: visit.tenant.clone(),
-        limit: 1,
-        ..Default::default()
-    };
+    let request = TopRequest { tenant: visit.tenant.clone(), limit: 1, ..Default::default() };
     let top = visit.api.operations().top(request).await?.into_inner();
     Ok(totals(visit, &top))
 }
 
 fn totals(visit: &Visit, top: &TopResponse) -> Html {
     let total = top.total.clone().unwrap_or_default();
-    let recent = |name, value: u64| {
-        tile(
-            visit.url("/live"),
-            name,
-            &number(value),
-            "in the last minute",
-        )
-    };
-    let waiting = format!(
-        "{}{}",
-        if top.estimated { "≈ " } else { "" },
-        number(total.waiting)
-    );
+    let recent =
+        |name, value: u64| tile(visit.url("/live"), name, &number(value), "in the last minute");
+    let waiting = format!("{}{}", if top.estimated { "≈ " } else { "" }, number(total.waiting));
     tiles([
-        tile(
-            visit.url("/queue"),
-            "Waiting",
-            &waiting,
-            count(top.workers, "worker"),
-        ),
+        tile(visit.url("/queue"), "Waiting", &waiting, count(top.workers, "worker")),
         recent("Sent", total.sent),
         recent("Deferred", total.deferred),
         recent("Bounced", total.bounced),
@@ -141,13 +109,9 @@ fn row(visit: &Visit, grouping: Grouping, row: &TopRow) -> Vec<Html> {
         retry_button(visit, &selection, "Retry"),
         suspend_form(visit, &selection).dialog("Suspend", Look::Plain),
     ];
-    let age = row.oldest.map(|oldest| {
-        span(
-            (visit.now.as_second() - oldest.seconds)
-                .max(0)
-                .unsigned_abs(),
-        )
-    });
+    let age = row
+        .oldest
+        .map(|oldest| span((visit.now.as_second() - oldest.seconds).max(0).unsigned_abs()));
     parts![
         &row.name,
         number(row.waiting),
@@ -155,11 +119,7 @@ fn row(visit: &Visit, grouping: Grouping, row: &TopRow) -> Vec<Html> {
         number(row.sent),
         number(row.deferred),
         limit(row),
-        Html::all(
-            buttons
-                .into_iter()
-                .filter(|_| row.waiting > 0 && visit.may(Scope::Send))
-        ),
+        Html::all(buttons.into_iter().filter(|_| row.waiting > 0 && visit.may(Scope::Send))),
     ]
 }
 
@@ -208,11 +168,7 @@ pub(super) fn suspensions(visit: &Visit, suspensions: &[Suspension]) -> Option<C
     let rows = suspensions.iter().map(|suspension| {
         let selection = suspension.selection.clone().unwrap_or_default();
         let may_resume = visit.caller.is_admin || suspension.by_tenant && visit.may(Scope::Send);
-        let by = if suspension.by.is_empty() {
-            "the operator"
-        } else {
-            &suspension.by
-        };
+        let by = if suspension.by.is_empty() { "the operator" } else { &suspension.by };
         parts![
             stack(capital(&describe(&selection)), &suspension.warning),
             stack(&suspension.reason, format!("by {by}")),
@@ -280,24 +236,12 @@ pub(crate) async fn suspend(visit: Visit) -> Outcome {
     let hours: u16 = visit.parse("hours", "a number")?.unwrap_or(1);
     let request = SuspendRequest {
         selection: selection(&visit)?,
-        duration: Some(prost_types::Duration {
-            seconds: i64::from(hours) * 3600,
-            nanos: 0,
-        }),
+        duration: Some(prost_types::Duration { seconds: i64::from(hours) * 3600, nanos: 0 }),
         by: visit.caller.key_name.clone(),
         reason: visit.text("reason"),
     };
-    let warning = visit
-        .api
-        .operations()
-        .suspend(request)
-        .await?
-        .into_inner()
-        .warning;
-    done(
-        visit.came_from(),
-        format!("The mail is suspended. {}", sentence(&warning)),
-    )
+    let warning = visit.api.operations().suspend(request).await?.into_inner().warning;
+    done(visit.came_from(), format!("The mail is suspended. {}", sentence(&warning)))
 }
 
 pub(super) fn resume_button(visit: &Visit, selection: &Selection) -> Html {
@@ -305,10 +249,7 @@ pub(super) fn resume_button(visit: &Visit, selection: &Selection) -> Html {
 }
 
 pub(crate) async fn resume(visit: Visit) -> Outcome {
-    let request = ResumeRequest {
-        selection: selection(&visit)?,
-        for_good: false,
-    };
+    let request = ResumeRequest { selection: selection(&visit)?, for_good: false };
     let answer = visit.api.operations().resume(request).await?.into_inner();
     let about = if answer.estimated { "about " } else { "" };
     let rest = match answer.still_suspended {
@@ -331,20 +272,9 @@ pub(super) fn retry_button(visit: &Visit, selection: &Selection, text: &str) -> 
 }
 
 pub(crate) async fn retry(visit: Visit) -> Outcome {
-    let request = RetryRequest {
-        selection: selection(&visit)?,
-    };
-    let due = visit
-        .api
-        .operations()
-        .retry(request)
-        .await?
-        .into_inner()
-        .due;
-    done(
-        visit.came_from(),
-        format!("{} will be tried now.", count(due, "message")),
-    )
+    let request = RetryRequest { selection: selection(&visit)? };
+    let due = visit.api.operations().retry(request).await?.into_inner().due;
+    done(visit.came_from(), format!("{} will be tried now.", count(due, "message")))
 }
 
 pub(super) fn cancel_form(visit: &Visit, selection: &Selection) -> Form {
@@ -362,14 +292,6 @@ pub(crate) async fn cancel(visit: Visit) -> Outcome {
         by: visit.caller.key_name.clone(),
         reason: visit.text("reason"),
     };
-    let answer = visit
-        .api
-        .operations()
-        .cancel_selected(request)
-        .await?
-        .into_inner();
-    done(
-        visit.came_from(),
-        format!("Cancelling {}.", count(answer.cancelling, "message")),
-    )
+    let answer = visit.api.operations().cancel_selected(request).await?.into_inner();
+    done(visit.came_from(), format!("Cancelling {}.", count(answer.cancelling, "message")))
 }

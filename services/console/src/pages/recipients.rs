@@ -20,17 +20,8 @@ pub(super) fn url(visit: &Visit, address: &str) -> Url {
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let address = visit.text("address");
-    let request = WhySuppressedRequest {
-        tenant: visit.tenant.clone(),
-        recipient: address.clone(),
-    };
-    let known = visit
-        .api
-        .suppressions()
-        .why(request)
-        .await?
-        .into_inner()
-        .suppressions;
+    let request = WhySuppressedRequest { tenant: visit.tenant.clone(), recipient: address.clone() };
+    let known = visit.api.suppressions().why(request).await?.into_inner().suppressions;
     let is_in_force = |suppression: &&Suppression| {
         let has_expired = |end: prost_types::Timestamp| end.seconds <= visit.now.as_second();
         suppression.removed_at.is_none() && !suppression.expires_at.is_some_and(has_expired)
@@ -49,11 +40,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
             .map_or(address.clone(), |domain| format!("@{domain}")),
         ..Default::default()
     };
-    let none = empty(
-        Icon::MAIL,
-        "No mail to this address",
-        "The log has no message for it.",
-    );
+    let none = empty(Icon::MAIL, "No mail to this address", "The log has no message for it.");
     let (warnings, mail) = messages::results(&visit, search, none).await;
     let page = Page::new(&address)
         .below("Messages", visit.url("/messages"))
@@ -61,11 +48,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .actions((current.is_empty() && visit.may(Scope::Send)).then_some(suppress))
         .actions(opt_out_button(&visit, &address).await)
         .actions(erase_dialog(&visit, &address))
-        .with_all(
-            current
-                .iter()
-                .map(|suppression| cause(&visit, &address, suppression)),
-        )
+        .with_all(current.iter().map(|suppression| cause(&visit, &address, suppression)))
         .with_all(warnings)
         .with(Card::new("Messages").with(mail))
         .with_all((!past.is_empty()).then(|| history(&past)));
@@ -97,125 +80,61 @@ fn cause(visit: &Visit, address: &str, suppression: &Suppression) -> Html {
         SuppressionReason::Manual | SuppressionReason::Unspecified => "Suppressed by hand",
     };
     let job = suppression.event_id.split_once(':').map(|(job, _)| job);
-    let message = job.map(|job| {
-        link(
-            visit.url("/messages").segment(job),
-            "The message that caused it",
-        )
-    });
+    let message =
+        job.map(|job| link(visit.url("/messages").segment(job), "The message that caused it"));
     let is_domain = suppression.recipient.starts_with("*@");
     let facts = facts([
-        (
-            "Applies to",
-            Html::all(is_domain.then_some(&suppression.recipient)),
-        ),
+        ("Applies to", Html::all(is_domain.then_some(&suppression.recipient))),
         ("Stops", stopped(suppression).into()),
         ("Since", time(suppression.since)),
         ("Until", time(suppression.expires_at)),
         ("Detail", code(&suppression.detail)),
         ("Cause", Html::all(message)),
     ]);
-    let lift = lift_dialog(
-        visit,
-        if is_domain {
-            &suppression.recipient
-        } else {
-            address
-        },
-        suppression,
-    );
-    notice(
-        Tone::Warning,
-        title,
-        html!(r#"{}<div class="actions">{}</div>"#, facts, lift),
-    )
+    let lift =
+        lift_dialog(visit, if is_domain { &suppression.recipient } else { address }, suppression);
+    notice(Tone::Warning, title, html!(r#"{}<div class="actions">{}</div>"#, facts, lift))
 }
 
 fn history(past: &[&Suppression]) -> Card {
     let rows = past.iter().map(|suppression| {
         let end = suppression.removed_at.or(suppression.expires_at);
-        parts![
-            reason(suppression),
-            code(&suppression.detail),
-            time(suppression.since),
-            time(end)
-        ]
+        parts![reason(suppression), code(&suppression.detail), time(suppression.since), time(end)]
     });
-    let columns = [
-        Main("Reason"),
-        Prose("Detail"),
-        Text("Began"),
-        Text("Ended"),
-    ];
+    let columns = [Main("Reason"), Prose("Detail"), Text("Began"), Text("Ended")];
     Card::new("Earlier suppressions").with(Table::new(&columns, rows))
 }
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
-    let request = ListSuppressionsRequest {
-        tenant: visit.tenant.clone(),
-        page_token: visit.text("page"),
-    };
+    let request =
+        ListSuppressionsRequest { tenant: visit.tenant.clone(), page_token: visit.text("page") };
     let mut listed = visit.api.suppressions().list(request).await?.into_inner();
-    listed
-        .suppressions
-        .sort_by_key(|it| std::cmp::Reverse(it.since.map(|since| since.seconds)));
+    listed.suppressions.sort_by_key(|it| std::cmp::Reverse(it.since.map(|since| since.seconds)));
     // A page of the API has about a thousand addresses.
     let skip: usize = visit.parse("skip", "a number")?.unwrap_or_default();
     let end = skip.saturating_add(PAGE_SIZE as usize);
     let next = match end < listed.suppressions.len() {
-        true => Some(
-            visit
-                .here_with("page", &visit.text("page"))
-                .with("skip", &end.to_string()),
-        ),
+        true => Some(visit.here_with("page", &visit.text("page")).with("skip", &end.to_string())),
         false => next_page(&visit, &listed.next_page_token),
     };
-    let rows = listed
-        .suppressions
-        .iter()
-        .take(end)
-        .skip(skip)
-        .map(|suppression| {
-            let (address, lift) = match suppression.recipient.as_str() {
-                "" => (
-                    muted("An address that is erased or unknown"),
-                    Html::default(),
-                ),
-                address => (
-                    link(url(&visit, address), address),
-                    lift_dialog(&visit, address, suppression),
-                ),
-            };
-            let since = muted(ago(suppression.since, visit.now));
-            parts![
-                address,
-                status(&reason(suppression)),
-                stopped(suppression),
-                since,
-                lift
-            ]
-        });
-    let columns = [
-        Main("Address"),
-        Label("Reason"),
-        Text("Stops"),
-        Text("Since"),
-        Actions,
-    ];
+    let rows = listed.suppressions.iter().take(end).skip(skip).map(|suppression| {
+        let (address, lift) = match suppression.recipient.as_str() {
+            "" => (muted("An address that is erased or unknown"), Html::default()),
+            address => {
+                (link(url(&visit, address), address), lift_dialog(&visit, address, suppression))
+            }
+        };
+        let since = muted(ago(suppression.since, visit.now));
+        parts![address, status(&reason(suppression)), stopped(suppression), since, lift]
+    });
+    let columns = [Main("Address"), Label("Reason"), Text("Stops"), Text("Since"), Actions];
     let advice = "Addresses appear here after hard bounces, complaints and unsubscribes.";
     let table = Table::new(&columns, rows).next_page(next);
     let address = Field::text("address", "Address").example("ann@example.com");
-    let add = suppress_form(
-        &visit,
-        address.hint("*@example.com stands for a whole domain."),
-    );
+    let add = suppress_form(&visit, address.hint("*@example.com stands for a whole domain."));
     let page = Page::new("Suppressions")
         .lead("Addresses that get no mail, or no bulk mail.")
-        .actions(
-            visit
-                .may(Scope::Send)
-                .then(|| add.dialog("Suppress an address", Look::Primary)),
-        )
+        .actions(visit.may(Scope::Send).then(|| add.dialog("Suppress an address", Look::Primary)))
         .with(look_up(&visit))
         .with(Card::new("").with(table.or(empty(Icon::BAN, "No suppressed addresses", advice))));
     Ok(page.into())
@@ -249,10 +168,7 @@ pub(crate) async fn suppress(visit: Visit) -> Outcome {
         ..Default::default()
     };
     visit.api.suppressions().add(request).await?;
-    done(
-        url(&visit, &visit.text("address")),
-        "The address is suppressed.",
-    )
+    done(url(&visit, &visit.text("address")), "The address is suppressed.")
 }
 
 fn lift_dialog(visit: &Visit, address: &str, suppression: &Suppression) -> Html {
@@ -262,11 +178,7 @@ fn lift_dialog(visit: &Visit, address: &str, suppression: &Suppression) -> Html 
         .hidden("owner", &suppression.tenant)
         .hidden("scope", &suppression.scope.to_string())
         .hidden("list", &suppression.list);
-    Html::all(
-        visit
-            .may(Scope::Send)
-            .then(|| form.dialog("Lift", Look::Plain)),
-    )
+    Html::all(visit.may(Scope::Send).then(|| form.dialog("Lift", Look::Plain)))
 }
 
 pub(crate) async fn lift(visit: Visit) -> Outcome {
@@ -277,14 +189,7 @@ pub(crate) async fn lift(visit: Visit) -> Outcome {
         scope: visit.parse("scope", "a number")?.unwrap_or_default(),
         list: visit.text("list"),
     };
-    let text = match visit
-        .api
-        .suppressions()
-        .remove(request)
-        .await?
-        .into_inner()
-        .removed
-    {
+    let text = match visit.api.suppressions().remove(request).await?.into_inner().removed {
         0 => "The address was not suppressed.",
         _ => "The suppression was lifted.",
     };
@@ -292,30 +197,15 @@ pub(crate) async fn lift(visit: Visit) -> Outcome {
 }
 
 async fn opt_out_button(visit: &Visit, address: &str) -> Option<Html> {
-    let request = GetOptOutRequest {
-        tenant: visit.tenant.clone(),
-        address: address.into(),
-    };
-    let has_opted_out = visit
-        .api
-        .tracking()
-        .get_opt_out(request)
-        .await
-        .ok()?
-        .into_inner()
-        .opted_out;
-    let verb = if has_opted_out {
-        "Allow tracking"
-    } else {
-        "Stop tracking"
-    };
+    let request = GetOptOutRequest { tenant: visit.tenant.clone(), address: address.into() };
+    let has_opted_out =
+        visit.api.tracking().get_opt_out(request).await.ok()?.into_inner().opted_out;
+    let verb = if has_opted_out { "Allow tracking" } else { "Stop tracking" };
     let form = Form::new(visit.url("/recipient/tracking"), verb)
         .about("Without tracking, this recipient's opens and clicks are anonymous, also in mail that was already sent.")
         .hidden("address", address)
         .hidden("opted_out", &(!has_opted_out).to_string());
-    visit
-        .may(Scope::Send)
-        .then(|| form.dialog(verb, Look::Plain))
+    visit.may(Scope::Send).then(|| form.dialog(verb, Look::Plain))
 }
 
 pub(crate) async fn set_opt_out(visit: Visit) -> Outcome {
@@ -324,14 +214,7 @@ pub(crate) async fn set_opt_out(visit: Visit) -> Outcome {
         address: visit.text("address"),
         opted_out: visit.text("opted_out") == "true",
     };
-    let text = match visit
-        .api
-        .tracking()
-        .set_opt_out(request)
-        .await?
-        .into_inner()
-        .opted_out
-    {
+    let text = match visit.api.tracking().set_opt_out(request).await?.into_inner().opted_out {
         true => "Opens and clicks of this recipient are anonymous from now on.",
         false => "This recipient can be tracked again.",
     };
@@ -347,34 +230,22 @@ fn erase_dialog(visit: &Visit, address: &str) -> Option<Html> {
 }
 
 pub(crate) async fn erase(visit: Visit) -> Outcome {
-    let request = EraseRequest {
-        tenant: visit.tenant.clone(),
-        addresses: vec![visit.text("address")],
-    };
+    let request =
+        EraseRequest { tenant: visit.tenant.clone(), addresses: vec![visit.text("address")] };
     let receipt = visit.api.erasure().erase(request).await?.into_inner();
     let rows = receipt.stores.iter().map(|store| {
         let state = status(&words(store.state().as_str_name(), "ERASURE_STATE_"));
-        parts![
-            stack(capital(&store.store), &store.detail),
-            state,
-            time(store.gone_by)
-        ]
+        parts![stack(capital(&store.store), &store.detail), state, time(store.gone_by)]
     });
     let proof = facts([
         ("Tenant", Html::from(&receipt.tenant)),
         ("Erased", time(receipt.erased_at)),
-        (
-            "Recipient's key",
-            Html::all(receipt.recipient_keys.iter().map(|key| copyable(key))),
-        ),
+        ("Recipient's key", Html::all(receipt.recipient_keys.iter().map(|key| copyable(key)))),
     ]);
     let card = Card::new("Receipt")
         .note("It contains no address, so you can keep it as proof.")
         .with(proof)
-        .with(Table::new(
-            &[Main("Store"), Label("State"), Text("Gone by")],
-            rows,
-        ));
+        .with(Table::new(&[Main("Store"), Label("State"), Text("Gone by")], rows));
     let page = Page::new("The recipient was erased").below("Messages", visit.url("/messages"));
     Ok(page.with(card).into())
 }

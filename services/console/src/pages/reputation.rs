@@ -21,12 +21,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         page_size: TENANTS_PER_PAGE,
         ..Default::default()
     };
-    let answer = visit
-        .api
-        .reputation()
-        .get_reputation(request)
-        .await?
-        .into_inner();
+    let answer = visit.api.reputation().get_reputation(request).await?.into_inner();
     let problems = answer
         .problems
         .iter()
@@ -34,12 +29,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let mut page = Page::new("Reputation")
         .lead("The last 7 days, against the rules of Gmail, Yahoo and Microsoft for bulk senders.")
         .with_all(problems)
-        .with_all(
-            answer
-                .tenants
-                .iter()
-                .flat_map(|tenant| findings(&visit, &tenant.findings)),
-        );
+        .with_all(answer.tenants.iter().flat_map(|tenant| findings(&visit, &tenant.findings)));
     if visit.caller.is_admin {
         let lists = visit
             .api
@@ -52,21 +42,15 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         }
     }
     let sources = answer.sources.iter().map(|source| {
-        standing(
-            stack(&source.name, &source.address),
-            source.results,
-            &source.checks,
-        )
+        standing(stack(&source.name, &source.address), source.results, &source.checks)
     });
     page = page.with_all(
         (!answer.sources.is_empty()).then(|| Card::new("Sources").with(Html::all(sources))),
     );
     for tenant in &answer.tenants {
         let all = standing(stack("All mail", ""), tenant.results, &tenant.checks);
-        let domains = tenant
-            .domains
-            .iter()
-            .map(|it| standing(stack(&it.name, ""), it.results, &it.checks));
+        let domains =
+            tenant.domains.iter().map(|it| standing(stack(&it.name, ""), it.results, &it.checks));
         let policy = tenant.policy.clone().unwrap_or_default();
         let note = format!(
             "The guard's policy: {}, above {}% dead addresses or {}% complaints in bulk mail.",
@@ -82,53 +66,31 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         );
     }
     let next = next_page(&visit, &answer.next_page_token);
-    let none = empty(
-        Icon::SHIELD,
-        "Nothing to show yet",
-        "Add a tenant, and send mail.",
-    );
+    let none = empty(Icon::SHIELD, "Nothing to show yet", "Add a tenant, and send mail.");
     let page = page.with_all(answer.tenants.is_empty().then(|| Card::new("").with(none)));
-    Ok(page
-        .actions(next.map(|url| button(url, "More tenants")))
-        .into())
+    Ok(page.actions(next.map(|url| button(url, "More tenants"))).into())
 }
 
 /// One line with the results, which opens to its checks. It is open if a check has failed.
 fn standing(name: Html, results: Option<SendingResults>, checks: &[ReputationCheck]) -> Html {
     let results = results.unwrap_or_default();
-    let with = |result| {
-        checks
-            .iter()
-            .filter(|check| check.result() == result)
-            .count() as u64
-    };
+    let with = |result| checks.iter().filter(|check| check.result() == result).count() as u64;
     let (verdict, open) = match (with(CheckResult::Failed), with(CheckResult::Passed)) {
         (0, 0) => (badge(Tone::Neutral, "Not known yet"), ""),
         (0, passed) if passed == checks.len() as u64 => {
             (badge(Tone::Good, "All checks passed"), "")
         }
         (0, _) => (badge(Tone::Neutral, "No check failed"), ""),
-        (failed, _) => (
-            badge(Tone::Bad, &format!("{} failed", count(failed, "check"))),
-            "open",
-        ),
+        (failed, _) => (badge(Tone::Bad, &format!("{} failed", count(failed, "check"))), "open"),
     };
-    let rows = checks
-        .iter()
-        .map(|it| check(&it.check, it.result(), &it.found, &it.remedy));
+    let rows = checks.iter().map(|it| check(&it.check, it.result(), &it.found, &it.remedy));
     html!(
         r#"<details class="standing" {}><summary>{}{}{}{}<div>{}</div></summary>{}</details>"#,
         open,
         name,
         stack(number(results.tried), "tried"),
-        stack(
-            percent(results.dead_addresses, results.tried),
-            "dead addresses"
-        ),
-        stack(
-            percent(results.complaints, results.delivered_with_feedback),
-            "complaints"
-        ),
+        stack(percent(results.dead_addresses, results.tried), "dead addresses"),
+        stack(percent(results.complaints, results.delivered_with_feedback), "complaints"),
         verdict,
         Table::new(&CHECK_COLUMNS, rows)
     )
@@ -139,11 +101,7 @@ pub(super) const CHECK_COLUMNS: [Column; 3] = [Main("Check"), Label("Result"), P
 /// A row with [`CHECK_COLUMNS`].
 pub(super) fn check(name: &str, result: CheckResult, found: &str, remedy: &str) -> Vec<Html> {
     let result = status(&words(result.as_str_name(), "CHECK_RESULT_"));
-    parts![
-        capital(name),
-        result,
-        stack(sentence(found), sentence(remedy))
-    ]
+    parts![capital(name), result, stack(sentence(found), sentence(remedy))]
 }
 
 /// A notice for each part of the mail that the guard has paused, or warns of.
@@ -172,10 +130,7 @@ pub(super) fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
         );
         notice(
             tone,
-            &format!(
-                "The guard {verb} the mail of the {}",
-                queue::describe(&selection)
-            ),
+            &format!("The guard {verb} the mail of the {}", queue::describe(&selection)),
             text,
         )
     });
@@ -183,10 +138,8 @@ pub(super) fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
 }
 
 fn listing(result: &BlocklistResult, listing: &Listing) -> Html {
-    let refusals = listing
-        .refusals
-        .iter()
-        .map(|it| tag(&format!("{}: {}", it.provider, number(it.count))));
+    let refusals =
+        listing.refusals.iter().map(|it| tag(&format!("{}: {}", it.provider, number(it.count))));
     let tenants = listing
         .tenants
         .iter()
@@ -200,9 +153,5 @@ fn listing(result: &BlocklistResult, listing: &Listing) -> Html {
         ("Used by", Html::all(tenants)),
         ("Ask for removal", Html::all(removal)),
     ]);
-    notice(
-        Tone::Bad,
-        &format!("{} is on the blocklist {}", result.name, listing.list),
-        facts,
-    )
+    notice(Tone::Bad, &format!("{} is on the blocklist {}", result.name, listing.list), facts)
 }

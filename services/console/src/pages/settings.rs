@@ -13,9 +13,7 @@ use crate::visit::Visit;
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let tenant = load(&visit).await?;
-    let request = GetUsageRequest {
-        tenant: visit.tenant.clone(),
-    };
+    let request = GetUsageRequest { tenant: visit.tenant.clone() };
     let usage = match visit.api.log().get_usage(request).await {
         Ok(usage) => quotas(&visit, usage.get_ref()),
         Err(status) => problem::block(&status),
@@ -35,17 +33,8 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
 async fn load(visit: &Visit) -> Result<Tenant, Status> {
     let mut request = ListTenantsRequest::default();
     loop {
-        let page = visit
-            .api
-            .admin()
-            .list_tenants(request.clone())
-            .await?
-            .into_inner();
-        match page
-            .tenants
-            .into_iter()
-            .find(|tenant| tenant.name == visit.tenant)
-        {
+        let page = visit.api.admin().list_tenants(request.clone()).await?.into_inner();
+        match page.tenants.into_iter().find(|tenant| tenant.name == visit.tenant) {
             Some(tenant) => return Ok(tenant),
             None if page.next_page_token.is_empty() => {
                 return Err(Status::not_found("this key has no tenant of that name"));
@@ -68,52 +57,26 @@ fn quotas(visit: &Visit, usage: &Usage) -> Html {
     let (rate, recipients) = (quotas.messages_per_second, quotas.max_recipients);
     facts([
         ("Today", limit(quotas.messages_per_day, today)),
-        (
-            "Rate",
-            limit(rate.into(), html!("{} a second", number(rate))),
-        ),
-        (
-            "Recipients",
-            limit(
-                recipients.into(),
-                html!("{} for each message", number(recipients)),
-            ),
-        ),
-        (
-            "Size",
-            limit(
-                quotas.max_message_bytes,
-                size(quotas.max_message_bytes).into(),
-            ),
-        ),
+        ("Rate", limit(rate.into(), html!("{} a second", number(rate)))),
+        ("Recipients", limit(recipients.into(), html!("{} for each message", number(recipients)))),
+        ("Size", limit(quotas.max_message_bytes, size(quotas.max_message_bytes).into())),
     ])
 }
 
 fn tracking(visit: &Visit, tenant: &Tenant) -> Card {
     let settings = tenant.tracking.clone().unwrap_or_default();
     let is_individual = settings.mode() == TrackingMode::Individual;
-    let states = [
-        ("opens", settings.opens),
-        ("clicks", settings.clicks),
-        ("individual", is_individual),
-    ];
+    let states =
+        [("opens", settings.opens), ("clicks", settings.clicks), ("individual", is_individual)];
     let track = Field::checkboxes("track", "Track")
         .choice("opens", "Opens", "Adds an invisible image to HTML mail.")
-        .choice(
-            "clicks",
-            "Clicks",
-            "Leads the links of HTML mail through Postrider.",
-        )
+        .choice("clicks", "Clicks", "Leads the links of HTML mail through Postrider.")
         .choice(
             "individual",
             "By recipient",
             "Records who opened and clicked, instead of totals only. The law may require consent.",
         )
-        .chosen(
-            states
-                .into_iter()
-                .filter_map(|(name, is_on)| is_on.then_some(name)),
-        );
+        .chosen(states.into_iter().filter_map(|(name, is_on)| is_on.then_some(name)));
     let exempt = Field::text("exempt_hosts", "Hosts whose links stay as they are")
         .example("login.example.com")
         .value(&settings.exempt_hosts.join(", "));
@@ -122,10 +85,7 @@ fn tracking(visit: &Visit, tenant: &Tenant) -> Card {
 }
 
 pub(crate) async fn set_tracking(visit: Visit) -> Outcome {
-    let (track, hosts) = (
-        visit.all("track"),
-        visit.text("exempt_hosts").replace(',', " "),
-    );
+    let (track, hosts) = (visit.all("track"), visit.text("exempt_hosts").replace(',', " "));
     let mode = match track.contains(&"individual") {
         true => TrackingMode::Individual,
         false => TrackingMode::Anonymous,

@@ -15,31 +15,12 @@ use crate::view::{
 use crate::visit::Visit;
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
-    let sources = visit
-        .api
-        .sources()
-        .list_sources(ListSourcesRequest {})
-        .await?
-        .into_inner()
-        .sources;
-    let pools = visit
-        .api
-        .sources()
-        .list_pools(ListPoolsRequest {})
-        .await?
-        .into_inner()
-        .pools;
-    let warm_ups = visit
-        .api
-        .warm_ups()
-        .list_warm_ups(ListWarmUpsRequest {})
-        .await?
-        .into_inner()
-        .warm_ups;
-    let own = Source {
-        name: model::DEFAULT_NAME.into(),
-        ..Default::default()
-    };
+    let sources =
+        visit.api.sources().list_sources(ListSourcesRequest {}).await?.into_inner().sources;
+    let pools = visit.api.sources().list_pools(ListPoolsRequest {}).await?.into_inner().pools;
+    let warm_ups =
+        visit.api.warm_ups().list_warm_ups(ListWarmUpsRequest {}).await?.into_inner().warm_ups;
+    let own = Source { name: model::DEFAULT_NAME.into(), ..Default::default() };
     let rows = [&own].into_iter().chain(&sources).map(|source| {
         let is_warming = warm_ups.iter().any(|warm_up| warm_up.source == source.name);
         let (state, problem) = match &source.outage {
@@ -47,10 +28,8 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
             None if is_warming => (badge(Tone::Info, "Warming up"), ""),
             None => (badge(Tone::Neutral, "No outage"), ""),
         };
-        let check = Form::new(
-            visit.url("/sources").segment(&source.name).segment("check"),
-            "Check",
-        );
+        let check =
+            Form::new(visit.url("/sources").segment(&source.name).segment("check"), "Check");
         parts![
             stack(&source.name, &source.ehlo_name),
             state,
@@ -58,10 +37,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
             check.button(Look::Plain)
         ]
     });
-    let table = Table::new(
-        &[Main("Source"), Label("Status"), Prose("Way out"), Actions],
-        rows,
-    );
+    let table = Table::new(&[Main("Source"), Label("Status"), Prose("Way out"), Actions], rows);
     let page = Page::new("Sources")
         .lead(html!(
             "The addresses and relays that mail leaves from. Add one with {}.",
@@ -74,11 +50,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
 }
 
 fn way(source: &Source) -> String {
-    match (
-        source.relay.as_str(),
-        source.proxy.as_str(),
-        source.address.as_str(),
-    ) {
+    match (source.relay.as_str(), source.proxy.as_str(), source.address.as_str()) {
         ("", "", "") => "As the workers' configuration says".into(),
         ("", "", address) => address.into(),
         ("", proxy, "") => format!("The proxy {proxy}"),
@@ -129,33 +101,19 @@ fn warm_up(warm_up: &WarmUp) -> Card {
 
 fn pools_card(pools: &[Pool]) -> Card {
     let rows = pools.iter().map(|pool| {
-        let members = pool
-            .sources
-            .iter()
-            .map(|it| tag(&format!("{} × {}", it.source, it.weight.max(1))));
+        let members =
+            pool.sources.iter().map(|it| tag(&format!("{} × {}", it.source, it.weight.max(1))));
         parts![&pool.name, Html::all(members), &pool.fallback]
     });
-    Card::new("Pools").with(Table::new(
-        &[Main("Pool"), Prose("Sources and weights"), Text("Fallback")],
-        rows,
-    ))
+    Card::new("Pools")
+        .with(Table::new(&[Main("Pool"), Prose("Sources and weights"), Text("Fallback")], rows))
 }
 
 pub(crate) async fn check(visit: Visit) -> Outcome {
-    let request = CheckSourceRequest {
-        name: visit.text("name"),
-        ..Default::default()
-    };
-    let answer = visit
-        .api
-        .sources()
-        .check_source(request)
-        .await?
-        .into_inner();
-    let rows = answer
-        .findings
-        .iter()
-        .map(|it| check_row(&it.check, it.result(), &it.found, &it.remedy));
+    let request = CheckSourceRequest { name: visit.text("name"), ..Default::default() };
+    let answer = visit.api.sources().check_source(request).await?.into_inner();
+    let rows =
+        answer.findings.iter().map(|it| check_row(&it.check, it.result(), &it.found, &it.remedy));
     let page = Page::new(&format!("Check of {}", answer.source))
         .lead(format!("{} {}", answer.ehlo_name, answer.address))
         .actions([button(visit.url("/sources"), "Done")])

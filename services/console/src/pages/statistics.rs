@@ -11,12 +11,7 @@ use crate::view::{Card, Page, Table, Tone, columns, meter, percent, span, tabs};
 use crate::visit::Visit;
 
 /// A grouping: its name, its filter in the search box, its dimension, and a row's value.
-type Grouping = (
-    &'static str,
-    &'static str,
-    Dimension,
-    fn(&StatisticsRow) -> String,
-);
+type Grouping = (&'static str, &'static str, Dimension, fn(&StatisticsRow) -> String);
 
 #[rustfmt::skip]
 const GROUPINGS: [Grouping; 4] = [
@@ -28,17 +23,13 @@ const GROUPINGS: [Grouping; 4] = [
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let report = Report::new(&visit, "30d", None);
-    let chosen = GROUPINGS
-        .into_iter()
-        .find(|grouping| grouping.1 == visit.text("by"));
+    let chosen = GROUPINGS.into_iter().find(|grouping| grouping.1 == visit.text("by"));
     let (name, filter, dimension, value) = chosen.unwrap_or(GROUPINGS[0]);
     let page = Page::new("Statistics");
     let answer = match report.by(dimension).await {
         Ok(answer) => answer,
         Err(status) => {
-            return Ok(page
-                .with(Card::new("").with(problem::log_block(&status)))
-                .into());
+            return Ok(page.with(Card::new("").with(problem::log_block(&status))).into());
         }
     };
     let total = answer.total.unwrap_or_default();
@@ -52,10 +43,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .with_all(gaps(answer.coverage.as_ref()))
         .with(report.tiles(&total))
         .with(groups)
-        .with(columns(
-            report.bounce_reasons(&total),
-            delivery_times(&total),
-        ));
+        .with(columns(report.bounce_reasons(&total), delivery_times(&total)));
     Ok(page.into())
 }
 
@@ -67,11 +55,7 @@ pub(super) fn delivery_times(total: &Counts) -> Card {
             0 => "Any time".to_owned(),
             seconds => span(seconds.into()),
         };
-        parts![
-            name,
-            meter(Tone::Good, so_far, total.delivered),
-            percent(so_far, total.delivered)
-        ]
+        parts![name, meter(Tone::Good, so_far, total.delivered), percent(so_far, total.delivered)]
     });
     let table = Table::new(&[Main("Within"), Prose("Share"), Number("Delivered")], rows);
     Card::new("Time to delivery").with(table.or(no_mail()))

@@ -10,35 +10,21 @@ use crate::view::{
 use crate::visit::Visit;
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
-    let request = ListTenantsRequest {
-        page_token: visit.text("page"),
-        page_size: PAGE_SIZE,
-    };
+    let request = ListTenantsRequest { page_token: visit.text("page"), page_size: PAGE_SIZE };
     let listed = visit.api.admin().list_tenants(request).await?.into_inner();
     let mut columns = vec![Main("Tenant")];
     columns.extend(["Domains", "API keys", "Quota per day", "Per second"].map(Number));
     columns.push(Actions);
-    let table = Table::new(
-        &columns,
-        listed.tenants.iter().map(|tenant| row(&visit, tenant)),
-    )
-    .next_page(next_page(&visit, &listed.next_page_token));
+    let table = Table::new(&columns, listed.tenants.iter().map(|tenant| row(&visit, tenant)))
+        .next_page(next_page(&visit, &listed.next_page_token));
     let add = Form::new(visit.url("/tenants"), "Add tenant")
         .about("It gets its own domains, API keys, suppressions and quotas.")
         .field(Field::text("name", "Name").example("acme"));
-    let none = empty(
-        Icon::PEOPLE,
-        "No tenants yet",
-        "All mail belongs to a tenant. Add one to begin.",
-    );
+    let none =
+        empty(Icon::PEOPLE, "No tenants yet", "All mail belongs to a tenant. Add one to begin.");
     let page = Page::new("Tenants")
         .lead("The customers, teams or applications that share this installation.")
-        .actions(
-            visit
-                .caller
-                .is_admin
-                .then(|| add.dialog("Add a tenant", Look::Primary)),
-        )
+        .actions(visit.caller.is_admin.then(|| add.dialog("Add a tenant", Look::Primary)))
         .with(Card::new("").with(table.or(none)));
     Ok(page.into())
 }
@@ -47,95 +33,47 @@ fn row(visit: &Visit, tenant: &Tenant) -> Vec<Html> {
     let url = |path| Url::new(path).with("tenant", &tenant.name);
     let quotas = tenant.quotas.unwrap_or_default();
     let quota = |value: u64| {
-        if value == 0 {
-            muted("No limit")
-        } else {
-            number(value).into()
-        }
+        if value == 0 { muted("No limit") } else { number(value).into() }
     };
     let field = |name, label, value: u64| {
-        let value = if value == 0 {
-            String::new()
-        } else {
-            value.to_string()
-        };
-        Field::text(name, label)
-            .example("No limit")
-            .value(&value)
-            .optional()
+        let value = if value == 0 { String::new() } else { value.to_string() };
+        Field::text(name, label).example("No limit").value(&value).optional()
     };
-    let form = Form::new(
-        visit
-            .url("/tenants")
-            .segment(&tenant.name)
-            .segment("quotas"),
-        "Save quotas",
-    )
-    .about(&format!(
-        "The quotas of {}. Each recipient counts as a message.",
-        tenant.name
-    ))
-    .hidden("revision", &tenant.revision.to_string())
-    .field(field(
-        "messages_per_day",
-        "Messages per day",
-        quotas.messages_per_day,
-    ))
-    .field(field(
-        "messages_per_second",
-        "Messages per second",
-        quotas.messages_per_second.into(),
-    ))
-    .field(field(
-        "max_recipients",
-        "Recipients of a message",
-        quotas.max_recipients.into(),
-    ))
-    .field(field(
-        "max_message_bytes",
-        "Bytes of a message",
-        quotas.max_message_bytes,
-    ));
+    let form =
+        Form::new(visit.url("/tenants").segment(&tenant.name).segment("quotas"), "Save quotas")
+            .about(&format!("The quotas of {}. Each recipient counts as a message.", tenant.name))
+            .hidden("revision", &tenant.revision.to_string())
+            .field(field("messages_per_day", "Messages per day", quotas.messages_per_day))
+            .field(field(
+                "messages_per_second",
+                "Messages per second",
+                quotas.messages_per_second.into(),
+            ))
+            .field(field("max_recipients", "Recipients of a message", quotas.max_recipients.into()))
+            .field(field("max_message_bytes", "Bytes of a message", quotas.max_message_bytes));
     parts![
         link(url("/"), &tenant.name),
         link(url("/domains"), number(tenant.domains.len() as u64)),
         link(url("/keys"), number(tenant.keys.len() as u64)),
         quota(quotas.messages_per_day),
         quota(quotas.messages_per_second.into()),
-        Html::all(
-            visit
-                .caller
-                .is_admin
-                .then(|| form.dialog("Quotas", Look::Plain))
-        ),
+        Html::all(visit.caller.is_admin.then(|| form.dialog("Quotas", Look::Plain))),
     ]
 }
 
 pub(crate) async fn add(visit: Visit) -> Outcome {
-    let request = AddTenantRequest {
-        name: visit.text("name"),
-        ..Default::default()
-    };
+    let request = AddTenantRequest { name: visit.text("name"), ..Default::default() };
     let tenant = visit.api.admin().add_tenant(request).await?.into_inner();
-    done(
-        Url::new("/").with("tenant", &tenant.name),
-        "The tenant was added.",
-    )
+    done(Url::new("/").with("tenant", &tenant.name), "The tenant was added.")
 }
 
 pub(crate) async fn set_quotas(visit: Visit) -> Outcome {
     const EXPECTED: &str = "a whole number without separators, or empty for no limit";
     let quotas = Quotas {
-        messages_per_day: visit
-            .parse("messages_per_day", EXPECTED)?
-            .unwrap_or_default(),
-        messages_per_second: visit
-            .parse("messages_per_second", EXPECTED)?
-            .unwrap_or_default(),
+        messages_per_day: visit.parse("messages_per_day", EXPECTED)?.unwrap_or_default(),
+        messages_per_second: visit.parse("messages_per_second", EXPECTED)?.unwrap_or_default(),
         max_recipients: visit.parse("max_recipients", EXPECTED)?.unwrap_or_default(),
-        max_message_bytes: visit
-            .parse("max_message_bytes", EXPECTED)?
-            .unwrap_or_default(),
+        max_message_bytes: visit.parse("max_message_bytes", EXPECTED)?.unwrap_or_default(),
     };
     let request = SetQuotasRequest {
         tenant: visit.text("name"),

@@ -44,36 +44,22 @@ fn state(webhook: &Webhook) -> Html {
 fn kinds(webhook: &Webhook) -> Html {
     match webhook.kinds.is_empty() {
         true => "The default events".into(),
-        false => Html::all(
-            webhook
-                .kinds()
-                .map(|kind| tag(&short(kind.as_str_name(), "EVENT_KIND_"))),
-        ),
+        false => {
+            Html::all(webhook.kinds().map(|kind| tag(&short(kind.as_str_name(), "EVENT_KIND_"))))
+        }
     }
 }
 
 /// A tenant has so few that they fit on one page.
 async fn all(visit: &Visit) -> Result<Vec<Webhook>, Status> {
-    let request = ListWebhooksRequest {
-        tenant: visit.tenant.clone(),
-        ..Default::default()
-    };
-    Ok(visit
-        .api
-        .webhooks()
-        .list(request)
-        .await?
-        .into_inner()
-        .webhooks)
+    let request = ListWebhooksRequest { tenant: visit.tenant.clone(), ..Default::default() };
+    Ok(visit.api.webhooks().list(request).await?.into_inner().webhooks)
 }
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
     let webhooks = all(&visit).await?;
     let rows = webhooks.iter().map(|webhook| {
-        let name = link(
-            url(&visit, &webhook.name),
-            stack(&webhook.name, &webhook.url),
-        );
+        let name = link(url(&visit, &webhook.name), stack(&webhook.name, &webhook.url));
         parts![
             name,
             match webhook.missed_since {
@@ -84,20 +70,11 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
             Html::all(webhook.waiting_requests.map(number))
         ]
     });
-    let table = Table::new(
-        &[
-            Main("Webhook"),
-            Label("Status"),
-            Prose("Events"),
-            Number("Waiting"),
-        ],
-        rows,
-    );
-    let events = KINDS
-        .into_iter()
-        .fold(Field::checkboxes("kinds", "Events"), |field, kind| {
-            field.choice(kind as i32, &words(kind.as_str_name(), "EVENT_KIND_"), "")
-        });
+    let table =
+        Table::new(&[Main("Webhook"), Label("Status"), Prose("Events"), Number("Waiting")], rows);
+    let events = KINDS.into_iter().fold(Field::checkboxes("kinds", "Events"), |field, kind| {
+        field.choice(kind as i32, &words(kind.as_str_name(), "EVENT_KIND_"), "")
+    });
     let add = Form::new(visit.url("/webhooks"), "Add webhook")
         .about("It gets the events from now on. A failed request is repeated for three days.")
         .field(Field::text("name", "Name").example("shop"))
@@ -133,52 +110,27 @@ pub(crate) async fn add(visit: Visit) -> Outcome {
 
 pub(crate) async fn show(visit: Visit) -> Outcome {
     let name = visit.text("name");
-    let request = ListWebhookAttemptsRequest {
-        tenant: visit.tenant.clone(),
-        name: name.clone(),
-    };
-    let attempts = visit
-        .api
-        .webhooks()
-        .list_attempts(request)
-        .await?
-        .into_inner()
-        .attempts;
-    let webhook = all(&visit)
-        .await?
-        .into_iter()
-        .find(|webhook| webhook.name == name);
+    let request = ListWebhookAttemptsRequest { tenant: visit.tenant.clone(), name: name.clone() };
+    let attempts = visit.api.webhooks().list_attempts(request).await?.into_inner().attempts;
+    let webhook = all(&visit).await?.into_iter().find(|webhook| webhook.name == name);
     let webhook = webhook.ok_or_else(|| Status::not_found("the webhook was removed"))?;
     let trouble = (!webhook.detail.is_empty())
         .then(|| notice(Tone::Bad, "It gets no events", sentence(&webhook.detail)));
     let missed = webhook.missed_since.map(|since| {
-        let text = html!(
-            "Replay the events since {} to fill the gap.",
-            time(Some(since))
-        );
+        let text = html!("Replay the events since {} to fill the gap.", time(Some(since)));
         notice(Tone::Warning, "It may have missed events", text)
     });
-    let replay = webhook
-        .replay
-        .map(|replay| html!("The events since {}", time(replay.since)));
+    let replay = webhook.replay.map(|replay| html!("The events since {}", time(replay.since)));
     let settings = Card::new("Settings").with(facts([
         ("URL", copyable(&webhook.url)),
         ("Events", kinds(&webhook)),
         ("Waiting", Html::all(webhook.waiting_requests.map(number))),
         ("Replaying", Html::all(replay)),
     ]));
-    let columns = [
-        Main("Time"),
-        Label("Result"),
-        Prose("Answer"),
-        Number("Events"),
-        Number("Duration"),
-    ];
-    let none = empty(
-        Icon::WEBHOOK,
-        "No attempts yet",
-        "Send a test to see how the endpoint answers.",
-    );
+    let columns =
+        [Main("Time"), Label("Result"), Prose("Answer"), Number("Events"), Number("Duration")];
+    let none =
+        empty(Icon::WEBHOOK, "No attempts yet", "Send a test to see how the endpoint answers.");
     let attempts = Card::new("Attempts")
         .note("The last 50 that failed, and the last 10 that succeeded.")
         .with(Table::new(&columns, attempts.iter().map(attempt)).or(none));
@@ -191,11 +143,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
 }
 
 fn attempt(attempt: &WebhookAttempt) -> Vec<Html> {
-    let tone = if attempt.succeeded {
-        Tone::Good
-    } else {
-        Tone::Bad
-    };
+    let tone = if attempt.succeeded { Tone::Good } else { Tone::Bad };
     let result = match attempt.status {
         0 => "No answer".into(),
         status => status.to_string(),
@@ -215,14 +163,15 @@ fn controls(visit: &Visit, webhook: &Webhook) -> [Html; 5] {
     if webhook.missed_since.is_some() {
         hours = hours.choice(0, "The time that it has missed", "");
     }
-    let hours = hours
-        .choice(1, "The last hour", "")
-        .choice(24, "The last 24 hours", "")
-        .choice(72, "The last 3 days", "");
+    let hours = hours.choice(1, "The last hour", "").choice(24, "The last 24 hours", "").choice(
+        72,
+        "The last 3 days",
+        "",
+    );
     let switch = match webhook.state() {
-        WebhookState::Disabled => form("switch", "Switch on")
-            .hidden("enabled", "true")
-            .button(Look::Plain),
+        WebhookState::Disabled => {
+            form("switch", "Switch on").hidden("enabled", "true").button(Look::Plain)
+        }
         _ => form("switch", "Switch off")
             .about("Waiting requests stay, but new events are not queued for it.")
             .dialog("Switch off", Look::Plain),
@@ -246,21 +195,11 @@ fn controls(visit: &Visit, webhook: &Webhook) -> [Html; 5] {
 pub(crate) async fn test(visit: Visit) -> Outcome {
     let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
     let back = url(&visit, &name);
-    let attempt = visit
-        .api
-        .webhooks()
-        .test(TestWebhookRequest { tenant, name })
-        .await?
-        .into_inner();
+    let attempt =
+        visit.api.webhooks().test(TestWebhookRequest { tenant, name }).await?.into_inner();
     match attempt.status {
-        0 => done(
-            back,
-            format!("The endpoint did not answer: {}", attempt.detail),
-        ),
-        status => done(
-            back,
-            format!("The endpoint answered with {status}. {}", attempt.detail),
-        ),
+        0 => done(back, format!("The endpoint did not answer: {}", attempt.detail)),
+        status => done(back, format!("The endpoint answered with {status}. {}", attempt.detail)),
     }
 }
 
@@ -275,11 +214,7 @@ pub(crate) async fn replay(visit: Visit) -> Outcome {
             .and_then(|webhook| webhook.missed_since),
         _ => Some(at(visit.now.as_second() - i64::from(hours) * 3600)),
     };
-    let request = ReplayWebhookRequest {
-        tenant: visit.tenant.clone(),
-        name,
-        since,
-    };
+    let request = ReplayWebhookRequest { tenant: visit.tenant.clone(), name, since };
     visit.api.webhooks().replay(request).await?;
     done(url(&visit, &visit.text("name")), "The replay has begun.")
 }
@@ -292,11 +227,7 @@ pub(crate) async fn switch(visit: Visit) -> Outcome {
         enabled,
     };
     visit.api.webhooks().set_enabled(request).await?;
-    let text = if enabled {
-        "The webhook is on."
-    } else {
-        "The webhook is off."
-    };
+    let text = if enabled { "The webhook is on." } else { "The webhook is off." };
     done(url(&visit, &visit.text("name")), text)
 }
 
@@ -304,22 +235,12 @@ pub(crate) async fn rotate(visit: Visit) -> Outcome {
     let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
     let back = url(&visit, &name);
     let request = RotateWebhookSecretRequest { tenant, name };
-    let secret = visit
-        .api
-        .webhooks()
-        .rotate_secret(request)
-        .await?
-        .into_inner()
-        .secret;
+    let secret = visit.api.webhooks().rotate_secret(request).await?.into_inner().secret;
     Ok(secret_page("The webhook has a new secret", &secret, USAGE, back).into())
 }
 
 pub(crate) async fn remove(visit: Visit) -> Outcome {
     let (tenant, name) = (visit.tenant.clone(), visit.text("name"));
-    visit
-        .api
-        .webhooks()
-        .remove(RemoveWebhookRequest { tenant, name })
-        .await?;
+    visit.api.webhooks().remove(RemoveWebhookRequest { tenant, name }).await?;
     done(visit.url("/webhooks"), "The webhook was removed.")
 }

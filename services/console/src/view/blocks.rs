@@ -21,10 +21,7 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn new(title: &str) -> Self {
-        Self {
-            title: title.into(),
-            ..Self::default()
-        }
+        Self { title: title.into(), ..Self::default() }
     }
 
     /// The list that this page belongs to.
@@ -80,10 +77,7 @@ into_html!(Card);
 impl Card {
     /// With an empty title, it has no heading.
     pub(crate) fn new(title: &str) -> Self {
-        Self {
-            title: title.into(),
-            ..Self::default()
-        }
+        Self { title: title.into(), ..Self::default() }
     }
 
     /// The line below the heading.
@@ -105,21 +99,12 @@ impl Card {
 
 /// Two blocks side by side, where there is room.
 pub(crate) fn columns(left: impl Into<Html>, right: impl Into<Html>) -> Html {
-    html!(
-        r#"<div class="columns">{}{}</div>"#,
-        left.into(),
-        right.into()
-    )
+    html!(r#"<div class="columns">{}{}</div>"#, left.into(), right.into())
 }
 
 /// Says why there is nothing to show, and what to do.
 pub(crate) fn empty(icon: Icon, title: &str, advice: impl Into<Html>) -> Html {
-    html!(
-        r#"<div class="empty">{}<strong>{}</strong><p>{}</p></div>"#,
-        icon,
-        title,
-        advice.into()
-    )
+    html!(r#"<div class="empty">{}<strong>{}</strong><p>{}</p></div>"#, icon, title, advice.into())
 }
 
 /// Something that the reader should know before the rest.
@@ -147,17 +132,11 @@ pub(crate) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Html)>) -> Htm
 
 /// Links to the views of a page. Each has its name, its URL, and whether it is shown.
 pub(crate) fn tabs<'a>(label: &str, tabs: impl IntoIterator<Item = (&'a str, Url, bool)>) -> Html {
-    let links = tabs
-        .into_iter()
-        .map(|(name, url, is_shown)| match is_shown {
-            true => html!(r#"<a href="{}" aria-current="true">{}</a>"#, url, name),
-            false => link(url, name),
-        });
-    html!(
-        r#"<nav class="tabs" aria-label="{}">{}</nav>"#,
-        label,
-        Html::all(links)
-    )
+    let links = tabs.into_iter().map(|(name, url, is_shown)| match is_shown {
+        true => html!(r#"<a href="{}" aria-current="true">{}</a>"#, url, name),
+        false => link(url, name),
+    });
+    html!(r#"<nav class="tabs" aria-label="{}">{}</nav>"#, label, Html::all(links))
 }
 
 /// A large figure that leads to what it counts.

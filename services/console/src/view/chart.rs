@@ -88,9 +88,7 @@ impl From<Chart> for Html {
         let line = |value: f64| (100.0 - 100.0 * value / top, chart.unit.brief(value));
         let slots = (0..chart.bars.len()).map(|index| chart.slot(index, top));
         Drawing {
-            grid: (0..=steps as u32)
-                .map(|at| line(f64::from(at) * step))
-                .collect(),
+            grid: (0..=steps as u32).map(|at| line(f64::from(at) * step)).collect(),
             limit: chart.limit.map(line),
             slot_width: chart.slot_width(),
             slots: slots.collect(),
@@ -123,11 +121,7 @@ impl Chart {
         Slot {
             url: (&bar.url).into(),
             left: index as f64 * self.slot_width(),
-            label: if is_labelled {
-                bar.label.clone()
-            } else {
-                String::new()
-            },
+            label: if is_labelled { bar.label.clone() } else { String::new() },
             readout,
             parts,
         }
@@ -138,11 +132,7 @@ impl Chart {
         columns.extend(self.series.iter().map(|(name, _)| Column::Number(name)));
         let rows = self.bars.iter().rev().map(|bar| {
             let mut cells = parts![link(bar.url.clone(), &bar.label)];
-            cells.extend(
-                bar.values
-                    .iter()
-                    .map(|value| self.unit.exact(*value).into()),
-            );
+            cells.extend(bar.values.iter().map(|value| self.unit.exact(*value).into()));
             cells
         });
         Table::new(&columns, rows)

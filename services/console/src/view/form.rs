@@ -48,12 +48,7 @@ pub(crate) struct Field {
 
 impl Field {
     fn new(kind: &'static str, name: &'static str, label: &'static str) -> Self {
-        Self {
-            kind,
-            name,
-            label,
-            ..Self::default()
-        }
+        Self { kind, name, label, ..Self::default() }
     }
 
     pub(crate) fn text(name: &'static str, label: &'static str) -> Self {
@@ -128,12 +123,7 @@ into_html!(Field);
 
 impl Form {
     pub(crate) fn new(action: Url, verb: &str) -> Self {
-        Self {
-            action,
-            verb: verb.into(),
-            about: String::new(),
-            fields: Vec::new(),
-        }
+        Self { action, verb: verb.into(), about: String::new(), fields: Vec::new() }
     }
 
     /// What sending it does.
@@ -166,12 +156,7 @@ impl Form {
 
     /// A button with the text `opener`, and the dialog that it opens.
     pub(crate) fn dialog(self, opener: &str, look: Look) -> Html {
-        Dialog {
-            form: &self,
-            opener,
-            look,
-        }
-        .into()
+        Dialog { form: &self, opener, look }.into()
     }
 
     /// The fields and the button, in a card.

@@ -71,11 +71,7 @@ pub(crate) fn code(text: &str) -> Html {
 
 /// A line, and a smaller one below it.
 pub(crate) fn stack(first: impl Into<Html>, second: impl Into<Html>) -> Html {
-    html!(
-        r#"<div class="stack"><div>{}</div><small>{}</small></div>"#,
-        first.into(),
-        second.into()
-    )
+    html!(r#"<div class="stack"><div>{}</div><small>{}</small></div>"#, first.into(), second.into())
 }
 
 /// A value with a button that copies it.
@@ -107,11 +103,7 @@ pub(crate) fn meter(tone: Tone, part: u64, whole: u64) -> Html {
 pub(crate) fn time(at: Option<prost_types::Timestamp>) -> Html {
     Html::all(at.as_ref().and_then(api::timestamp_from_wire).map(|at| {
         let text = at.strftime("%b %-d, %H:%M:%S UTC").to_string();
-        html!(
-            r#"<time datetime="{}" data-local>{}</time>"#,
-            format!("{at:.0}"),
-            text
-        )
+        html!(r#"<time datetime="{}" data-local>{}</time>"#, format!("{at:.0}"), text)
     }))
 }
 

@@ -60,12 +60,9 @@ mod tests {
     #[test]
     fn a_login_leads_to_no_other_host() {
         assert_eq!(Url::own("/messages?q=a%40b").as_ref(), "/messages?q=a%40b");
-        for next in [
-            "//evil.example",
-            "/\\evil.example",
-            "/\t/evil.example",
-            "https://evil.example",
-        ] {
+        for next in
+            ["//evil.example", "/\\evil.example", "/\t/evil.example", "https://evil.example"]
+        {
             assert_eq!(Url::own(next).as_ref(), "/", "{next}");
         }
     }

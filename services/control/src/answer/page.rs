@@ -83,10 +83,7 @@ mod tests {
     ];
 
     fn named(name: String) -> ApiKey {
-        ApiKey {
-            name,
-            ..ApiKey::default()
-        }
+        ApiKey { name, ..ApiKey::default() }
     }
 
     /// The keys on a page of two, and the token of the next page.
@@ -108,19 +105,14 @@ mod tests {
                 known.retain(|key| !removes || *key != next);
                 token = next;
             }
-            assert_eq!(
-                (listed, token),
-                (KEYS.map(String::from).to_vec(), String::new())
-            );
+            assert_eq!((listed, token), (KEYS.map(String::from).to_vec(), String::new()));
         }
     }
 
     #[test]
     fn a_page_is_no_larger_than_clients_read() {
         let first = |bytes: usize| {
-            let entries = KEYS
-                .iter()
-                .map(|key| ((*key).to_owned(), "x".repeat(bytes)));
+            let entries = KEYS.iter().map(|key| ((*key).to_owned(), "x".repeat(bytes)));
             let (page, next) = Page::check("key.", 0, "").unwrap().of(entries, named);
             (page.len(), next)
         };

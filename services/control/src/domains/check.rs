@@ -69,10 +69,7 @@ impl Finding {
 
     /// Adds a remark about a correct record.
     fn with_remark(self, remark: impl Into<String>) -> Self {
-        Self {
-            advice: remark.into(),
-            ..self
-        }
+        Self { advice: remark.into(), ..self }
     }
 
     fn missing(advice: impl Into<String>) -> Self {
@@ -90,20 +87,11 @@ impl Finding {
 
     fn new(status: RecordStatus, found: Vec<String>, advice: impl Into<String>) -> Self {
         let advice = advice.into();
-        Self {
-            status,
-            found,
-            advice,
-        }
+        Self { status, found, advice }
     }
 
     fn about(self, record: DnsRecord) -> DnsRecord {
-        DnsRecord {
-            status: self.status.into(),
-            found: self.found,
-            advice: self.advice,
-            ..record
-        }
+        DnsRecord { status: self.status.into(), found: self.found, advice: self.advice, ..record }
     }
 }
 

@@ -24,19 +24,13 @@ pub(crate) enum KeyChoice {
 impl KeyChoice {
     /// Checks the field `dkim` of a request.
     pub(crate) fn read(options: Option<DkimOptions>) -> Result<Self, Status> {
-        let DkimOptions {
-            algorithms,
-            selector,
-            private_key,
-        } = options.unwrap_or_default();
+        let DkimOptions { algorithms, selector, private_key } = options.unwrap_or_default();
         let is_import = !selector.is_empty() || !private_key.is_empty();
         let choice = match (is_import, algorithms.is_empty()) {
             (false, true) => Ok(Self::Default),
             (false, false) => {
-                let known: Option<_> = algorithms
-                    .into_iter()
-                    .map(api::algorithm_from_wire)
-                    .collect();
+                let known: Option<_> =
+                    algorithms.into_iter().map(api::algorithm_from_wire).collect();
                 known
                     .map(Self::Generate)
                     .ok_or(("dkim.algorithms", "must be RSA or ED25519".to_owned()))
@@ -46,10 +40,9 @@ impl KeyChoice {
                 Err(error @ ImportError::Selector) => Err(("dkim.selector", error.to_string())),
                 Err(error) => Err(("dkim.private_key", error.to_string())),
             },
-            (true, false) => Err((
-                "dkim.algorithms",
-                "must be empty when a key is imported".to_owned(),
-            )),
+            (true, false) => {
+                Err(("dkim.algorithms", "must be empty when a key is imported".to_owned()))
+            }
         };
         choice.map_err(|(field, problem)| {
             let mut violations = Violations::default();
@@ -80,18 +73,12 @@ impl KeyChoice {
             if algorithms.is_empty() {
                 algorithms.insert(DkimAlgorithm::Rsa);
             }
-            algorithms
-                .into_iter()
-                .map(|algorithm| seal(&NewKey::generate(algorithm)?))
-                .collect()
+            algorithms.into_iter().map(|algorithm| seal(&NewKey::generate(algorithm)?)).collect()
         };
         let keys = match self {
-            Self::Default => generate(
-                domain
-                    .keys_at(KeyStage::Active)
-                    .map(|key| key.algorithm)
-                    .collect(),
-            ),
+            Self::Default => {
+                generate(domain.keys_at(KeyStage::Active).map(|key| key.algorithm).collect())
+            }
             Self::Generate(algorithms) => generate(algorithms.clone()),
             Self::Import(key) => seal(key).map(|key| vec![key]),
         };
@@ -107,11 +94,7 @@ pub(crate) fn rotate(
     now: Timestamp,
 ) -> Result<SendingDomain, Status> {
     let has_keys = |stage| {
-        choice.is_met_by(
-            domain
-                .keys_at(stage)
-                .filter(|key| sealer.has_sealed(&key.sealed)),
-        )
+        choice.is_met_by(domain.keys_at(stage).filter(|key| sealer.has_sealed(&key.sealed)))
     };
     let imported = match choice {
         KeyChoice::Import(key) => Some(key),
@@ -123,10 +106,7 @@ pub(crate) fn rotate(
     // A selector has only one record, so its old and new keys cannot both be published.
     let shares_selector =
         |key: &DkimKey| imported.is_some_and(|new| new.selector() == key.selector);
-    let stage = match domain
-        .keys_at(KeyStage::Active)
-        .find(|key| shares_selector(key))
-    {
+    let stage = match domain.keys_at(KeyStage::Active).find(|key| shares_selector(key)) {
         None => KeyStage::Next,
         Some(old) if !domain.key_is_published || choice.is_met_by([old].into_iter()) => {
             KeyStage::Active
@@ -140,23 +120,15 @@ pub(crate) fn rotate(
         }
     };
     let mut rotated = domain.clone();
-    rotated
-        .keys
-        .retain(|key| key.stage != KeyStage::Next && !shares_selector(key));
-    rotated
-        .keys
-        .extend(choice.make(domain, sealer, stage, now)?);
+    rotated.keys.retain(|key| key.stage != KeyStage::Next && !shares_selector(key));
+    rotated.keys.extend(choice.make(domain, sealer, stage, now)?);
     Ok(rotated)
 }
 
 /// Logs a failure of the cryptographic library, and returns the answer for the client.
 pub(crate) fn not_made() -> Status {
     tracing::error!("DKIM keys not made");
-    status(
-        Code::Internal,
-        "INTERNAL",
-        "DKIM keys could not be generated; try again",
-    )
+    status(Code::Internal, "INTERNAL", "DKIM keys could not be generated; try again")
 }
 
 #[cfg(test)]
@@ -179,21 +151,14 @@ mod tests {
     }
 
     fn domain(choice: &KeyChoice) -> SendingDomain {
-        let mut domain = SendingDomain::new(
-            "acme".parse().unwrap(),
-            "shop.example".parse().unwrap(),
-            NOW,
-        );
+        let mut domain =
+            SendingDomain::new("acme".parse().unwrap(), "shop.example".parse().unwrap(), NOW);
         domain.keys = choice.make(&domain, &sealer(), Active, NOW).unwrap();
         domain
     }
 
     fn keys(domain: &SendingDomain) -> Vec<(KeyStage, DkimAlgorithm)> {
-        domain
-            .keys
-            .iter()
-            .map(|key| (key.stage, key.algorithm))
-            .collect()
+        domain.keys.iter().map(|key| (key.stage, key.algorithm)).collect()
     }
 
     #[test]

@@ -37,15 +37,11 @@ pub(crate) fn after_check(
         .filter(|key| key.stage != KeyStage::Active)
         .map(|key| key_name(key, &domain.name))
         .collect();
-    let counted: Vec<&DnsRecord> = records
-        .iter()
-        .filter(|record| !idle.contains(&record.name))
-        .collect();
+    let counted: Vec<&DnsRecord> =
+        records.iter().filter(|record| !idle.contains(&record.name)).collect();
     note_published(&mut domain, &counted);
     let faults: Vec<DnsFault> = counted.iter().filter_map(|record| fault(record)).collect();
-    let is_unknown = counted
-        .iter()
-        .any(|record| record.status() == RecordStatus::Unknown);
+    let is_unknown = counted.iter().any(|record| record.status() == RecordStatus::Unknown);
     if faults.is_empty() && (is_unknown || !domain.key_is_published) {
         return domain;
     }
@@ -66,9 +62,7 @@ pub(crate) fn after_check(
 fn note_published(domain: &mut SendingDomain, records: &[&DnsRecord]) {
     use RecordStatus::{Missing, Ok, Unknown, Wrong};
     let statuses = |purposes: &[RecordPurpose]| -> Vec<RecordStatus> {
-        let records = records
-            .iter()
-            .filter(|record| purposes.contains(&record.purpose()));
+        let records = records.iter().filter(|record| purposes.contains(&record.purpose()));
         records.map(|record| record.status()).collect()
     };
     let keys = statuses(&[RecordPurpose::Dkim]);
@@ -178,11 +172,7 @@ mod tests {
             let checked = [("s0._domainkey", Ok), ("_dmarc", found)];
             let now = after_check(&domain, &records(&checked), later());
             assert_eq!(now.state, after, "{before} and then {found:?}");
-            let changed = if before == after {
-                domain.since
-            } else {
-                later()
-            };
+            let changed = if before == after { domain.since } else { later() };
             assert_eq!(now.since, changed, "{before} and then {found:?}");
         }
     }
@@ -205,25 +195,15 @@ mod tests {
             let checked = records(&[("s0._domainkey", key), ("bounces", path), ("_dmarc", dmarc)]);
             let now = after_check(&domain(before, &[KeyStage::Active]), &checked, later());
             let found = (now.state, now.is_proven(), now.has_return_path());
-            assert_eq!(
-                found, expected,
-                "{before} and then {key:?}, {path:?}, {dmarc:?}"
-            );
-            let outage = [
-                ("s0._domainkey", Unknown),
-                ("bounces", Unknown),
-                ("_dmarc", Unknown),
-            ];
+            assert_eq!(found, expected, "{before} and then {key:?}, {path:?}, {dmarc:?}");
+            let outage = [("s0._domainkey", Unknown), ("bounces", Unknown), ("_dmarc", Unknown)];
             assert_eq!(after_check(&now, &records(&outage), later()), now);
         }
     }
 
     #[test]
     fn a_domain_without_an_active_key_is_not_verified() {
-        let checked = [
-            ("s0._domainkey", RecordStatus::Missing),
-            ("_dmarc", RecordStatus::Ok),
-        ];
+        let checked = [("s0._domainkey", RecordStatus::Missing), ("_dmarc", RecordStatus::Ok)];
         let domain = domain(DomainState::Pending, &[KeyStage::Next]);
         let now = after_check(&domain, &records(&checked), later());
         assert_eq!(now.state, DomainState::Pending);
@@ -235,11 +215,7 @@ mod tests {
         use RecordStatus::{Missing, Ok};
         let domain = domain(DomainState::Verified, &[Active, Next, Next]);
         let stages = |found| {
-            let checked = [
-                ("s0._domainkey", Ok),
-                ("s1._domainkey", Ok),
-                ("s2._domainkey", found),
-            ];
+            let checked = [("s0._domainkey", Ok), ("s1._domainkey", Ok), ("s2._domainkey", found)];
             let now = after_check(&domain, &records(&checked), later());
             // Missing new keys do not affect current mail.
             assert_eq!(now.state, DomainState::Verified);

@@ -28,9 +28,7 @@ pub(crate) async fn run(domains: Arc<Domains>, interval: Duration, shutdown: Shu
         let now = domains.clock.now();
         let mut due = domains.list(None);
         due.retain(|found| {
-            let age = now
-                .duration_since(last_change(&found.domain))
-                .unsigned_abs();
+            let age = now.duration_since(last_change(&found.domain)).unsigned_abs();
             slice == slice_of(&found.domain) || awaits_records(&found.domain) && age < EAGER_PERIOD
         });
         let checks = stream::iter(&due).for_each_concurrent(CONCURRENCY, async |found| {

@@ -35,11 +35,7 @@ pub(crate) fn records(domain: &SendingDomain, publishing: Option<&Publishing>) -
         DnsRecord {
             remove_after: remove_after.map(api::timestamp_to_wire),
             is_new: key.stage == KeyStage::Next,
-            ..txt(
-                RecordPurpose::Dkim,
-                key_name(key, name),
-                signing::key_record(key),
-            )
+            ..txt(RecordPurpose::Dkim, key_name(key, name), signing::key_record(key))
         }
     };
     let mut records: Vec<DnsRecord> = domain.keys.iter().map(published).collect();

@@ -53,10 +53,9 @@ impl Domains {
     ) -> Option<DnsRecord> {
         let (mut record, base) = (self.tracking_record(domain)?, self.tracking_url.as_ref()?);
         let (status, advice) = match self.dns.cname(&record.name).await {
-            Answer::Silence => (
-                RecordStatus::Unknown,
-                "DNS did not answer; try again later".to_owned(),
-            ),
+            Answer::Silence => {
+                (RecordStatus::Unknown, "DNS did not answer; try again later".to_owned())
+            }
             Answer::Missing => (
                 RecordStatus::Missing,
                 "publish it exactly as shown, and not through a CDN's proxy".to_owned(),
@@ -111,9 +110,6 @@ async fn ask(host: &str, base: &BaseUrl) -> anyhow::Result<()> {
         .build()?;
     let url = format!("{}{CHECK_PATH}", base.with_host(host.to_owned()));
     let answer = client.get(url).send().await?.error_for_status()?;
-    ensure!(
-        answer.bytes().await? == CHECK_ANSWER,
-        "another site answers"
-    );
+    ensure!(answer.bytes().await? == CHECK_ANSWER, "another site answers");
     Ok(())
 }

@@ -57,10 +57,7 @@ impl Domains {
         let stored = stored.map_err(|error| not_changed(&domain.name, &error))?;
         tracing::info!(tenant = %domain.tenant, domain = %domain.name, return_path = domain.return_path(), "return path changed");
         self.report_changes(&found.domain, &domain).await;
-        Ok(v1::SendingDomain {
-            records,
-            ..self.show(&stored)
-        })
+        Ok(v1::SendingDomain { records, ..self.show(&stored) })
     }
 
     /// A regular check that was stored first may have asked DNS before the records were published.
@@ -108,13 +105,7 @@ impl Domains {
         });
         rivals.sort_by_key(|rival| rival.domain.name.as_str().len());
         // A check that fails is repeated by the regular one.
-        join_all(
-            rivals
-                .iter()
-                .take(MAX_RIVALS)
-                .map(|rival| self.update(rival)),
-        )
-        .await;
+        join_all(rivals.iter().take(MAX_RIVALS).map(|rival| self.update(rival))).await;
     }
 
     /// The domain as DNS shows it now, and its records with the findings.

@@ -54,10 +54,7 @@ pub(crate) fn start(
 ) {
     let until = || tasks.shutdown().token();
     let (records, follow) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
-    tasks.spawn(
-        "follow the guard",
-        until().run_until_cancelled_owned(follow),
-    );
+    tasks.spawn("follow the guard", until().run_until_cancelled_owned(follow));
     let (orders, follow) = queue.orders(api::read_order);
     tasks.spawn("follow orders", until().run_until_cancelled_owned(follow));
     let (events, record_events) = queue.event_recorder(api::encode_batch);
@@ -66,11 +63,7 @@ pub(crate) fn start(
         records,
         directory: directory.clone(),
         reader: queue.event_reader(),
-        pauses: Pauses {
-            orders,
-            events,
-            log,
-        },
+        pauses: Pauses { orders, events, log },
         readers: Readers::default(),
         clock: Arc::clone(clock),
         own_revision: None,
@@ -143,11 +136,7 @@ impl Guard {
     async fn lead(&mut self) -> anyhow::Result<()> {
         let mut lead = self.take_over().await?;
         tracing::info!("guard leading");
-        let since = match self
-            .reader
-            .reaches_back_to(Since::Cursor(lead.reached))
-            .await?
-        {
+        let since = match self.reader.reaches_back_to(Since::Cursor(lead.reached)).await? {
             true => Since::Cursor(lead.reached),
             false => Since::Time(Timestamp::UNIX_EPOCH),
         };
@@ -200,10 +189,7 @@ impl Guard {
     }
 
     fn count(&mut self, lead: &mut Lead, batch: RecordedBatch) {
-        let (now, (plan, _)) = (
-            self.clock.now(),
-            self.directory.source_plan().unwrap_or_default(),
-        );
+        let (now, (plan, _)) = (self.clock.now(), self.directory.source_plan().unwrap_or_default());
         lead.reached = batch.cursor;
         let releases = self.pauses.releases(now);
         // Ingest logs a batch that cannot be read.
@@ -221,8 +207,7 @@ impl Guard {
             if counts.delivered > 0 {
                 self.readers.add(&event.tenant, &event.recipient_key);
             }
-            lead.repeats
-                .excuse(&event.tenant, &event.recipient_key, mail, counts, now);
+            lead.repeats.excuse(&event.tenant, &event.recipient_key, mail, counts, now);
             if let Some(hop) = &event.hop {
                 // Events name the default source by `delivery.source`.
                 let source = Some(hop.source.as_str()).filter(|name| plan.has_source(name));
@@ -253,13 +238,11 @@ impl Guard {
         let records = self.records.list(POLICY_PREFIX).into_iter();
         let policies =
             Policies::among(records.filter_map(|(key, record)| Some((key, record.value.ok()?))));
-        lead.tallies
-            .retain(|_, tally| !tally.is_of_removed_tenant(&self.directory));
+        lead.tallies.retain(|_, tally| !tally.is_of_removed_tenant(&self.directory));
         for (name, tally) in &mut lead.tallies {
             let now = self.clock.now();
-            let new = tally.review(&policies.of(name), now, |mail| {
-                self.pauses.is_suspended(mail, now)
-            });
+            let new =
+                tally.review(&policies.of(name), now, |mail| self.pauses.is_suspended(mail, now));
             if new.is_empty() {
                 continue;
             }
@@ -287,19 +270,12 @@ impl Guard {
         for tally in lead.tallies.values_mut() {
             storing.push(tally.store(&self.records, lead.reached));
         }
-        stream::iter(storing)
-            .buffer_unordered(CONCURRENCY)
-            .try_collect::<()>()
-            .await?;
+        stream::iter(storing).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
         lead.tallies.retain(|_, tally| tally.has_findings());
         lead.position.cursor = lead.reached.to_string();
         lead.position.stored_at = self.clock.now();
         let bytes = GuardRecord::Position(lead.position.clone()).encode();
-        self.own_revision = Some(
-            self.records
-                .put(POSITION_KEY, bytes, self.own_revision)
-                .await?,
-        );
+        self.own_revision = Some(self.records.put(POSITION_KEY, bytes, self.own_revision).await?);
         Ok(())
     }
 
@@ -307,11 +283,7 @@ impl Guard {
     async fn sweep(&self, lead: &mut Lead) -> Result<(), ChangeError> {
         for (key, record) in self.records.list(RESULTS_PREFIX) {
             let name = key.trim_start_matches(RESULTS_PREFIX);
-            let results = record
-                .value
-                .as_ref()
-                .ok()
-                .and_then(|record| record.results());
+            let results = record.value.as_ref().ok().and_then(|record| record.results());
             let (Ok(tenant), Some(results)) = (name.parse::<Tenant>(), results) else {
                 continue;
             };

@@ -64,9 +64,7 @@ async fn apply(history: &History, erasures: &Erasures, batches: Vec<Bytes>) -> b
     let endings = events.iter().filter(|event| api::ends_job(event));
     let ended: Vec<JobId> = endings.flat_map(|event| event.job_id.parse()).collect();
     let erased_at = |tenant: &str, key| erasures.erased_at(tenant, key);
-    let kept = events
-        .into_iter()
-        .filter(|event| !api::is_erased(event, erased_at));
+    let kept = events.into_iter().filter(|event| !api::is_erased(event, erased_at));
     let entries: Vec<TimelineEntry> = kept.filter_map(entry).collect();
     for _ in 0..TRIES {
         match history.append(&entries).await {

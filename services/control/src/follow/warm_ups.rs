@@ -168,11 +168,7 @@ fn count_batch(tallies: &mut Tallies, batch: RecordedBatch, plan: &SourcePlan, n
             && tally.from < batch.cursor
         {
             let at = event.occurred_at.as_ref();
-            let day = Day::of(
-                at.and_then(api::timestamp_from_wire)
-                    .unwrap_or(now)
-                    .min(now),
-            );
+            let day = Day::of(at.and_then(api::timestamp_from_wire).unwrap_or(now).min(now));
             let provider = Provider::new(&hop.provider);
             let changes = tally.warm_up.count(&provider, outcome, day);
             tally.changes.extend(changes);

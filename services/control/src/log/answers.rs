@@ -22,10 +22,8 @@ pub(super) fn search(
     let has_more = entries.len() < found.mail.len();
     let last = found.mail[..entries.len()].last().filter(|_| has_more);
     let place = last.map(|(mail, _)| (mail.details.accepted_at, mail.job));
-    let shown = entries
-        .into_iter()
-        .zip(&found.mail)
-        .filter(|(_, (mail, _))| !is_erased(&mail.details));
+    let shown =
+        entries.into_iter().zip(&found.mail).filter(|(_, (mail, _))| !is_erased(&mail.details));
     v1::SearchResponse {
         entries: shown.map(|(entry, _)| entry).collect(),
         next_page_token: place.map(page_token).unwrap_or_default(),
@@ -98,9 +96,7 @@ fn coverage(coverage: Coverage) -> v1::LogCoverage {
         since: Some(timestamp_to_wire(gap.since)),
         until: Some(timestamp_to_wire(gap.until)),
     });
-    let details_since = coverage
-        .details_removed_until
-        .unwrap_or(coverage.retained_since);
+    let details_since = coverage.details_removed_until.unwrap_or(coverage.retained_since);
     v1::LogCoverage {
         written_until: coverage.written_until.map(timestamp_to_wire),
         began_at: coverage.began_at.map(timestamp_to_wire),
@@ -143,10 +139,7 @@ fn counts(counts: &Counts) -> v1::Counts {
     let reasons = counts.bounce_classes.iter().map(|(name, recipients)| {
         let class =
             v1::BounceClass::from_str_name(&format!("BOUNCE_CLASS_{}", name.to_uppercase()));
-        v1::BounceCount {
-            bounce_class: class.unwrap_or_default().into(),
-            recipients: *recipients,
-        }
+        v1::BounceCount { bounce_class: class.unwrap_or_default().into(), recipients: *recipients }
     });
     let mut bounce_reasons = Vec::from_iter(reasons);
     bounce_reasons.sort_by_key(|reason| Reverse(reason.recipients));

@@ -178,9 +178,7 @@ pub(crate) fn size(asked: i32, max: usize) -> Result<Option<usize>, String> {
     match usize::try_from(asked) {
         Ok(0) => Ok(None),
         Ok(size) => Ok(Some(size.min(max))),
-        Err(_) => Err(format!(
-            "is negative; give 1 to {max}, or 0 for the default"
-        )),
+        Err(_) => Err(format!("is negative; give 1 to {max}, or 0 for the default")),
     }
 }
 
@@ -207,9 +205,7 @@ fn from_domain(text: Option<String>, violations: &mut Violations) -> Option<Stri
     match text? {
         // These stand for mail without a known domain, and beyond the limit of a day.
         text if text.is_empty() || text.starts_with('(') => Some(text),
-        text => violations
-            .check("from_domain", domain(&text))
-            .map(|domain| domain.to_string()),
+        text => violations.check("from_domain", domain(&text)).map(|domain| domain.to_string()),
     }
 }
 

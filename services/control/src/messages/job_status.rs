@@ -18,10 +18,7 @@ pub(super) fn status_of(job: JobId, mut events: Vec<v1::Event>) -> JobStatus {
     let decisive = decisive(&events);
     JobStatus {
         job_id: job.to_string(),
-        recipient: events
-            .first()
-            .map(|event| event.recipient.clone())
-            .unwrap_or_default(),
+        recipient: events.first().map(|event| event.recipient.clone()).unwrap_or_default(),
         state: state(decisive).into(),
         next_attempt_at: decisive.and_then(|event| event.next_attempt_at),
         events,
@@ -149,10 +146,7 @@ mod tests {
     #[test]
     fn a_suppression_at_submission_does_not_end_the_job() {
         use v1::EventKind::{Accepted, Delivered, Suppressed, Unspecified as AtSubmission};
-        assert_eq!(
-            status(&[AtSubmission]),
-            (JobState::Suppressed, vec![Suppressed])
-        );
+        assert_eq!(status(&[AtSubmission]), (JobState::Suppressed, vec![Suppressed]));
         assert_eq!(status(&[AtSubmission, Accepted]).0, JobState::Queued);
         assert_eq!(status(&[Accepted, AtSubmission]).0, JobState::Queued);
         let sent = status(&[AtSubmission, Accepted, Delivered]);
@@ -163,10 +157,7 @@ mod tests {
     fn a_lost_event_accepted_is_restored() {
         use v1::EventKind::{Accepted, Delivered};
         for stored in [&[Delivered][..], &[Accepted, Delivered]] {
-            assert_eq!(
-                status(stored),
-                (JobState::Delivered, vec![Accepted, Delivered])
-            );
+            assert_eq!(status(stored), (JobState::Delivered, vec![Accepted, Delivered]));
         }
     }
 }

@@ -73,10 +73,8 @@ impl MessagesService {
         mail: &[Mail],
     ) -> Result<Vec<JobStatus>, Status> {
         let jobs: Vec<JobId> = mail.iter().map(|mail| mail.job).collect();
-        let (logged, recent) = tokio::join!(
-            log.events(tenant, mail),
-            self.history.timelines(tenant, &jobs)
-        );
+        let (logged, recent) =
+            tokio::join!(log.events(tenant, mail), self.history.timelines(tenant, &jobs));
         let (logged, recent) = (logged.map_err(log::status)?, recent.unwrap_or_default());
         let status = |mail: &Mail| {
             let accepted = (mail.outcome.state != State::NotQueued).then_some(None);

@@ -60,10 +60,7 @@ async fn find(
     }
     let job = JobId::from_bytes(*id.as_bytes());
     let timeline = history.job(tenant, job).await?;
-    Ok(timeline.map(|timeline| MessageJobs {
-        message: timeline.message,
-        jobs: vec![job],
-    }))
+    Ok(timeline.map(|timeline| MessageJobs { message: timeline.message, jobs: vec![job] }))
 }
 
 /// An event of the first of `jobs` that still has a timeline.

@@ -41,10 +41,7 @@ impl WatchFilter {
         for (index, kind) in request.kinds.iter().enumerate() {
             let known = v1::EventKind::try_from(*kind).unwrap_or_default();
             if known == v1::EventKind::Unspecified {
-                violations.add(
-                    format!("kinds[{index}]"),
-                    format!("{kind} is not a kind of event"),
-                );
+                violations.add(format!("kinds[{index}]"), format!("{kind} is not a kind of event"));
             }
         }
         let since = match request.start {
@@ -59,12 +56,7 @@ impl WatchFilter {
             }
         };
         let since = violations.finish(since)?;
-        let filter = Self {
-            tenant,
-            id,
-            kinds: request.kinds,
-            skipped: 0,
-        };
+        let filter = Self { tenant, id, kinds: request.kinds, skipped: 0 };
         Ok((filter, since))
     }
 
@@ -103,9 +95,7 @@ impl WatchFilter {
     }
 
     fn matches(&self, event: &v1::Event) -> bool {
-        self.tenant
-            .as_ref()
-            .is_none_or(|tenant| event.tenant == tenant.as_str())
+        self.tenant.as_ref().is_none_or(|tenant| event.tenant == tenant.as_str())
             && (self.id.is_empty() || self.id == event.message_id || self.id == event.job_id)
             && match &self.kinds[..] {
                 // Anonymous opens and clicks name no job.
@@ -121,18 +111,12 @@ mod tests {
 
     #[test]
     fn an_invalid_start_is_refused_by_name() {
-        let in_milliseconds = prost_types::Timestamp {
-            seconds: 1_766_476_800_000,
-            nanos: 0,
-        };
+        let in_milliseconds = prost_types::Timestamp { seconds: 1_766_476_800_000, nanos: 0 };
         for (start, problem) in [
             (Start::Since(in_milliseconds), "since: seconds is"),
             (Start::AfterCursor("x".into()), "after_cursor: is not"),
         ] {
-            let request = WatchRequest {
-                start: Some(start),
-                ..WatchRequest::default()
-            };
+            let request = WatchRequest { start: Some(start), ..WatchRequest::default() };
             let refused = WatchFilter::check(request, "acme".parse().ok());
             let refused = refused.err().unwrap();
             assert!(refused.message().contains(problem), "{refused}");

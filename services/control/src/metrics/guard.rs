@@ -44,23 +44,13 @@ pub(crate) struct PauseGauges {
 
 impl PauseGauges {
     pub(crate) fn new(metrics: &Metrics) -> Self {
-        Self {
-            pauses: metrics.gauge(&GUARD_PAUSES),
-            expiry: metrics.gauge(&GUARD_EXPIRY),
-        }
+        Self { pauses: metrics.gauge(&GUARD_PAUSES), expiry: metrics.gauge(&GUARD_EXPIRY) }
     }
 
     pub(crate) fn set(&self, series: &PauseSeries) {
-        let series = series
-            .iter()
-            .map(|(tenant, values)| ([tenant.as_str()], *values));
-        self.pauses.set(
-            series
-                .clone()
-                .map(|(tenant, (pauses, _))| (tenant, f64::from(pauses))),
-        );
+        let series = series.iter().map(|(tenant, values)| ([tenant.as_str()], *values));
+        self.pauses.set(series.clone().map(|(tenant, (pauses, _))| (tenant, f64::from(pauses))));
         let second = |time: Option<Timestamp>| time.unwrap_or_default().as_second() as f64;
-        self.expiry
-            .set(series.map(|(tenant, (_, expiry))| (tenant, second(expiry))));
+        self.expiry.set(series.map(|(tenant, (_, expiry))| (tenant, second(expiry))));
     }
 }

@@ -56,20 +56,12 @@ impl WaitingGauges {
     /// Publishes a count, and whether it is an estimate. After a count that failed, the gauges have no value.
     pub(crate) fn set(&self, count: Option<(WaitingSeries, bool)>) {
         let Some((series, is_estimated)) = count else {
-            return [&self.jobs, &self.oldest, &self.estimated]
-                .into_iter()
-                .for_each(Gauge::clear);
+            return [&self.jobs, &self.oldest, &self.estimated].into_iter().for_each(Gauge::clear);
         };
-        let series = series
-            .iter()
-            .map(|(labels, values)| (labels.each_ref().map(String::as_str), values));
-        self.jobs.set(
-            series
-                .clone()
-                .map(|(labels, (jobs, _))| (labels, *jobs as f64)),
-        );
-        self.oldest
-            .set(series.map(|(labels, (_, oldest))| (labels, oldest.as_secs_f64())));
+        let series =
+            series.iter().map(|(labels, values)| (labels.each_ref().map(String::as_str), values));
+        self.jobs.set(series.clone().map(|(labels, (jobs, _))| (labels, *jobs as f64)));
+        self.oldest.set(series.map(|(labels, (_, oldest))| (labels, oldest.as_secs_f64())));
         self.estimated.set([([], f64::from(is_estimated))]);
     }
 }

@@ -128,9 +128,7 @@ impl Case<'_> {
         }
         let is_due = self.due_at.is_none_or(|due_at| due_at <= self.now);
         let is_postponed = planned.is_none_or(|planned| {
-            let late = planned
-                .saturating_add(POSTPONED_AFTER)
-                .unwrap_or(Timestamp::MAX);
+            let late = planned.saturating_add(POSTPONED_AFTER).unwrap_or(Timestamp::MAX);
             self.due_at.is_some_and(|due_at| due_at > late)
         });
         let backlog = self.backlog.map_or(0, |row| row.waiting);
@@ -180,10 +178,7 @@ impl Case<'_> {
         let is_own = order.issuer == Issuer::Tenant || !self.is_tenant;
         let (waits_for, remedy) = match is_own {
             true => (
-                format!(
-                    "The end of a suspension: {} (set by {}).",
-                    order.reason, order.by
-                ),
+                format!("The end of a suspension: {} (set by {}).", order.reason, order.by),
                 format!("postrider resume{}", flags(&order.selection)),
             ),
             false if order.is_by_guard() => (
@@ -198,9 +193,7 @@ impl Case<'_> {
         };
         // The job may be scheduled for a later time.
         let sent_at = self.due_at.map_or(order.until, |due| due.max(order.until));
-        let outlives = self
-            .expires_at
-            .is_none_or(|expires_at| sent_at < expires_at);
+        let outlives = self.expires_at.is_none_or(|expires_at| sent_at < expires_at);
         Wait {
             cause: Cause::Suspended,
             waits_for,
@@ -213,9 +206,7 @@ impl Case<'_> {
     /// Estimates when the provider will have got this many more `messages`. `None` if it gets none.
     fn sent_by(&self, messages: u64) -> Option<Timestamp> {
         // A measured rate includes the burst at the start, so a limit that applies is more exact.
-        let limit = self
-            .provider
-            .and_then(|provider| provider.detail.parse::<Rate>().ok());
+        let limit = self.provider.and_then(|provider| provider.detail.parse::<Rate>().ok());
         let measured = match self.held {
             Some(held) => held.pace,
             None => self.backlog.map_or(0.0, |row| row.sent as f64 / 60.0),
@@ -230,13 +221,7 @@ impl Case<'_> {
             Some(provider) => self.limited(provider),
             None => ("Its turn.".to_owned(), String::new()),
         };
-        Wait {
-            cause: Cause::Turn,
-            waits_for,
-            remedy,
-            since: self.last.occurred_at,
-            expected_at,
-        }
+        Wait { cause: Cause::Turn, waits_for, remedy, since: self.last.occurred_at, expected_at }
     }
 
     /// Describes what limits the mail to a provider, and the remedy.
@@ -431,15 +416,10 @@ impl Case<'_> {
 /// The flags that select the same mail, quoted for a shell.
 pub(super) fn flags(selection: &Selection) -> String {
     let flag = |name: &str, value: Option<String>| {
-        value.map_or_else(String::new, |value| {
-            format!(" {}", shell_flag(name, &value))
-        })
+        value.map_or_else(String::new, |value| format!(" {}", shell_flag(name, &value)))
     };
     [
-        flag(
-            "provider",
-            selection.provider.as_ref().map(ToString::to_string),
-        ),
+        flag("provider", selection.provider.as_ref().map(ToString::to_string)),
         flag("domain", selection.domain.as_ref().map(ToString::to_string)),
         flag("tenant", selection.tenant.as_ref().map(ToString::to_string)),
         flag("campaign", selection.campaign.clone()),

@@ -47,11 +47,7 @@ impl Forecast {
 
     /// "At this stage the campaign needs 9 days, but expires in 3."
     pub(super) fn sentence(self, expires_at: Option<Timestamp>, now: Timestamp) -> String {
-        let mail = if self.is_campaign {
-            "the campaign"
-        } else {
-            "the waiting mail"
-        };
+        let mail = if self.is_campaign { "the campaign" } else { "the waiting mail" };
         let needs = match self.days {
             1 => format!("At this stage {mail} needs up to a day"),
             days => format!("At this stage {mail} needs {days} days"),
@@ -77,10 +73,7 @@ mod tests {
             (2, 20, "needs 2 days, but expires within a day."),
             (1, 71, "needs up to a day."),
         ] {
-            let forecast = Forecast {
-                days,
-                is_campaign: true,
-            };
+            let forecast = Forecast { days, is_campaign: true };
             let expires_at = Timestamp::from_second(hours_left * 3600).ok();
             let sentence = forecast.sentence(expires_at, Timestamp::UNIX_EPOCH);
             assert_eq!(sentence, format!("At this stage the campaign {end}"));

@@ -64,14 +64,7 @@ impl Jobs {
         let mut jobs = Vec::new();
         for status in &statuses {
             let explained = self
-                .explain_one(
-                    status,
-                    caller,
-                    suspensions,
-                    &reports,
-                    snapshot.as_deref(),
-                    &backlogs,
-                )
+                .explain_one(status, caller, suspensions, &reports, snapshot.as_deref(), &backlogs)
                 .await;
             jobs.extend(explained.map_err(|error| not_asked(&error))?);
         }
@@ -92,9 +85,7 @@ impl Jobs {
         let until = Instant::now() + messages::remaining_lag(id, self.clock.now());
         let all = || {
             let known = self.tenants.list(None).into_iter();
-            known
-                .filter_map(|tenant| tenant.name.parse().ok())
-                .collect()
+            known.filter_map(|tenant| tenant.name.parse().ok()).collect()
         };
         let tenants: Vec<Tenant> = tenant.map_or_else(all, |tenant| vec![tenant]);
         loop {
@@ -119,10 +110,7 @@ impl Jobs {
         let question = WorkerQuestion {
             traffic: false,
             domains: statuses.iter().filter_map(domain).collect(),
-            job_ids: statuses
-                .iter()
-                .map(|status| status.job_id.clone())
-                .collect(),
+            job_ids: statuses.iter().map(|status| status.job_id.clone()).collect(),
             runnable: None,
             limits: None,
         };
@@ -147,10 +135,7 @@ impl Jobs {
         let mail = Selectable::of_event(&last, provider.as_ref());
         // Suspensions are sorted by their end, and the job waits for the last one.
         let suspension = suspensions.iter().rfind(|order| order.selects(&mail));
-        let held = reports
-            .jobs
-            .iter()
-            .find(|held| held.job_id == status.job_id);
+        let held = reports.jobs.iter().find(|held| held.job_id == status.job_id);
         let pending = match held.is_some() || last.kind.is_terminal() {
             true => None,
             false => {
@@ -158,9 +143,7 @@ impl Jobs {
                 self.publisher.pending_schedule(last.class, to, job).await?
             }
         };
-        let job = pending
-            .as_ref()
-            .map(|pending| api::decode_job(pending.payload.clone()));
+        let job = pending.as_ref().map(|pending| api::decode_job(pending.payload.clone()));
         let held_until = held.and_then(|held| held.expires_at.as_ref());
         let expires_at = held_until.and_then(api::timestamp_from_wire);
         let name = provider.as_ref().map(Provider::as_str);

@@ -55,8 +55,7 @@ impl Orders {
         let earlier = earlier.and_then(|record| record.value.ok());
         self.put(order).await?;
         if earlier.is_some_and(|earlier| earlier.until > order.until) {
-            self.hasten(JobFilter::all(&order.selection, providers), order.until)
-                .await?;
+            self.hasten(JobFilter::all(&order.selection, providers), order.until).await?;
         }
         Ok(())
     }
@@ -77,12 +76,8 @@ impl Orders {
     /// The suspensions in force of exactly this mail: at most one of all of it, and then the guard's holds, the oldest first.
     pub(crate) fn suspensions_of(&self, selection: &Selection) -> Vec<Arc<Order>> {
         let records = self.known.list(&order_key(Action::Suspend, selection));
-        let orders = records
-            .into_iter()
-            .filter_map(|(_, record)| record.value.ok());
-        orders
-            .filter(|order| order.is_in_force(self.clock.now()))
-            .collect()
+        let orders = records.into_iter().filter_map(|(_, record)| record.value.ok());
+        orders.filter(|order| order.is_in_force(self.clock.now())).collect()
     }
 
     /// Whether exactly this mail, or a backlog of it, has a suspension in force.
@@ -97,11 +92,7 @@ impl Orders {
         }
         let [first, second] = Class::ALL.map(|class| {
             let class = Some(class);
-            Some(Selection {
-                class,
-                ..selection.clone()
-            })
-            .filter(|one| self.is_suspended(one))
+            Some(Selection { class, ..selection.clone() }).filter(|one| self.is_suspended(one))
         });
         if first.is_some() && second.is_some() {
             let problem = "selection.class: bulk and transactional mail have a suspension each; name the class";
@@ -121,10 +112,7 @@ impl Orders {
         for (key, Record { revision, value }) in
             self.known.list(&order_key(Action::Suspend, selection))
         {
-            let Some(order) = value
-                .ok()
-                .filter(|order| order.is_in_force(self.clock.now()))
-            else {
+            let Some(order) = value.ok().filter(|order| order.is_in_force(self.clock.now())) else {
                 continue;
             };
             if order.binds(caller, self.clock.now()) {
@@ -139,8 +127,7 @@ impl Orders {
             }
         }
         if !ended.is_empty() {
-            self.hasten(JobFilter::all(selection, providers), self.soon())
-                .await?;
+            self.hasten(JobFilter::all(selection, providers), self.soon()).await?;
         }
         Ok(ended)
     }
@@ -154,10 +141,7 @@ impl Orders {
             providers: Providers::default(),
             accepted_by: order.at,
         };
-        let ready = self
-            .publisher
-            .count_selected(&|job| filter.matches(job))
-            .await;
+        let ready = self.publisher.count_selected(&|job| filter.matches(job)).await;
         let ready = ready.map_err(|error| not_reached(&error))?;
         Ok(ready + self.hasten(filter, self.soon()).await?)
     }
@@ -166,15 +150,9 @@ impl Orders {
     pub(crate) async fn close(&self, removal: &Removal) -> Result<(), Status> {
         let cancellation = Order {
             action: Action::Cancel,
-            selection: Selection {
-                tenant: Some(removal.tenant.clone()),
-                ..Selection::default()
-            },
+            selection: Selection { tenant: Some(removal.tenant.clone()), ..Selection::default() },
             at: removal.at,
-            until: removal
-                .at
-                .saturating_add(self.longest_stay)
-                .unwrap_or(Timestamp::MAX),
+            until: removal.at.saturating_add(self.longest_stay).unwrap_or(Timestamp::MAX),
             issuer: Issuer::Administrator,
             by: String::new(),
             reason: "the tenant was removed".to_owned(),
@@ -205,10 +183,7 @@ impl Orders {
                     () = tokio::time::sleep(PROPAGATION_DELAY) => {}
                     () = end.requested() => {}
                 }
-                match publisher
-                    .hasten_selected(&|job| rest.matches(job), at)
-                    .await
-                {
+                match publisher.hasten_selected(&|job| rest.matches(job), at).await {
                     Ok(_) => return,
                     Err(error) => {
                         tracing::warn!(%error, "some resumed mail is sent later than it should be")
@@ -216,10 +191,7 @@ impl Orders {
                 }
             }
         });
-        let hastened = self
-            .publisher
-            .hasten_selected(&|job| filter.matches(job), at)
-            .await;
+        let hastened = self.publisher.hasten_selected(&|job| filter.matches(job), at).await;
         hastened.map_err(|error| not_reached(&error))
     }
 
@@ -234,18 +206,14 @@ impl Orders {
         let earlier = self.known.get(&key);
         let stored = match earlier.as_ref().map(|record| &record.value) {
             None => self.check_room(order).map(|()| order.clone())?,
-            Some(Ok(earlier)) => order
-                .replacing(earlier)
-                .ok_or_else(|| suspended_by_administrator(earlier))?,
+            Some(Ok(earlier)) => {
+                order.replacing(earlier).ok_or_else(|| suspended_by_administrator(earlier))?
+            }
             Some(Err(problem)) => {
                 let problem = format!(
                     "the order that exists for this mail cannot be read: {problem}; upgrade ingest"
                 );
-                return Err(status(
-                    Code::FailedPrecondition,
-                    "RECORD_UNREADABLE",
-                    &problem,
-                ));
+                return Err(status(Code::FailedPrecondition, "RECORD_UNREADABLE", &problem));
             }
         };
         let based_on = earlier.map(|record| record.revision);
@@ -263,11 +231,7 @@ impl Orders {
         let problem = format!(
             "the tenant has {MAX_TENANT_ORDERS} suspensions and cancellations, the maximum; resume some, or wait until they end"
         );
-        Err(status(
-            Code::FailedPrecondition,
-            "TOO_MANY_ORDERS",
-            &problem,
-        ))
+        Err(status(Code::FailedPrecondition, "TOO_MANY_ORDERS", &problem))
     }
 
     /// Removes expired orders. Another process may remove them first.
@@ -282,10 +246,7 @@ impl Orders {
     }
 
     fn soon(&self) -> Timestamp {
-        self.clock
-            .now()
-            .saturating_add(PROPAGATION_DELAY)
-            .unwrap_or(Timestamp::MAX)
+        self.clock.now().saturating_add(PROPAGATION_DELAY).unwrap_or(Timestamp::MAX)
     }
 }
 
@@ -296,20 +257,13 @@ pub(super) struct Providers(pub(super) HashMap<Domain, Provider>);
 impl Providers {
     /// Forgets what relays make uncertain: some of a domain's mail may go through one, and the rest directly.
     pub(super) fn without_relays(mut self, plan: &SourcePlan, selection: &Selection) -> Self {
-        let relays = plan
-            .sources
-            .values()
-            .filter_map(|source| match &source.way {
-                Way::Relay { endpoint, .. } => Some(Provider::new(endpoint.host())),
-                Way::Local(_) | Way::Proxy { .. } => None,
-            });
+        let relays = plan.sources.values().filter_map(|source| match &source.way {
+            Way::Relay { endpoint, .. } => Some(Provider::new(endpoint.host())),
+            Way::Local(_) | Way::Proxy { .. } => None,
+        });
         let relays: Vec<Provider> = relays.collect();
-        let selects_relay = selection
-            .provider
-            .as_ref()
-            .is_some_and(|one| relays.contains(one));
-        self.0
-            .retain(|_, provider| !selects_relay && !relays.contains(provider));
+        let selects_relay = selection.provider.as_ref().is_some_and(|one| relays.contains(one));
+        self.0.retain(|_, provider| !selects_relay && !relays.contains(provider));
         self
     }
 }
@@ -323,11 +277,7 @@ struct JobFilter {
 
 impl JobFilter {
     fn all(selection: &Selection, providers: Providers) -> Self {
-        Self {
-            selection: selection.clone(),
-            providers,
-            accepted_by: Timestamp::MAX,
-        }
+        Self { selection: selection.clone(), providers, accepted_by: Timestamp::MAX }
     }
 
     /// Whether `job` matches. A job whose provider is unknown matches any provider, because it
@@ -356,11 +306,7 @@ fn suspended_by_administrator(order: &Order) -> Status {
          the operator of this installation",
         order.until
     );
-    status(
-        Code::PermissionDenied,
-        "SUSPENDED_BY_ADMINISTRATOR",
-        &problem,
-    )
+    status(Code::PermissionDenied, "SUSPENDED_BY_ADMINISTRATOR", &problem)
 }
 
 pub(super) fn not_changed(error: &ChangeError) -> Status {
@@ -391,10 +337,7 @@ mod tests {
     fn a_tenant_uses_up_only_its_own_orders() {
         let order = |tenant: &str, issuer| Order {
             action: Action::Suspend,
-            selection: Selection {
-                tenant: tenant.parse().ok(),
-                ..Selection::default()
-            },
+            selection: Selection { tenant: tenant.parse().ok(), ..Selection::default() },
             at: Timestamp::UNIX_EPOCH,
             until: Timestamp::MAX,
             issuer,
@@ -403,10 +346,7 @@ mod tests {
             hold: None,
         };
         let many = |order: &Order, count| std::iter::repeat_n(Arc::new(order.clone()), count);
-        let (own, imposed) = (
-            order("acme", Issuer::Tenant),
-            order("acme", Issuer::Administrator),
-        );
+        let (own, imposed) = (order("acme", Issuer::Tenant), order("acme", Issuer::Administrator));
         assert!(has_room(many(&own, 999), &own));
         assert!(!has_room(many(&own, 1000), &own));
         assert!(has_room(many(&own, 1000), &imposed));

@@ -33,14 +33,7 @@ pub(super) fn paused(
             }
         }
     }
-    for Waiting {
-        mail,
-        state,
-        jobs,
-        expires_at,
-        ..
-    } in waiting
-    {
+    for Waiting { mail, state, jobs, expires_at, .. } in waiting {
         let own = Some(mail.campaign.as_str()).filter(|name| !name.is_empty());
         for campaign in own.into_iter().chain([""]) {
             if let Some((order, paused)) =
@@ -53,10 +46,7 @@ pub(super) fn paused(
             }
         }
     }
-    pauses
-        .into_values()
-        .map(|(order, paused)| (order.selection.clone(), paused))
-        .collect()
+    pauses.into_values().map(|(order, paused)| (order.selection.clone(), paused)).collect()
 }
 
 /// Sums pauses up by tenant.

@@ -16,7 +16,5 @@ pub(super) async fn problems(health: &ServiceHealth, history: &History) -> Vec<S
         format!("{problem}: mail is sent, but its status is not stored, and a repeated call may send it twice")
     });
     let problems = queue.into_iter().chain(redis);
-    problems
-        .map(|problem| format!("{problem}; run `postrider doctor`"))
-        .collect()
+    problems.map(|problem| format!("{problem}; run `postrider doctor`")).collect()
 }

@@ -25,35 +25,18 @@ impl OperationsService {
             true => self.release(caller, &selection).await.map(|()| true)?,
             false => *caller == Caller::Admin && self.end_release(&selection).await?,
         };
-        let (plan, _) = self
-            .jobs
-            .tenants
-            .directory
-            .source_plan()
-            .unwrap_or_default();
+        let (plan, _) = self.jobs.tenants.directory.source_plan().unwrap_or_default();
         let providers = found.providers().without_relays(&plan, &selection);
-        let ended = self
-            .orders
-            .resume(&selection, caller.issuer(), providers)
-            .await?;
+        let ended = self.orders.resume(&selection, caller.issuer(), providers).await?;
         if ended.is_empty() && !has_changed_release {
             let problem = "selection: there is no suspension of exactly this mail; `postrider suspend list` shows all \
                  suspensions";
             return Err(status(Code::NotFound, "NOT_SUSPENDED", problem));
         }
         let (due, still_suspended) = found.released(&ended, &self.orders.suspensions());
-        tracing::info!(
-            ?selection,
-            due,
-            for_good = request.for_good,
-            "suspended mail resumed"
-        );
-        let was_paused = ended
-            .iter()
-            .any(|order| order.is_by_guard() && order.hold.is_none());
-        let last = ended
-            .last()
-            .and_then(|order| visible(order.clone(), caller));
+        tracing::info!(?selection, due, for_good = request.for_good, "suspended mail resumed");
+        let was_paused = ended.iter().any(|order| order.is_by_guard() && order.hold.is_none());
+        let last = ended.last().and_then(|order| visible(order.clone(), caller));
         Ok(ResumeResponse {
             suspension: last.map(|order| suspension(&order)),
             due,
@@ -69,11 +52,7 @@ impl OperationsService {
     async fn release(&self, caller: &Caller, selection: &Selection) -> Result<(), Status> {
         if *caller != Caller::Admin {
             let problem = "for_good: only the admin key can exempt mail from the guard; ask the operator of this installation";
-            return Err(status(
-                Code::PermissionDenied,
-                "SUSPENDED_BY_ADMINISTRATOR",
-                problem,
-            ));
+            return Err(status(Code::PermissionDenied, "SUSPENDED_BY_ADMINISTRATOR", problem));
         }
         let mut violations = Violations::default();
         let is_of_guard = selection.domain.is_none() && selection.provider.is_none();
@@ -106,13 +85,7 @@ impl OperationsService {
         let classes = Class::ALL.map(Some).into_iter().chain([None]);
         for class in classes.filter(|class| selection.class.is_none() || *class == selection.class)
         {
-            let key = order_key(
-                Action::Release,
-                &Selection {
-                    class,
-                    ..selection.clone()
-                },
-            );
+            let key = order_key(Action::Release, &Selection { class, ..selection.clone() });
             if let Some(record) = self.orders.known.get(&key) {
                 let removed = self.orders.known.remove(&key, record.revision).await;
                 removed.map_err(|error| not_changed(&error))?;

@@ -24,11 +24,7 @@ impl OperationsService {
                     "a tenant can retry its mail once in 5 minutes; try again in {} s",
                     wait.as_secs().max(1)
                 );
-                Err(status(
-                    Code::ResourceExhausted,
-                    "RETRIED_RECENTLY",
-                    &problem,
-                ))
+                Err(status(Code::ResourceExhausted, "RETRIED_RECENTLY", &problem))
             }
             Err(error) => {
                 tracing::debug!(%error, "retry not counted");
@@ -50,11 +46,7 @@ impl OperationsService {
             api::decode_job(job.clone())
                 .is_ok_and(|job| is_retried(&job, selection, providers, &suspensions, now))
         };
-        let due = self
-            .orders
-            .publisher
-            .hasten_selected(&is_selected, now)
-            .await;
+        let due = self.orders.publisher.hasten_selected(&is_selected, now).await;
         due.map_err(|error| not_reached(&error))
     }
 }

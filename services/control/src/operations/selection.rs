@@ -30,9 +30,7 @@ impl SuspendOrder {
     pub(super) fn check(caller: &Caller, request: SuspendRequest) -> Result<Self, Status> {
         let selection = selection(caller, request.selection.unwrap_or_default())?;
         let mut violations = Violations::default();
-        let duration = request
-            .duration
-            .and_then(|time| Duration::try_from(time).ok());
+        let duration = request.duration.and_then(|time| Duration::try_from(time).ok());
         let duration = duration.filter(|time| !time.is_zero() && *time <= MAX_DURATION);
         if duration.is_none() {
             violations.add("duration", "is missing or out of range; give up to 30 days");
@@ -46,12 +44,7 @@ impl SuspendOrder {
         }
         check_texts(&selection, &request.by, &request.reason, &mut violations);
         let duration = violations.finish(duration)?;
-        Ok(Self {
-            selection,
-            duration,
-            by: request.by,
-            reason: request.reason,
-        })
+        Ok(Self { selection, duration, by: request.by, reason: request.reason })
     }
 }
 
@@ -63,10 +56,7 @@ pub(super) async fn check_provider(queue: &Queue, provider: &Provider) -> Result
     if !name.contains('.') {
         return Ok(());
     }
-    let question = WorkerQuestion {
-        domains: vec![name.to_owned()],
-        ..WorkerQuestion::default()
-    };
+    let question = WorkerQuestion { domains: vec![name.to_owned()], ..WorkerQuestion::default() };
     let reports = ask(queue, &question).await.unwrap_or_default();
     let mut rows = reports.traffic.iter();
     let row = rows.find(|row| row.domain == name && !row.provider.is_empty());
@@ -101,11 +91,7 @@ pub(super) fn cancelled(
 /// Checks the free texts of a new order. The other parts of a selection are limited by their types.
 fn check_texts(selection: &Selection, by: &str, reason: &str, violations: &mut Violations) {
     let campaign = selection.campaign.as_deref().unwrap_or_default();
-    for (field, text) in [
-        ("selection.campaign", campaign),
-        ("by", by),
-        ("reason", reason),
-    ] {
+    for (field, text) in [("selection.campaign", campaign), ("by", by), ("reason", reason)] {
         if text.len() > MAX_TEXT_BYTES || text.chars().any(char::is_control) {
             let problem =
                 format!("must be at most {MAX_TEXT_BYTES} bytes without control characters");
@@ -162,11 +148,9 @@ pub(super) fn visible(order: Arc<Order>, caller: &Caller) -> Option<Arc<Order>> 
     Some(match order.issuer {
         Issuer::Tenant => order,
         Issuer::Administrator if order.is_by_guard() => order,
-        Issuer::Administrator => Arc::new(Order {
-            by: String::new(),
-            reason: String::new(),
-            ..Order::clone(&order)
-        }),
+        Issuer::Administrator => {
+            Arc::new(Order { by: String::new(), reason: String::new(), ..Order::clone(&order) })
+        }
     })
 }
 
@@ -180,10 +164,7 @@ pub(super) fn suspension(order: &Order) -> Suspension {
         reason: order.reason.clone(),
         warning: String::new(),
         by_tenant: order.issuer == Issuer::Tenant,
-        accepted_until: order
-            .hold
-            .as_ref()
-            .map(|hold| api::timestamp_to_wire(hold.last)),
+        accepted_until: order.hold.as_ref().map(|hold| api::timestamp_to_wire(hold.last)),
     }
 }
 
@@ -194,22 +175,13 @@ mod tests {
     #[test]
     fn a_tenant_selects_only_its_own_mail() {
         let acme = Caller::Tenant("acme".parse().unwrap());
-        let campaign = v1::Selection {
-            campaign: "spring".into(),
-            ..v1::Selection::default()
-        };
+        let campaign = v1::Selection { campaign: "spring".into(), ..v1::Selection::default() };
         let own = selection(&acme, campaign.clone()).unwrap();
         assert_eq!(own.tenant, "acme".parse().ok());
         assert_eq!(selection(&Caller::Admin, campaign).unwrap().tenant, None);
         let everything = selection(&acme, v1::Selection::default()).unwrap_err();
-        assert!(
-            everything.message().contains("selects nothing"),
-            "{everything}"
-        );
-        let of_others = v1::Selection {
-            tenant: "globex".into(),
-            ..v1::Selection::default()
-        };
+        assert!(everything.message().contains("selects nothing"), "{everything}");
+        let of_others = v1::Selection { tenant: "globex".into(), ..v1::Selection::default() };
         assert!(selection(&acme, of_others).is_err());
     }
 
@@ -232,10 +204,8 @@ mod tests {
     fn every_text_of_an_order_is_short_and_printable() {
         let acme = Caller::Tenant("acme".parse().unwrap());
         let refusals = |text: &str| {
-            let selection = Some(v1::Selection {
-                campaign: text.into(),
-                ..v1::Selection::default()
-            });
+            let selection =
+                Some(v1::Selection { campaign: text.into(), ..v1::Selection::default() });
             let cancel = CancelSelectedRequest {
                 selection: selection.clone(),
                 by: text.into(),
@@ -247,10 +217,7 @@ mod tests {
                 by: text.into(),
                 reason: text.into(),
             };
-            [
-                cancelled(&acme, &cancel).err(),
-                SuspendOrder::check(&acme, suspend).err(),
-            ]
+            [cancelled(&acme, &cancel).err(), SuspendOrder::check(&acme, suspend).err()]
         };
         assert!(refusals(&"ü".repeat(250)).iter().all(Option::is_none));
         for text in [&"x".repeat(501), "a\nb", "\x1b[2J", "\u{9b}2J"] {

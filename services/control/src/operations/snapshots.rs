@@ -139,11 +139,7 @@ impl Snapshots {
             None => snapshots.changed().await.is_ok(),
         };
         let new = snapshots.borrow().clone().filter(|_| is_ready);
-        let ending = || {
-            Err(Arc::new(QueueError::Refused(
-                "ingest is shutting down".into(),
-            )))
-        };
+        let ending = || Err(Arc::new(QueueError::Refused("ingest is shutting down".into())));
         new.or(last.map(Ok)).unwrap_or_else(ending)
     }
 
@@ -163,12 +159,7 @@ impl Snapshots {
             if snapshot.taken_at >= asked + snapshot.took || is_shutting_down {
                 return Ok(snapshot);
             }
-            sleep(
-                snapshot
-                    .fresh_time()
-                    .saturating_sub(snapshot.taken_at.elapsed()),
-            )
-            .await;
+            sleep(snapshot.fresh_time().saturating_sub(snapshot.taken_at.elapsed())).await;
         }
     }
 }
@@ -206,10 +197,7 @@ async fn take_snapshots(
 ///
 /// The first caller gets a fallback only if the backlog is large. Otherwise it waits for the exact count.
 fn renew_fallback(snapshots: &watch::Sender<Option<Taken>>, taken: Result<Snapshot, QueueError>) {
-    let renewed = taken.ok().map(|snapshot| Snapshot {
-        is_background: true,
-        ..snapshot
-    });
+    let renewed = taken.ok().map(|snapshot| Snapshot { is_background: true, ..snapshot });
     let waiting = renewed.iter().flat_map(|snapshot| &snapshot.count.waiting);
     let is_large = waiting.map(|group| group.jobs).sum::<u64>() >= LARGE_BACKLOG;
     snapshots.send_if_modified(|last| {
@@ -266,8 +254,7 @@ impl Collector {
         let count = |found: &Snapshot| (found.series(&suspensions), found.count.is_estimated);
         self.gauges.set(snapshot.map(count));
         let waiting = snapshot.map_or(&[][..], |found| &found.count.waiting);
-        self.pause_gauges
-            .set(&paused::series(&paused(&suspensions, waiting)));
+        self.pause_gauges.set(&paused::series(&paused(&suspensions, waiting)));
     }
 }
 
@@ -393,10 +380,7 @@ impl Snapshot {
             as_of: Timestamp::UNIX_EPOCH,
             took: Duration::ZERO,
             count: Count::default(),
-            reports: WorkerReports {
-                workers,
-                ..WorkerReports::default()
-            },
+            reports: WorkerReports { workers, ..WorkerReports::default() },
             is_background: false,
         }
     }

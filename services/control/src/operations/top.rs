@@ -58,11 +58,7 @@ impl<'a> Sum<'a> {
     fn of_waiting(waiting: &Waiting, suspension: Option<&'a Arc<Order>>) -> Self {
         Self {
             waiting: waiting.jobs,
-            scheduled: if waiting.state == State::InLine {
-                0
-            } else {
-                waiting.jobs
-            },
+            scheduled: if waiting.state == State::InLine { 0 } else { waiting.jobs },
             suspended: suspension.map_or(0, |_| waiting.jobs),
             oldest: Some(waiting.oldest),
             suspension,
@@ -90,9 +86,8 @@ impl TopQuery {
     pub(super) fn answer(&self, snapshot: &Snapshot) -> TopResponse {
         let rows = self.sums(snapshot).into_iter();
         let rows = rows.filter(|(name, _)| name.contains(&self.filter));
-        let mut rows: Vec<TopRow> = rows
-            .map(|(name, sum)| self.row(snapshot, name, &sum))
-            .collect();
+        let mut rows: Vec<TopRow> =
+            rows.map(|(name, sum)| self.row(snapshot, name, &sum)).collect();
         let total = total(&rows);
         self.sort(&mut rows);
         let more = rows.len().saturating_sub(self.rows as usize);
@@ -121,11 +116,7 @@ impl TopQuery {
         let waiting = snapshot.count.waiting.iter().map(|waiting| {
             let mail = &waiting.mail;
             let suspension = suspensions.of(waiting, provider_of(&mail.domain));
-            (
-                &*mail.tenant,
-                &*mail.domain,
-                Sum::of_waiting(waiting, suspension),
-            )
+            (&*mail.tenant, &*mail.domain, Sum::of_waiting(waiting, suspension))
         });
         let mut parts: HashMap<(&str, &str), Sum<'_>> = HashMap::new();
         for (tenant, domain, sum) in traffic.chain(waiting) {
@@ -135,10 +126,7 @@ impl TopQuery {
                 Grouping::Unspecified | Grouping::Provider if !provider.is_empty() => provider,
                 Grouping::Unspecified | Grouping::Provider | Grouping::Domain => domain,
             };
-            let is_wanted = self
-                .tenant
-                .as_ref()
-                .is_none_or(|own| own.as_str() == tenant);
+            let is_wanted = self.tenant.as_ref().is_none_or(|own| own.as_str() == tenant);
             if is_wanted && sum.waiting + sum.sent + sum.deferred + sum.bounced > 0 {
                 parts.entry((name, provider)).or_default().add(&sum);
             }
@@ -152,16 +140,10 @@ impl TopQuery {
     }
 
     fn row(&self, snapshot: &Snapshot, name: &str, sum: &Sum<'_>) -> TopRow {
-        let provider = sum
-            .provider
-            .and_then(|(name, _)| snapshot.reports.providers.get(name));
+        let provider = sum.provider.and_then(|(name, _)| snapshot.reports.providers.get(name));
         let judged = match self.by {
             // A tenant's totals include other providers, so they say nothing about this one.
-            Grouping::Tenant => Sum {
-                sent: 0,
-                deferred: 0,
-                ..*sum
-            },
+            Grouping::Tenant => Sum { sent: 0, deferred: 0, ..*sum },
             Grouping::Domain | Grouping::Provider | Grouping::Unspecified => *sum,
         };
         let (limit, detail) = match sum.suspension {

@@ -103,10 +103,7 @@ impl Group {
 
     /// Its state, and since when it waits.
     fn state(&self, suspensions: &Suspensions<'_>, now: Timestamp) -> (State, Timestamp) {
-        let since = self
-            .send_at
-            .unwrap_or(self.accepted_at)
-            .max(self.accepted_at);
+        let since = self.send_at.unwrap_or(self.accepted_at).max(self.accepted_at);
         if self.send_at.is_some_and(|send_at| send_at > now) {
             (State::Scheduled, self.accepted_at)
         } else if self.was_attempted {
@@ -126,10 +123,8 @@ impl Count {
         let mut sums: HashMap<(&Mail, State), (f64, Timestamp, Timestamp)> = HashMap::new();
         let (mut runnable, mut is_estimated) = (0.0, census.is_estimated());
         for (group, place, weight) in census.groups() {
-            let (jobs, (state, since)) = (
-                f64::from(group.jobs) * weight,
-                group.state(&suspensions, now),
-            );
+            let (jobs, (state, since)) =
+                (f64::from(group.jobs) * weight, group.state(&suspensions, now));
             let new = (0.0, since, group.expires_at);
             let (sum, oldest, expires_at) = sums.entry((&group.mail, state)).or_insert(new);
             *expires_at = group.expires_at.min(*expires_at);
@@ -141,20 +136,14 @@ impl Count {
                 Place::Schedule | Place::OwnLane => {}
             }
         }
-        let waiting = sums
-            .into_iter()
-            .map(|((mail, state), (jobs, oldest, expires_at))| Waiting {
-                mail: mail.clone(),
-                state,
-                jobs: jobs.round() as u64,
-                oldest,
-                expires_at,
-            });
-        Self {
-            waiting: waiting.collect(),
-            runnable: runnable.round() as u64,
-            is_estimated,
-        }
+        let waiting = sums.into_iter().map(|((mail, state), (jobs, oldest, expires_at))| Waiting {
+            mail: mail.clone(),
+            state,
+            jobs: jobs.round() as u64,
+            oldest,
+            expires_at,
+        });
+        Self { waiting: waiting.collect(), runnable: runnable.round() as u64, is_estimated }
     }
 
     /// Adds the jobs that workers have in progress.
@@ -167,11 +156,7 @@ impl Count {
                     campaign: String::new(),
                     class: class(held.class),
                 },
-                state: if held.was_attempted {
-                    State::Deferred
-                } else {
-                    State::InLine
-                },
+                state: if held.was_attempted { State::Deferred } else { State::InLine },
                 jobs: held.jobs,
                 oldest: time(held.oldest).unwrap_or(now),
                 expires_at: Timestamp::MAX,
@@ -222,30 +207,13 @@ impl<'a> Suspensions<'a> {
     /// The suspension that holds `waiting` back longest. `provider` is empty if it is not known.
     pub(super) fn of(&self, waiting: &'a Waiting, provider: &'a str) -> Option<&'a Arc<Order>> {
         let mail = &waiting.mail;
-        let parts = [
-            &*mail.tenant,
-            &*mail.campaign,
-            &*mail.domain,
-            provider,
-            mail.class.as_str(),
-        ];
+        let parts = [&*mail.tenant, &*mail.campaign, &*mail.domain, provider, mail.class.as_str()];
         let subsets = (1..32).map(|set: u8| {
-            std::array::from_fn(|part| {
-                if set >> part & 1 == 1 {
-                    parts[part]
-                } else {
-                    ""
-                }
-            })
+            std::array::from_fn(|part| if set >> part & 1 == 1 { parts[part] } else { "" })
         });
         let selecting = subsets.filter_map(|parts: [&str; 5]| self.by_parts.get(&parts).copied());
-        let holds = self
-            .holds
-            .get(parts[0])
-            .filter(|_| waiting.state == State::Held);
-        selecting
-            .chain(holds.into_iter().flatten().copied())
-            .max_by_key(|order| order.until)
+        let holds = self.holds.get(parts[0]).filter(|_| waiting.state == State::Held);
+        selecting.chain(holds.into_iter().flatten().copied()).max_by_key(|order| order.until)
     }
 }
 

@@ -48,9 +48,7 @@ impl Audit for AuditService {
         let last = found.get(page_size).map(|_| &found[page_size - 1]);
         let page = found.iter().take(page_size);
         Ok(Response::new(ListAuditEntriesResponse {
-            entries: page
-                .filter_map(|record| Event::decode(&record.event[..]).ok())
-                .collect(),
+            entries: page.filter_map(|record| Event::decode(&record.event[..]).ok()).collect(),
             next_page_token: last
                 .map(|last| log::page_token((last.at, &last.id)))
                 .unwrap_or_default(),
@@ -84,16 +82,13 @@ fn search(request: ListAuditEntriesRequest, tenant: Option<Tenant>) -> Result<Au
 
 /// A misspelt filter must not look like a trail in which nothing happened.
 fn is_method_or_service(text: &str) -> bool {
-    let (service, method) = text
-        .split_once('.')
-        .map_or((text, None), |(service, method)| (service, Some(method)));
+    let (service, method) =
+        text.split_once('.').map_or((text, None), |(service, method)| (service, Some(method)));
     let mut services = api::json::descriptors().services();
     let found = services.find(|known| known.name().eq_ignore_ascii_case(service));
     found.is_some_and(|found| {
         method.is_none_or(|method| {
-            found
-                .methods()
-                .any(|known| known.name().eq_ignore_ascii_case(method))
+            found.methods().any(|known| known.name().eq_ignore_ascii_case(method))
         })
     })
 }

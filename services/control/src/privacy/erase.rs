@@ -89,10 +89,7 @@ pub(crate) async fn follow_erasures(
 ) -> (Erasures, History) {
     let (erasures, follow) = queue.erasures();
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "follow erasures",
-        until.clone().run_until_cancelled_owned(follow),
-    );
+    tasks.spawn("follow erasures", until.clone().run_until_cancelled_owned(follow));
     until.run_until_cancelled(erasures.loaded()).await;
     let known = erasures.clone();
     let history = history.hiding(move |event| {
@@ -124,11 +121,7 @@ impl erasure_server::Erasure for ErasureService {
         stored.map_err(|error| interrupted(&error))?;
         tokio::time::sleep(PROPAGATION_DELAY).await;
         let number = self.scans.ask();
-        try_join_all(
-            keys.iter()
-                .map(|key| self.suppressions.unname(&tenant, *key)),
-        )
-        .await?;
+        try_join_all(keys.iter().map(|key| self.suppressions.unname(&tenant, *key))).await?;
         let (log, jobs) = self.erase_from_log(&tenant, &erasures).await;
         let timelines = self.delete_timelines(&tenant, &jobs).await;
         self.hasten_waiting_mail(number).await?;
@@ -163,11 +156,7 @@ impl ErasureService {
         let problem = format!(
             "addresses: the tenant has erased {MAX_TOMBSTONES} addresses in the last months, the maximum; use an admin key"
         );
-        Err(status(
-            Code::ResourceExhausted,
-            "TOO_MANY_ERASURES",
-            &problem,
-        ))
+        Err(status(Code::ResourceExhausted, "TOO_MANY_ERASURES", &problem))
     }
 
     /// Also returns the jobs that the log knew.

@@ -41,9 +41,7 @@ impl Identity for IdentityService {
     ) -> Result<Response<LogOutResponse>, Status> {
         let session = Session::parse(&request.get_ref().session, self.tenants.clock.now())?;
         let ended = self.logouts.end(key_of(&request)?, &session, &self.tenants);
-        ended
-            .await
-            .map_err(|error| not_changed("the session", &error))?;
+        ended.await.map_err(|error| not_changed("the session", &error))?;
         Ok(Response::new(LogOutResponse {}))
     }
 }
@@ -55,20 +53,14 @@ fn key_of<T>(request: &Request<T>) -> Result<&KnownKey, Status> {
 
 fn describe(key: &KnownKey) -> Caller {
     match key {
-        KnownKey::Admin(name) => Caller {
-            is_admin: true,
-            key_name: name.to_string(),
-            ..Caller::default()
-        },
+        KnownKey::Admin(name) => {
+            Caller { is_admin: true, key_name: name.to_string(), ..Caller::default() }
+        }
         KnownKey::Tenant(key) => Caller {
             is_admin: false,
             tenant: key.tenant.to_string(),
             key_name: key.name.to_string(),
-            scopes: key
-                .scopes
-                .iter()
-                .map(|scope| api::key_scope_to_wire(*scope).into())
-                .collect(),
+            scopes: key.scopes.iter().map(|scope| api::key_scope_to_wire(*scope).into()).collect(),
             expires_at: key.expires_at.map(api::timestamp_to_wire),
             session: String::new(),
         },

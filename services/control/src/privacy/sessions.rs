@@ -129,10 +129,7 @@ mod tests {
     fn a_session_has_one_spelling_and_is_not_of_the_future() {
         let session = Session::begin(at(9000));
         let parse = |text: &str, now| Session::parse(text, at(now)).ok();
-        assert_eq!(
-            parse(&format!("+0{}", session.0), 9000),
-            Some(session.clone())
-        );
+        assert_eq!(parse(&format!("+0{}", session.0), 9000), Some(session.clone()));
         assert_eq!((parse(&session.0, 0), parse("a.>", 9000)), (None, None));
     }
 }

@@ -61,10 +61,7 @@ impl BlocklistService {
     pub(crate) async fn start(queue: &Queue, clock: &Arc<dyn Clock>, tasks: &Tasks) -> Self {
         let (records, follow) = queue.blocklists(api::read_blocklist_record);
         let until = || tasks.shutdown().token();
-        tasks.spawn(
-            "follow blocklists",
-            until().run_until_cancelled_owned(follow),
-        );
+        tasks.spawn("follow blocklists", until().run_until_cancelled_owned(follow));
         until().run_until_cancelled(records.loaded()).await;
         let clock = Arc::clone(clock);
         Self { records, clock }
@@ -74,14 +71,8 @@ impl BlocklistService {
     pub(crate) fn status(&self) -> BlocklistStatus {
         let results = self.results();
         let mut status = results.status.clone().unwrap_or_default();
-        let asked = self
-            .records
-            .get(BLOCKLIST_REQUEST)
-            .map_or(0, |record| record.revision);
-        let next = status
-            .next_check_at
-            .as_ref()
-            .and_then(api::timestamp_from_wire);
+        let asked = self.records.get(BLOCKLIST_REQUEST).map_or(0, |record| record.revision);
+        let next = status.next_check_at.as_ref().and_then(api::timestamp_from_wire);
         status.is_due =
             next.is_some_and(|next| next <= self.clock.now() || asked > results.request);
         status
@@ -89,8 +80,6 @@ impl BlocklistService {
 
     fn results(&self) -> Arc<BlocklistRecord> {
         let record = self.records.get(BLOCKLIST_RESULTS);
-        record
-            .and_then(|record| record.value.ok())
-            .unwrap_or_default()
+        record.and_then(|record| record.value.ok()).unwrap_or_default()
     }
 }

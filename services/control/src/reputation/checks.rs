@@ -98,11 +98,9 @@ fn against(
 ) -> ReputationCheck {
     match share.against(line) {
         Standing::Below => passed(check, share),
-        Standing::Unclear => unknown(
-            check,
-            format!("{share}: above {limit}, but that may be chance"),
-            remedy,
-        ),
+        Standing::Unclear => {
+            unknown(check, format!("{share}: above {limit}, but that may be chance"), remedy)
+        }
         Standing::Above => failed(check, format!("{share}: above {limit}"), remedy),
     }
 }
@@ -135,12 +133,7 @@ pub(super) fn of_records(domain: &SendingDomain) -> [ReputationCheck; 3] {
             faults(DnsPart::Dkim),
             "its key is published".to_owned(),
         ),
-        check(
-            "dmarc",
-            is_checked,
-            faults(DnsPart::Dmarc),
-            "it has a policy".to_owned(),
-        ),
+        check("dmarc", is_checked, faults(DnsPart::Dmarc), "it has a policy".to_owned()),
     ]
 }
 
@@ -171,41 +164,23 @@ mod tests {
             of_results(&counts).map(|check| check.result())
         };
         assert_eq!(grades(Outcome::Delivered, "yahoo", 0), [Unknown; 3]);
-        assert_eq!(
-            grades(Outcome::Delivered, "yahoo", 1000),
-            [Passed, Unknown, Passed]
-        );
+        assert_eq!(grades(Outcome::Delivered, "yahoo", 1000), [Passed, Unknown, Passed]);
         assert_eq!(
             grades(Outcome::DeliveredWithoutTls, "mx.example", 9),
             [Passed, Unknown, Passed]
         );
         assert_eq!(grades(Outcome::Complaint, "yahoo", 2), [Passed; 3]);
-        assert_eq!(
-            grades(Outcome::Complaint, "yahoo", 2),
-            [Passed, Unknown, Passed]
-        );
-        assert_eq!(
-            grades(Outcome::Complaint, "yahoo", 9),
-            [Passed, Failed, Passed]
-        );
-        assert_eq!(
-            grades(Outcome::DeadAddress, "yahoo", 200),
-            [Passed, Failed, Failed]
-        );
-        assert_eq!(
-            grades(Outcome::DeliveredWithoutTls, "google", 1),
-            [Failed; 3]
-        );
+        assert_eq!(grades(Outcome::Complaint, "yahoo", 2), [Passed, Unknown, Passed]);
+        assert_eq!(grades(Outcome::Complaint, "yahoo", 9), [Passed, Failed, Passed]);
+        assert_eq!(grades(Outcome::DeadAddress, "yahoo", 200), [Passed, Failed, Failed]);
+        assert_eq!(grades(Outcome::DeliveredWithoutTls, "google", 1), [Failed; 3]);
     }
 
     #[test]
     fn a_domain_that_was_never_checked_is_unknown() {
         let (tenant, name) = ("acme".parse().unwrap(), "shop.example".parse().unwrap());
         let domain = SendingDomain::new(tenant, name, Timestamp::UNIX_EPOCH);
-        assert_eq!(
-            of_records(&domain).map(|check| check.result()),
-            [Unknown; 3]
-        );
+        assert_eq!(of_records(&domain).map(|check| check.result()), [Unknown; 3]);
     }
 
     #[test]

@@ -34,10 +34,8 @@ impl DmarcReports for DmarcService {
         let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
         if days > KEPT_DAYS {
             let mut violations = Violations::default();
-            violations.add(
-                "days",
-                format!("must be from 1 to {KEPT_DAYS}; older reports are not kept"),
-            );
+            violations
+                .add("days", format!("must be from 1 to {KEPT_DAYS}; older reports are not kept"));
             return Err(violations.into_refusal().into());
         }
         let found = self.domains.find(tenant.as_ref(), &name)?;
@@ -53,18 +51,14 @@ impl DmarcService {
         days: u32,
     ) -> Result<DmarcSummary, Status> {
         let days = if days == 0 { KEPT_DAYS } else { days };
-        let (stored, _) = self
-            .store
-            .read(&domain.tenant, &domain.name)
-            .await
-            .map_err(|error| {
-                tracing::warn!(%error, "DMARC reports not read");
-                status(
-                    Code::Unavailable,
-                    "QUEUE_UNAVAILABLE",
-                    "the reports could not be read; try again",
-                )
-            })?;
+        let (stored, _) = self.store.read(&domain.tenant, &domain.name).await.map_err(|error| {
+            tracing::warn!(%error, "DMARC reports not read");
+            status(
+                Code::Unavailable,
+                "QUEUE_UNAVAILABLE",
+                "the reports could not be read; try again",
+            )
+        })?;
         let summary = History::decode(&stored, domain).summary(days, self.domains.clock.now());
         Ok(show(domain, days, summary))
     }
@@ -119,10 +113,7 @@ fn sender(sender: Sender) -> v1::DmarcSender {
         Origin::Unauthenticated => DmarcOrigin::Unauthenticated,
     };
     v1::DmarcSender {
-        address: sender
-            .address
-            .map(|address| address.to_string())
-            .unwrap_or_default(),
+        address: sender.address.map(|address| address.to_string()).unwrap_or_default(),
         origin: origin.into(),
         name: sender.name,
         counts: Some(counts(sender.counts)),

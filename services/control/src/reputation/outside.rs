@@ -37,10 +37,8 @@ impl ReputationService {
         let (tenant, name) = (tenant.parse().ok()?, name.parse().ok()?);
         let found = self.domains.find(Some(&tenant), &name).ok()?;
         let summary = self.dmarc.summary(&found.domain, 0).await.ok()?;
-        let (fact, remedy) = (
-            summary.advice.first()?,
-            format!("See: postrider domain reports {name}"),
-        );
+        let (fact, remedy) =
+            (summary.advice.first()?, format!("See: postrider domain reports {name}"));
         Some(match summary.readiness() {
             RejectReadiness::Safe | RejectReadiness::CheckOthers => {
                 passed(DMARC_REPORTS, summary.advice.join(" "))
@@ -64,22 +62,14 @@ pub(super) fn blocklists(result: Option<&BlocklistResult>) -> ReputationCheck {
             };
             let listings: Vec<String> = result.listings.iter().map(listing).collect();
             let remedy = "Remove the cause, and then ask the list for removal.";
-            failed(
-                BLOCKLISTS,
-                format!("listed by {}", listings.join(", ")),
-                remedy,
-            )
+            failed(BLOCKLISTS, format!("listed by {}", listings.join(", ")), remedy)
         }
-        Some((BlocklistState::Unknown, _)) => unknown(
-            BLOCKLISTS,
-            "a list gave no usable answer",
-            "See: postrider blocklist list",
-        ),
-        Some((BlocklistState::Unspecified, _)) | None => unknown(
-            BLOCKLISTS,
-            "no list in feedback.blocklists has been asked about it",
-            "",
-        ),
+        Some((BlocklistState::Unknown, _)) => {
+            unknown(BLOCKLISTS, "a list gave no usable answer", "See: postrider blocklist list")
+        }
+        Some((BlocklistState::Unspecified, _)) | None => {
+            unknown(BLOCKLISTS, "no list in feedback.blocklists has been asked about it", "")
+        }
     }
 }
 

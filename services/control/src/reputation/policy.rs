@@ -11,9 +11,7 @@ use tonic::Status;
 /// Validates a policy. Returns its tenant, or `None` for the default.
 pub(super) fn check(wire: Option<GuardPolicy>) -> Result<(Option<Tenant>, Settings), Status> {
     let mut violations = Violations::default();
-    let wire = violations
-        .check("policy", wire.ok_or("is missing"))
-        .unwrap_or_default();
+    let wire = violations.check("policy", wire.ok_or("is missing")).unwrap_or_default();
     let tenant = match wire.tenant.as_str() {
         "" => None,
         name => violations.check("policy.tenant", name.parse::<Tenant>()),
@@ -22,10 +20,7 @@ pub(super) fn check(wire: Option<GuardPolicy>) -> Result<(Option<Tenant>, Settin
         GuardAction::try_from(wire.action).map_err(|_| "must be pause_bulk, pause, warn or off");
     let wait = wire.first_portion_wait;
     let settings = Settings {
-        action: match violations
-            .check("policy.action", action)
-            .unwrap_or_default()
-        {
+        action: match violations.check("policy.action", action).unwrap_or_default() {
             GuardAction::Unspecified => None,
             GuardAction::PauseBulk => Some(Action::PauseBulk),
             GuardAction::Pause => Some(Action::Pause),
@@ -70,9 +65,7 @@ pub(super) fn as_set(tenant: &str, settings: &Settings) -> GuardPolicy {
         dead_address_percent: settings.dead_address_percent,
         complaint_percent: settings.complaint_percent,
         first_portion: settings.first_portion,
-        first_portion_wait: settings
-            .first_portion_wait
-            .and_then(|wait| wait.try_into().ok()),
+        first_portion_wait: settings.first_portion_wait.and_then(|wait| wait.try_into().ok()),
     }
 }
 

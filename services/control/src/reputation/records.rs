@@ -28,10 +28,7 @@ impl GuardRecords {
     pub(crate) async fn follow(queue: &Queue, metrics: &Metrics, tasks: &Tasks) -> Self {
         let (records, follow) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
         let until = || tasks.shutdown().token();
-        tasks.spawn(
-            "follow the guard",
-            until().run_until_cancelled_owned(follow),
-        );
+        tasks.spawn("follow the guard", until().run_until_cancelled_owned(follow));
         until().run_until_cancelled(records.loaded()).await;
         let observed = Self(records.clone());
         metrics.observe(&GUARD_WARNINGS, move |gauge| {
@@ -53,17 +50,12 @@ impl GuardRecords {
     /// Whether a job that is postponed until `due_at` waits for the first portion of its campaign. `last` is its last
     /// event. Only the workers know for sure, so this judges by the campaign's results.
     pub(crate) fn holds_back(&self, last: &Event, due_at: Timestamp, now: Timestamp) -> bool {
-        let (policy, campaign) = (
-            self.policies().of(last.tenant.as_str()),
-            &last.labels.campaign,
-        );
+        let (policy, campaign) = (self.policies().of(last.tenant.as_str()), &last.labels.campaign);
         let record = self.of(&last.tenant);
         let results = record.as_deref().and_then(GuardRecord::results);
         let sent = results.map_or(0, |results| results.messages_of(last.class, campaign, now));
         let wait = due_at.duration_since(now).unsigned_abs();
-        policy
-            .portion(last.class)
-            .is_some_and(|portion| sent <= portion.into())
+        policy.portion(last.class).is_some_and(|portion| sent <= portion.into())
             && last.attempt == 0
             && !campaign.is_empty()
             && wait <= policy.first_portion_wait + SCHEDULE_PRECISION
@@ -71,9 +63,7 @@ impl GuardRecords {
 
     /// Whether the policy pauses the selected mail if that is above a line.
     pub(crate) fn may_pause(&self, mail: &Selection) -> bool {
-        let policy = self
-            .policies()
-            .of(mail.tenant.as_ref().map_or("", Tenant::as_str));
+        let policy = self.policies().of(mail.tenant.as_ref().map_or("", Tenant::as_str));
         policy.pauses(mail.class.unwrap_or(Class::Bulk))
     }
 

@@ -20,9 +20,8 @@ impl ReputationService {
     ) -> Result<Vec<SourceReputation>, Status> {
         let (plan, _) = plan::read(&self.tenants.directory)?;
         let added = plan.sources.iter();
-        let mut sources: Vec<(&str, Option<&Way>)> = added
-            .map(|(name, record)| (name.as_str(), Some(&record.way)))
-            .collect();
+        let mut sources: Vec<(&str, Option<&Way>)> =
+            added.map(|(name, record)| (name.as_str(), Some(&record.way))).collect();
         if sources.is_empty() || position.of_source(DEFAULT_NAME, now).messages() > 0 {
             sources.push((DEFAULT_NAME, None));
         }
@@ -34,10 +33,7 @@ impl ReputationService {
         let mut checked: Vec<_> = stream::iter(checking).buffered(CONCURRENCY).collect().await;
         let lists = self.blocklists.status();
         // Blocklists name the default source by `delivery.source`.
-        let own = lists
-            .sources
-            .iter()
-            .find(|source| !plan.has_source(&source.name));
+        let own = lists.sources.iter().find(|source| !plan.has_source(&source.name));
         for SourceReputation { name, checks, .. } in &mut checked {
             let own = own.filter(|_| name.as_str() == DEFAULT_NAME);
             let result = lists.of_source(own.map_or(name.as_str(), |own| &own.name));

@@ -24,17 +24,13 @@ impl ReputationService {
         now: Timestamp,
     ) -> Result<(Vec<TenantReputation>, String), Status> {
         let page = Page::check(&tenant_prefix(), request.page_size, &request.page_token)?;
-        let (policies, paused) = (
-            self.guard.policies(),
-            self.snapshots.paused(&self.orders).await,
-        );
+        let (policies, paused) = (self.guard.policies(), self.snapshots.paused(&self.orders).await);
         let names = self.tenants.list(only).into_iter();
         let names = names.filter_map(|tenant| tenant.name.parse::<Tenant>().ok());
         let entries = names.map(|name| (tenant_key(&name), name));
         let lists = self.blocklists.status();
-        let (mut tenants, next) = page.of(entries, |name| {
-            self.tenant(&name, &policies, &paused, &lists, now)
-        });
+        let (mut tenants, next) =
+            page.of(entries, |name| self.tenant(&name, &policies, &paused, &lists, now));
         self.add_dmarc_reports(&mut tenants).await;
         Ok((tenants, next))
     }
@@ -48,16 +44,10 @@ impl ReputationService {
         now: Timestamp,
     ) -> TenantReputation {
         let (record, nothing) = (self.guard.of(name), TenantResults::default());
-        let results = record
-            .as_deref()
-            .and_then(GuardRecord::results)
-            .unwrap_or(&nothing);
+        let results = record.as_deref().and_then(GuardRecord::results).unwrap_or(&nothing);
         let domains = self.domains.list(Some(name)).into_iter();
         let domains: Vec<SendingDomain> = domains.map(|found| found.domain).collect();
-        let (total, by_domain) = (
-            results.total().total(now),
-            by_domain(&domains, results, now),
-        );
+        let (total, by_domain) = (results.total().total(now), by_domain(&domains, results, now));
         let domains = domains.iter().map(|domain| {
             let counts = by_domain.get(&domain.name).copied().unwrap_or_default();
             self.domain(domain, &counts, lists)
@@ -98,9 +88,7 @@ impl ReputationService {
         };
         let orders = self.orders.suspensions_of(&mail);
         let first = orders.iter().find(|order| order.hold.is_some())?;
-        let ends = orders
-            .iter()
-            .filter_map(|order| Some(order.hold.as_ref()?.last));
+        let ends = orders.iter().filter_map(|order| Some(order.hold.as_ref()?.last));
         let paused = paused.get(&mail).copied().unwrap_or_default();
         Some(GuardFinding {
             selection: Some(api::selection_to_wire(&mail)),
@@ -137,10 +125,8 @@ fn by_domain(
     results: &TenantResults,
     now: Timestamp,
 ) -> HashMap<Domain, Counts> {
-    let mut sums: HashMap<_, _> = domains
-        .iter()
-        .map(|domain| (domain.name.clone(), Counts::default()))
-        .collect();
+    let mut sums: HashMap<_, _> =
+        domains.iter().map(|domain| (domain.name.clone(), Counts::default())).collect();
     for (name, window) in results.domains() {
         let Ok(author) = name.parse::<Domain>() else {
             continue;

@@ -45,11 +45,7 @@ impl Checker {
         record: Option<&SourceRecord>,
         to: &Domain,
     ) -> Result<CheckSourceResponse, Status> {
-        let trial = SourceTrial {
-            source: name.to_string(),
-            to: to.to_string(),
-            names_only: false,
-        };
+        let trial = SourceTrial { source: name.to_string(), to: to.to_string(), names_only: false };
         let trial = self.ask_worker(trial).await?;
         let way = record.map(|record| &record.way);
         let mut findings = vec![connection(&trial, way)];
@@ -100,11 +96,7 @@ impl Checker {
             self.ehlo_name(address, &name),
             self.spf(address)
         );
-        let grades = [
-            ("reverse dns", reverse),
-            ("ehlo name", forward),
-            ("spf", spf),
-        ];
+        let grades = [("reverse dns", reverse), ("ehlo name", forward), ("spf", spf)];
         let is_public = Dialable::default().check(address).is_ok();
         let finding = |(check, grade)| match grade {
             Grade::Failed(..) if !is_public => {
@@ -199,11 +191,6 @@ impl Grade {
             Self::Failed(found, remedy) => (CheckResult::Failed, found, remedy),
             Self::Unknown(found, remedy) => (CheckResult::Unknown, found, remedy.to_owned()),
         };
-        SourceFinding {
-            check: check.to_owned(),
-            result: result.into(),
-            found,
-            remedy,
-        }
+        SourceFinding { check: check.to_owned(), result: result.into(), found, remedy }
     }
 }

@@ -65,8 +65,7 @@ pub(crate) async fn forget_tenant(
     tenant: &Tenant,
 ) -> Result<(), Status> {
     let forget = |plan: &mut SourcePlan| {
-        plan.rules
-            .retain(|rule| rule.tenant.as_ref() != Some(tenant));
+        plan.rules.retain(|rule| rule.tenant.as_ref() != Some(tenant));
         for pool in plan.pools.values_mut() {
             pool.tenants.retain(|allowed| allowed != tenant);
         }
@@ -86,18 +85,10 @@ fn encode(plan: &SourcePlan) -> Result<Vec<u8>, Status> {
     ];
     if let Some((_, max, things)) = limits.iter().find(|(count, max, _)| count > max) {
         let problem = format!("there can be at most {max} {things}; remove some");
-        return Err(status(
-            Code::FailedPrecondition,
-            "TOO_MANY_SOURCES",
-            &problem,
-        ));
+        return Err(status(Code::FailedPrecondition, "TOO_MANY_SOURCES", &problem));
     }
     match conflict(plan) {
-        Some(problem) => Err(status(
-            Code::FailedPrecondition,
-            "SOURCES_CONFLICT",
-            &problem,
-        )),
+        Some(problem) => Err(status(Code::FailedPrecondition, "SOURCES_CONFLICT", &problem)),
         None => Ok(bytes),
     }
 }

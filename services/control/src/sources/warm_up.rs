@@ -111,11 +111,7 @@ impl WarmUpService {
         };
         let counting = until().run_until_cancelled_owned(counter.run());
         tasks.spawn("count results of warm-ups", counting);
-        Self {
-            warm_ups,
-            directory,
-            reader: queue.event_reader(),
-        }
+        Self { warm_ups, directory, reader: queue.event_reader() }
     }
 
     /// The warm-up of `source`, if it has one that this build can read.
@@ -148,11 +144,7 @@ impl WarmUpService {
             let problem = format!(
                 "source: {source} is a relay, which sends from addresses of its own; warm them up there"
             );
-            return Err(status(
-                Code::FailedPrecondition,
-                "SOURCE_IS_RELAY",
-                &problem,
-            ));
+            return Err(status(Code::FailedPrecondition, "SOURCE_IS_RELAY", &problem));
         }
         Ok(())
     }

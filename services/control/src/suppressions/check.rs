@@ -79,27 +79,22 @@ pub(super) fn suppression(
     let since = time("since", asked.since, &mut violations);
     let expires_at = time("expires_at", asked.expires_at, &mut violations);
     if expires_at.is_some_and(|end| end <= now) {
-        violations.add(
-            "expires_at",
-            "is in the past; omit it to suppress permanently",
-        );
+        violations.add("expires_at", "is in the past; omit it to suppress permanently");
     }
-    let suppression = recipient
-        .zip(reason)
-        .map(|(recipient, reason)| Suppression {
-            tenant: target.tenant.clone(),
-            recipient_key: key(&recipient),
-            recipient: Some(recipient),
-            scope: scope.unwrap_or_else(|| default_scope(reason)),
-            reason,
-            origin: target.origin,
-            event_id: String::new(),
-            report_id: String::new(),
-            detail: asked.note,
-            since: since.unwrap_or(now).min(now),
-            expires_at,
-            removed_at: None,
-        });
+    let suppression = recipient.zip(reason).map(|(recipient, reason)| Suppression {
+        tenant: target.tenant.clone(),
+        recipient_key: key(&recipient),
+        recipient: Some(recipient),
+        scope: scope.unwrap_or_else(|| default_scope(reason)),
+        reason,
+        origin: target.origin,
+        event_id: String::new(),
+        report_id: String::new(),
+        detail: asked.note,
+        since: since.unwrap_or(now).min(now),
+        expires_at,
+        removed_at: None,
+    });
     violations.finish(suppression)
 }
 

@@ -176,10 +176,9 @@ impl Import {
                     part.count += 1;
                     part.bytes += bytes;
                 }
-                Err(refused) => part.refused.push(RefusedAddress {
-                    line,
-                    problem: refused.to_string(),
-                }),
+                Err(refused) => {
+                    part.refused.push(RefusedAddress { line, problem: refused.to_string() })
+                }
             }
         }
         Ok(())

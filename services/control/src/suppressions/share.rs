@@ -28,18 +28,12 @@ pub(crate) struct Share<'a> {
 impl<'a> Share<'a> {
     /// The share that `new` counts against.
     pub(crate) fn of(new: &'a Suppression) -> Self {
-        Self {
-            tenant: new.tenant.as_ref(),
-            origin: new.origin,
-        }
+        Self { tenant: new.tenant.as_ref(), origin: new.origin }
     }
 
     /// The share for changes that the events of `tenant` cause.
     pub(crate) fn of_events(tenant: &'a Tenant) -> Self {
-        Self {
-            tenant: Some(tenant),
-            origin: SuppressionOrigin::Event,
-        }
+        Self { tenant: Some(tenant), origin: SuppressionOrigin::Event }
     }
 
     /// Whether a shard may change from `before` to `after`. A change that adds nothing always may.
@@ -129,12 +123,7 @@ mod tests {
         assert!(!add(&mut shard, "acme", SuppressionOrigin::Tenant, 1));
         assert!(add(&mut shard, "acme", SuppressionOrigin::Event, 100));
         assert!(!add(&mut shard, "acme", SuppressionOrigin::Event, 1000));
-        assert!(add(
-            &mut shard,
-            "acme",
-            SuppressionOrigin::Administrator,
-            1000
-        ));
+        assert!(add(&mut shard, "acme", SuppressionOrigin::Administrator, 1000));
         assert!(add(&mut shard, "acme", SuppressionOrigin::Tenant, 0));
     }
 

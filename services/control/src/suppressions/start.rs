@@ -42,9 +42,5 @@ pub(crate) async fn start(
     let naming = unnamed::run(Arc::clone(&writer), history.clone());
     let naming = tasks.shutdown().token().run_until_cancelled_owned(naming);
     tasks.spawn("find addresses of suppressions", naming);
-    Ok(SuppressionsService {
-        writer,
-        memory: Arc::clone(memory),
-        tasks: tasks.clone(),
-    })
+    Ok(SuppressionsService { writer, memory: Arc::clone(memory), tasks: tasks.clone() })
 }

@@ -77,13 +77,7 @@ impl Writer {
         rules: Rules,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self {
-            store,
-            known,
-            rules,
-            clock,
-            turns: (0..SHARDS).map(|_| Mutex::default()).collect(),
-        }
+        Self { store, known, rules, clock, turns: (0..SHARDS).map(|_| Mutex::default()).collect() }
     }
 
     pub(crate) fn now(&self) -> Timestamp {
@@ -140,9 +134,7 @@ impl Writer {
     /// Erases all suppressions and soft bounces of `tenant`, including those that have ended.
     pub(crate) async fn erase(&self, tenant: &Tenant) -> Result<(), WriteError> {
         let erase = |shard: &mut SuppressionShard| {
-            shard
-                .suppressions
-                .retain(|known| known.tenant.as_ref() != Some(tenant));
+            shard.suppressions.retain(|known| known.tenant.as_ref() != Some(tenant));
             shard.soft_bounces.retain(|known| known.tenant != *tenant);
         };
         let changes = stream::iter(0..SHARDS).map(|number| self.change(number, erase));
@@ -157,8 +149,7 @@ impl Writer {
         recipient: RecipientKey,
     ) -> Result<(), WriteError> {
         let number = self.known.shard_of(Some(tenant), recipient);
-        self.change(number, |known| shard::unname(known, tenant, recipient))
-            .await
+        self.change(number, |known| shard::unname(known, tenant, recipient)).await
     }
 
     /// The records of one recipient in the list of `tenant`, or in the list for all tenants.
@@ -218,10 +209,7 @@ mod tests {
 
     #[test]
     fn only_transient_errors_suggest_a_retry() {
-        let too_new = api::DecodeError::TooNew {
-            version: 2,
-            readable: 1,
-        };
+        let too_new = api::DecodeError::TooNew { version: 2, readable: 1 };
         let refused = Status::from(WriteError::from(too_new));
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert!(refused.message().ends_with("upgrade ingest"), "{refused}");

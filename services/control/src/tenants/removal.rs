@@ -79,15 +79,10 @@ impl Remover {
 
     /// Records a removal at the time `ahead` from now.
     async fn record_removal(&self, name: &Tenant, ahead: Duration) -> Result<Removal, Status> {
-        let removal = Removal {
-            tenant: name.clone(),
-            at: self.tenants.clock.now() + ahead,
-        };
+        let removal = Removal { tenant: name.clone(), at: self.tenants.clock.now() + ahead };
         let (directory, key) = (&self.tenants.directory, removal_key(name));
         let based_on = directory.get(&key).map(|record| record.revision);
-        let stored = directory
-            .put(&key, api::encode_removal(&removal), based_on)
-            .await;
+        let stored = directory.put(&key, api::encode_removal(&removal), based_on).await;
         stored.map_err(|error| not_changed(name, &error))?;
         Ok(removal)
     }
@@ -107,11 +102,7 @@ impl Remover {
         records: Vec<(String, Record<DirectoryRecord>)>,
     ) -> Result<(), Status> {
         for (key, record) in records {
-            let removed = self
-                .tenants
-                .directory
-                .force_remove(&key, record.revision)
-                .await;
+            let removed = self.tenants.directory.force_remove(&key, record.revision).await;
             removed.map_err(|error| not_changed(name, &error))?;
         }
         Ok(())

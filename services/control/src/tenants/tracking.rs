@@ -71,11 +71,7 @@ impl Tracking for TrackingService {
         request: Request<SetOptOutRequest>,
     ) -> Result<Response<OptOut>, Status> {
         let caller = Caller::of(&request);
-        let SetOptOutRequest {
-            tenant,
-            address,
-            opted_out,
-        } = request.into_inner();
+        let SetOptOutRequest { tenant, address, opted_out } = request.into_inner();
         let (tenant, recipient) = self.recipient(&caller, &tenant, &address)?;
         let changed = match opted_out {
             true => {
@@ -95,11 +91,7 @@ impl Tracking for TrackingService {
         let caller = Caller::of(&request);
         let GetOptOutRequest { tenant, address } = request.into_inner();
         let (tenant, recipient) = self.recipient(&caller, &tenant, &address)?;
-        let opted_out = self
-            .opt_outs
-            .contains(&tenant, recipient)
-            .await
-            .map_err(unavailable)?;
+        let opted_out = self.opt_outs.contains(&tenant, recipient).await.map_err(unavailable)?;
         Ok(Response::new(OptOut { address, opted_out }))
     }
 
@@ -112,10 +104,7 @@ impl Tracking for TrackingService {
         let BlockLinksRequest { tenant, blocked } = request.into_inner();
         let tenant = caller.one_tenant(&tenant)?;
         let set = |record: &mut TenantRecord| record.links_are_blocked = blocked;
-        self.tenants
-            .change(&tenant, set, 0)
-            .await
-            .map(Response::new)
+        self.tenants.change(&tenant, set, 0).await.map(Response::new)
     }
 }
 
@@ -126,11 +115,7 @@ impl TrackingService {
         }
         let problem = "this installation cannot track yet: set feedback.tracking_url in the configuration of ingest and \
                        feedback, and restart them";
-        Err(status(
-            Code::FailedPrecondition,
-            "TRACKING_NOT_CONFIGURED",
-            problem,
-        ))
+        Err(status(Code::FailedPrecondition, "TRACKING_NOT_CONFIGURED", problem))
     }
 
     /// The tenant and the recipient that a request names.
@@ -153,22 +138,14 @@ impl TrackingService {
     async fn check_room(&self, tenant: &Tenant, recipient: RecipientKey) -> Result<(), Status> {
         let count = self.opt_outs.count(tenant).await.map_err(unavailable)?;
         if count < MAX_OPT_OUTS
-            || self
-                .opt_outs
-                .contains(tenant, recipient)
-                .await
-                .map_err(unavailable)?
+            || self.opt_outs.contains(tenant, recipient).await.map_err(unavailable)?
         {
             return Ok(());
         }
         let problem = format!(
             "the tenant has {MAX_OPT_OUTS} opt-outs, which is the limit; remove some, or use the mode anonymous"
         );
-        Err(status(
-            Code::FailedPrecondition,
-            "TOO_MANY_OPT_OUTS",
-            &problem,
-        ))
+        Err(status(Code::FailedPrecondition, "TOO_MANY_OPT_OUTS", &problem))
     }
 }
 
@@ -186,12 +163,8 @@ fn settings(given: &v1::TrackingSettings) -> Result<TrackingSettings, Status> {
     let mut exempt_hosts = Vec::new();
     for (index, host) in given.exempt_hosts.iter().enumerate().take(MAX_EXEMPT_HOSTS) {
         let read = host.parse::<Domain>();
-        let read = read.map_err(|_| {
-            format!(
-                "{} is not a host name such as app.shop.example",
-                quoted(host)
-            )
-        });
+        let read = read
+            .map_err(|_| format!("{} is not a host name such as app.shop.example", quoted(host)));
         exempt_hosts.extend(violations.check(format!("settings.exempt_hosts[{index}]"), read));
     }
     Ok(violations.finish(Some(TrackingSettings {
@@ -220,9 +193,5 @@ fn host_label(text: &str, domain: &model::SendingDomain) -> Result<ReturnPathLab
 /// The status for an error of the stream of opt-outs.
 pub(super) fn unavailable(error: QueueError) -> Status {
     tracing::warn!(%error, "opt-outs not read or changed");
-    status(
-        Code::Unavailable,
-        "QUEUE_NOT_WRITABLE",
-        "the opt-outs are not available; try again",
-    )
+    status(Code::Unavailable, "QUEUE_NOT_WRITABLE", "the opt-outs are not available; try again")
 }

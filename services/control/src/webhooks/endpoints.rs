@@ -45,10 +45,7 @@ pub(super) struct Found {
 }
 
 pub(super) fn outbox(webhook: &StoredWebhook) -> Outbox {
-    Outbox {
-        tenant: webhook.tenant.clone(),
-        webhook: webhook.id,
-    }
+    Outbox { tenant: webhook.tenant.clone(), webhook: webhook.id }
 }
 
 impl Endpoints {
@@ -58,10 +55,7 @@ impl Endpoints {
             return Ok(None);
         };
         let webhook = record.value.map_err(|problem| unreadable(&key, &problem))?;
-        Ok(Some(Found {
-            webhook: Arc::unwrap_or_clone(webhook),
-            revision: record.revision,
-        }))
+        Ok(Some(Found { webhook: Arc::unwrap_or_clone(webhook), revision: record.revision }))
     }
 
     /// The webhooks of one tenant, or of all, with their keys.
@@ -69,10 +63,7 @@ impl Endpoints {
         &self,
         tenant: Option<&Tenant>,
     ) -> impl Iterator<Item = (String, Arc<StoredWebhook>)> + use<> {
-        let records = self
-            .directory
-            .list(&api::webhook_prefix(tenant))
-            .into_iter();
+        let records = self.directory.list(&api::webhook_prefix(tenant)).into_iter();
         records.filter_map(|(key, record)| Some((key, record.value.ok()?)))
     }
 
@@ -92,11 +83,7 @@ impl Endpoints {
             let problem = format!(
                 "the tenant {tenant} has {MAX_WEBHOOKS} webhooks, which is the limit; remove one"
             );
-            return Err(status(
-                Code::FailedPrecondition,
-                "TOO_MANY_WEBHOOKS",
-                &problem,
-            ));
+            return Err(status(Code::FailedPrecondition, "TOO_MANY_WEBHOOKS", &problem));
         }
         let id = WebhookId::fresh();
         let mut webhook = StoredWebhook {
@@ -106,11 +93,7 @@ impl Endpoints {
                 id: id.to_string(),
                 ..Webhook::default()
             },
-            tenant_removed_at: self
-                .tenants
-                .directory
-                .removal(&tenant)
-                .map(|removal| removal.at),
+            tenant_removed_at: self.tenants.directory.removal(&tenant).map(|removal| removal.at),
             sealed_secrets: Bytes::new(),
             tenant,
             name,
@@ -120,14 +103,7 @@ impl Endpoints {
         let key = checked.key.clone().unwrap_or_else(new_key);
         let secret = checked.key.is_none().then(|| secret_text(&key));
         let headers = checked.apply(&mut webhook.shown);
-        self.seal(
-            &mut webhook,
-            &WebhookSecrets {
-                key,
-                headers,
-                ..WebhookSecrets::default()
-            },
-        )?;
+        self.seal(&mut webhook, &WebhookSecrets { key, headers, ..WebhookSecrets::default() })?;
         Ok(AddWebhookResponse {
             webhook: Some(self.store(webhook, None, "added").await?),
             secret: secret.unwrap_or_default(),
@@ -137,10 +113,7 @@ impl Endpoints {
     /// Replaces the settings. A new secret in them begins a rotation.
     pub(super) async fn replace_settings(
         &self,
-        Found {
-            mut webhook,
-            revision,
-        }: Found,
+        Found { mut webhook, revision }: Found,
         settings: &WebhookSettings,
     ) -> Result<Webhook, Status> {
         let checked = CheckedSettings::of(settings, &self.dialable)?;
@@ -155,16 +128,12 @@ impl Endpoints {
 
     pub(super) async fn rotate(
         &self,
-        Found {
-            mut webhook,
-            revision,
-        }: Found,
+        Found { mut webhook, revision }: Found,
     ) -> Result<RotateWebhookSecretResponse, Status> {
         let mut secrets = self.open(&webhook)?;
         self.replace_key(&mut secrets, new_key());
         self.seal(&mut webhook, &secrets)?;
-        self.store(webhook, Some(revision), "secret rotated")
-            .await?;
+        self.store(webhook, Some(revision), "secret rotated").await?;
         Ok(RotateWebhookSecretResponse {
             secret: secret_text(&secrets.key),
             previous_expires_at: secrets.previous_expires_at,
@@ -173,10 +142,7 @@ impl Endpoints {
 
     pub(super) async fn enable(
         &self,
-        Found {
-            mut webhook,
-            revision,
-        }: Found,
+        Found { mut webhook, revision }: Found,
     ) -> Result<Webhook, Status> {
         self.switch_on(&mut webhook);
         self.store(webhook, Some(revision), "switched on").await
@@ -184,33 +150,18 @@ impl Endpoints {
 
     pub(super) async fn disable(
         &self,
-        Found {
-            mut webhook,
-            revision,
-        }: Found,
+        Found { mut webhook, revision }: Found,
     ) -> Result<Webhook, Status> {
-        let checkpoint = self
-            .queue
-            .outboxes()
-            .checkpoint()
-            .await
-            .map_err(unavailable)?;
+        let checkpoint = self.queue.outboxes().checkpoint().await.map_err(unavailable)?;
         let checkpoint = WebhookCheckpoint::decode(checkpoint).unwrap_or_default();
-        webhook.disable(
-            self.tenants.clock.now(),
-            "switched off on request",
-            &checkpoint,
-        );
+        webhook.disable(self.tenants.clock.now(), "switched off on request", &checkpoint);
         self.store(webhook, Some(revision), "switched off").await
     }
 
     /// Asks the events service for a replay. A tenant has one at a time, because each reads all tenants' events.
     pub(super) async fn start_replay(
         &self,
-        Found {
-            mut webhook,
-            revision,
-        }: Found,
+        Found { mut webhook, revision }: Found,
         since: Timestamp,
     ) -> Result<Webhook, Status> {
         let name = &webhook.name;
@@ -218,11 +169,7 @@ impl Endpoints {
             let problem = format!(
                 "the webhook {name} is switched off; switch it on with: postrider webhook enable {name}"
             );
-            return Err(status(
-                Code::FailedPrecondition,
-                "WEBHOOK_DISABLED",
-                &problem,
-            ));
+            return Err(status(Code::FailedPrecondition, "WEBHOOK_DISABLED", &problem));
         }
         let mut others = self.readable(Some(&webhook.tenant));
         if let Some((_, other)) =
@@ -234,12 +181,7 @@ impl Endpoints {
             );
             return Err(status(Code::FailedPrecondition, "REPLAY_RUNNING", &problem));
         }
-        let oldest = self
-            .queue
-            .event_reader()
-            .oldest()
-            .await
-            .map_err(unavailable)?;
+        let oldest = self.queue.event_reader().oldest().await.map_err(unavailable)?;
         // The replay that this one replaces may not have come far.
         let replaced = webhook.shown.replay.and_then(|replay| replay.since);
         if let Some(replaced) = replaced.as_ref().and_then(api::timestamp_from_wire) {
@@ -248,9 +190,7 @@ impl Endpoints {
         let missed_since = webhook.shown.missed_since;
         webhook.shown.missed_since = missed_since.filter(|_| webhook.missed_since() < Some(since));
         webhook.shown.replay = Some(WebhookReplay {
-            since: Some(timestamp_to_wire(
-                oldest.map_or(since, |oldest| oldest.max(since)),
-            )),
+            since: Some(timestamp_to_wire(oldest.map_or(since, |oldest| oldest.max(since)))),
             until: Some(timestamp_to_wire(self.tenants.clock.now())),
         });
         self.store(webhook, Some(revision), "replay started").await
@@ -259,8 +199,7 @@ impl Endpoints {
     /// Removes all webhooks of a tenant, even those that this build cannot read.
     pub(crate) async fn remove_all(&self, tenant: &Tenant) -> Result<(), Status> {
         for (key, record) in self.directory.list(&api::webhook_prefix(Some(tenant))) {
-            self.erase(&key, record.revision, record.value.as_deref().ok())
-                .await?;
+            self.erase(&key, record.revision, record.value.as_deref().ok()).await?;
         }
         let (tenant, webhook) = (tenant.clone(), api::inbox_id(tenant));
         let (outboxes, inbox) = (self.queue.outboxes(), Outbox { tenant, webhook });
@@ -293,9 +232,8 @@ impl Endpoints {
 
     fn replace_key(&self, secrets: &mut WebhookSecrets, key: Bytes) {
         secrets.previous_key = std::mem::replace(&mut secrets.key, key);
-        secrets.previous_expires_at = Some(timestamp_to_wire(
-            self.tenants.clock.now() + ROTATION_OVERLAP,
-        ));
+        secrets.previous_expires_at =
+            Some(timestamp_to_wire(self.tenants.clock.now() + ROTATION_OVERLAP));
     }
 
     async fn store(
@@ -304,30 +242,21 @@ impl Endpoints {
         based_on: Option<u64>,
         change: &str,
     ) -> Result<Webhook, Status> {
-        let stored = self
-            .directory
-            .put(&webhook.key(), webhook.encode(), based_on)
-            .await;
+        let stored = self.directory.put(&webhook.key(), webhook.encode(), based_on).await;
         stored.map_err(|error| not_changed(&webhook.name, &error))?;
         tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, change, "webhook stored");
         Ok(webhook.shown)
     }
 
     fn seal(&self, webhook: &mut StoredWebhook, secrets: &WebhookSecrets) -> Result<(), Status> {
-        let sealed = self
-            .sealer()?
-            .seal(&secrets.encode_to_vec(), &webhook.place());
-        webhook.sealed_secrets = sealed
-            .map_err(|_| Status::internal("the secret could not be encrypted"))?
-            .into();
+        let sealed = self.sealer()?.seal(&secrets.encode_to_vec(), &webhook.place());
+        webhook.sealed_secrets =
+            sealed.map_err(|_| Status::internal("the secret could not be encrypted"))?.into();
         Ok(())
     }
 
     fn open(&self, webhook: &StoredWebhook) -> Result<WebhookSecrets, Status> {
-        let opened = self
-            .sealer()?
-            .open(&webhook.sealed_secrets, &webhook.place())
-            .ok();
+        let opened = self.sealer()?.open(&webhook.sealed_secrets, &webhook.place()).ok();
         opened.and_then(|bytes| WebhookSecrets::decode(&bytes[..]).ok()).ok_or_else(|| {
             let problem = "the webhook was stored with another domains.secret_file; restore that file, or remove the webhook and add it again";
             status(Code::FailedPrecondition, "SECRET_UNREADABLE", problem)
@@ -351,8 +280,5 @@ fn repeated(existing: Webhook, settings: &WebhookSettings) -> Result<AddWebhookR
         );
         return Err(status(Code::AlreadyExists, "WEBHOOK_EXISTS", &problem));
     }
-    Ok(AddWebhookResponse {
-        webhook: Some(existing),
-        secret: String::new(),
-    })
+    Ok(AddWebhookResponse { webhook: Some(existing), secret: String::new() })
 }

@@ -20,22 +20,10 @@ const MAX_HEADERS: usize = 10;
 /// The maximum bytes of one header field, name and value.
 const MAX_HEADER_BYTES: usize = 2048;
 /// The header fields that Postrider sets, besides those that begin with `content-` or `webhook-`.
-const OWN_HEADERS: [&str; 8] = [
-    "connection",
-    "expect",
-    "host",
-    "keep-alive",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
-const LISTMONK_KINDS: [EventKind; 4] = [
-    EventKind::Bounced,
-    EventKind::Expired,
-    EventKind::Complained,
-    EventKind::Suppressed,
-];
+const OWN_HEADERS: [&str; 8] =
+    ["connection", "expect", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
+const LISTMONK_KINDS: [EventKind; 4] =
+    [EventKind::Bounced, EventKind::Expired, EventKind::Complained, EventKind::Suppressed];
 const SECRET_PREFIX: &str = "whsec_";
 
 /// Valid settings.
@@ -65,15 +53,8 @@ impl<'a> CheckedSettings<'a> {
         }
         check_events(given, &mut violations);
         let key = (!given.secret.is_empty()).then(|| key(&given.secret));
-        let key = violations
-            .check("settings.secret", key.transpose())
-            .flatten();
-        violations.finish(url.map(|url| Self {
-            given,
-            url,
-            headers,
-            key,
-        }))
+        let key = violations.check("settings.secret", key.transpose()).flatten();
+        violations.finish(url.map(|url| Self { given, url, headers, key }))
     }
 
     /// Copies the settings into `webhook`, except for the header fields, which it returns.
@@ -102,20 +83,14 @@ pub(super) fn secret_text(key: &[u8]) -> String {
 }
 
 fn key(secret: &str) -> Result<Bytes, &'static str> {
-    let key = secret
-        .strip_prefix(SECRET_PREFIX)
-        .and_then(|text| STANDARD.decode(text).ok());
-    let key = key
-        .filter(|key| (24..=64).contains(&key.len()))
-        .map(Bytes::from);
+    let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
+    let key = key.filter(|key| (24..=64).contains(&key.len())).map(Bytes::from);
     key.ok_or("must be whsec_ and 24 to 64 bytes in base64; create one with: echo whsec_$(openssl rand -base64 32)")
 }
 
 /// Refuses private addresses early. Names can point anywhere, so the events service checks each connection too.
 fn url(text: &str, dialable: &Dialable) -> Result<Url, String> {
-    let url = Url::parse(text)
-        .ok()
-        .filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or("must be an http or https URL, such as https://shop.example/hooks/mail")?;
     if url.as_str().len() > MAX_URL_BYTES {
         return Err(format!("is longer than {MAX_URL_BYTES} bytes; shorten it"));
@@ -128,18 +103,13 @@ fn url(text: &str, dialable: &Dialable) -> Result<Url, String> {
     };
     let remedy =
         "use a public address, or ask the operator to allow it in events.webhooks.allowed_networks";
-    dialable
-        .check(address)
-        .map(|()| url)
-        .map_err(|refused| format!("{refused}; {remedy}"))
+    dialable.check(address).map(|()| url).map_err(|refused| format!("{refused}; {remedy}"))
 }
 
 /// Removes user and password from `url`, and returns them as the value of Authorization (RFC 7617).
 fn take_credentials(url: &mut Url) -> Option<String> {
     let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-    url.set_username("")
-        .and_then(|()| url.set_password(None))
-        .ok()?;
+    url.set_username("").and_then(|()| url.set_password(None)).ok()?;
     let decoded: Vec<u8> = percent_decode_str(&pair).collect();
     (pair != ":").then(|| format!("Basic {}", STANDARD.encode(decoded)))
 }
@@ -149,10 +119,8 @@ fn headers(
     violations: &mut Violations,
 ) -> HashMap<String, String> {
     if given.len() > MAX_HEADERS {
-        violations.add(
-            "settings.headers",
-            format!("has more than {MAX_HEADERS} fields; remove some"),
-        );
+        violations
+            .add("settings.headers", format!("has more than {MAX_HEADERS} fields; remove some"));
     }
     let mut headers = HashMap::new();
     for (name, value) in given {
@@ -182,21 +150,13 @@ fn headers(
 fn check_events(given: &WebhookSettings, violations: &mut Violations) {
     let is_listmonk = given.format() == WebhookFormat::Listmonk;
     if WebhookFormat::try_from(given.format).is_err() {
-        violations.add(
-            "settings.format",
-            "is not a format; use standard, ndjson or listmonk",
-        );
+        violations.add("settings.format", "is not a format; use standard, ndjson or listmonk");
     }
     if is_listmonk && given.batch_size > 1 {
-        violations.add(
-            "settings.batch_size",
-            "listmonk takes one event in each request; leave it out",
-        );
+        violations
+            .add("settings.batch_size", "listmonk takes one event in each request; leave it out");
     } else if given.batch_size > MAX_BATCH_SIZE {
-        violations.add(
-            "settings.batch_size",
-            format!("is too large; give 1 to {MAX_BATCH_SIZE}"),
-        );
+        violations.add("settings.batch_size", format!("is too large; give 1 to {MAX_BATCH_SIZE}"));
     }
     for (index, number) in given.kinds.iter().enumerate() {
         let problem = match EventKind::try_from(*number).unwrap_or_default() {
@@ -216,19 +176,15 @@ mod tests {
     use super::*;
 
     fn settings(url: &str) -> WebhookSettings {
-        WebhookSettings {
-            url: url.into(),
-            ..WebhookSettings::default()
-        }
+        WebhookSettings { url: url.into(), ..WebhookSettings::default() }
     }
 
     #[test]
     fn a_password_in_the_url_becomes_a_header_field() {
         let given = settings("https://api:p%40ss@lists.example/webhooks/bounce");
         let mut webhook = Webhook::default();
-        let headers = CheckedSettings::of(&given, &Dialable::default())
-            .unwrap()
-            .apply(&mut webhook);
+        let headers =
+            CheckedSettings::of(&given, &Dialable::default()).unwrap().apply(&mut webhook);
         assert_eq!(webhook.url, "https://lists.example/webhooks/bounce");
         assert_eq!(headers["authorization"], "Basic YXBpOnBAc3M=");
     }
@@ -240,52 +196,20 @@ mod tests {
             headers: [(name.into(), value.into())].into(),
             ..valid()
         };
-        let listmonk = || WebhookSettings {
-            format: WebhookFormat::Listmonk.into(),
-            ..valid()
-        };
+        let listmonk = || WebhookSettings { format: WebhookFormat::Listmonk.into(), ..valid() };
         for (given, named) in [
-            (
-                settings("ftp://u:hunter2@shop.example"),
-                "settings.url: must be",
-            ),
-            (
-                header("X-Token", "hunter2\r\nHost: x"),
-                "not a valid header field",
-            ),
+            (settings("ftp://u:hunter2@shop.example"), "settings.url: must be"),
+            (header("X-Token", "hunter2\r\nHost: x"), "not a valid header field"),
             (header("Webhook-Id", "hunter2"), "is set by Postrider"),
+            (WebhookSettings { secret: "hunter2".into(), ..valid() }, "settings.secret"),
+            (WebhookSettings { batch_size: 501, ..valid() }, "settings.batch_size"),
+            (WebhookSettings { batch_size: 2, ..listmonk() }, "settings.batch_size"),
             (
-                WebhookSettings {
-                    secret: "hunter2".into(),
-                    ..valid()
-                },
-                "settings.secret",
-            ),
-            (
-                WebhookSettings {
-                    batch_size: 501,
-                    ..valid()
-                },
-                "settings.batch_size",
-            ),
-            (
-                WebhookSettings {
-                    batch_size: 2,
-                    ..listmonk()
-                },
-                "settings.batch_size",
-            ),
-            (
-                WebhookSettings {
-                    kinds: vec![EventKind::Delivered.into()],
-                    ..listmonk()
-                },
+                WebhookSettings { kinds: vec![EventKind::Delivered.into()], ..listmonk() },
                 "settings.kinds[0]",
             ),
         ] {
-            let refused = CheckedSettings::of(&given, &Dialable::default())
-                .err()
-                .unwrap();
+            let refused = CheckedSettings::of(&given, &Dialable::default()).err().unwrap();
             let text = tonic::Status::from(refused).message().to_owned();
             assert!(text.contains(named) && !text.contains("hunter2"), "{text}");
         }

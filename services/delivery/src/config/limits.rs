@@ -83,15 +83,9 @@ impl LimitTable {
         let all = settings(faults, "limits", &all);
         let own = |(index, provider): (usize, &RawProvider)| {
             let key = format!("providers[{index}].limits");
-            (
-                Provider::new(&provider.name),
-                settings(faults, &key, &provider.limits),
-            )
+            (Provider::new(&provider.name), settings(faults, &key, &provider.limits))
         };
-        Self {
-            all,
-            by_provider: raw.providers.iter().enumerate().map(own).collect(),
-        }
+        Self { all, by_provider: raw.providers.iter().enumerate().map(own).collect() }
     }
 
     /// The settings for all providers.
@@ -107,15 +101,11 @@ impl LimitTable {
 
 fn settings(faults: &mut Faults, key: &str, raw: &RawProviderLimits) -> LimitSettings {
     let field = |name| format!("{key}.{name}");
-    let rates = raw
-        .rate
-        .as_ref()
-        .and_then(|rate| faults.parse(&field("rate"), rate));
+    let rates = raw.rate.as_ref().and_then(|rate| faults.parse(&field("rate"), rate));
     let start_rate = raw.start_rate.as_deref().unwrap_or_default();
-    for (name, count) in [
-        ("connections", raw.connections),
-        ("messages_per_connection", raw.messages_per_connection),
-    ] {
+    for (name, count) in
+        [("connections", raw.connections), ("messages_per_connection", raw.messages_per_connection)]
+    {
         if count == Some(0) {
             faults.add(&field(name), "must be at least 1");
         }
@@ -141,20 +131,11 @@ mod tests {
             limits,
             ..RawProvider::default()
         };
-        let fewer = RawProviderLimits {
-            connections: Some(2),
-            ..RawProviderLimits::default()
-        };
-        let unlimited = RawProviderLimits {
-            rate: Some(String::new()),
-            ..RawProviderLimits::default()
-        };
+        let fewer = RawProviderLimits { connections: Some(2), ..RawProviderLimits::default() };
+        let unlimited =
+            RawProviderLimits { rate: Some(String::new()), ..RawProviderLimits::default() };
         let raw = RawConfig {
-            limits: RawLimits {
-                rate: "50/s".into(),
-                connections: 10,
-                ..RawLimits::default()
-            },
+            limits: RawLimits { rate: "50/s".into(), connections: 10, ..RawLimits::default() },
             providers: vec![
                 own("google", RawProviderLimits::default()),
                 own("yahoo", fewer),
@@ -166,9 +147,7 @@ mod tests {
         let limits = ["icloud", "google", "yahoo", "mx.example.net"].map(|name| {
             let (provider, origin) = (Provider::new(name), throttle::Origin::Configured);
             let (own, all) = ([(table.of(&provider), origin)], [(table.all(), origin)]);
-            let limits = throttle::Defaults::builtin()
-                .unwrap()
-                .resolve(&provider, &own, &all);
+            let limits = throttle::Defaults::builtin().unwrap().resolve(&provider, &own, &all);
             (limits.rate.is_some(), limits.connections.0)
         });
         assert_eq!(limits, [(true, 10), (true, 10), (true, 2), (false, 10)]);

@@ -53,13 +53,7 @@ mod tests {
 
     #[test]
     fn invalid_ehlo_names_are_refused() {
-        for name in [
-            "mail.shop.example",
-            "web1",
-            "3f2a9c01b7de",
-            "192.0.2.1",
-            "2001:db8::1",
-        ] {
+        for name in ["mail.shop.example", "web1", "3f2a9c01b7de", "192.0.2.1", "2001:db8::1"] {
             assert!(ehlo_name(name).is_ok(), "{name}");
         }
         for name in [

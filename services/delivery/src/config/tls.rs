@@ -35,11 +35,6 @@ pub enum DaneMode {
 
 impl Default for TlsConfig {
     fn default() -> Self {
-        Self {
-            mta_sts: true,
-            mta_sts_port: 443,
-            dane: DaneMode::Auto,
-            trust_anchors: None,
-        }
+        Self { mta_sts: true, mta_sts_port: 443, dane: DaneMode::Auto, trust_anchors: None }
     }
 }

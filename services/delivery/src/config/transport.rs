@@ -111,10 +111,7 @@ pub struct TransportTable {
 impl TransportTable {
     /// Parses the settings. Adds errors to `faults`.
     pub(super) fn of_config(faults: &mut Faults, raw: &RawConfig) -> Self {
-        let mut table = Self {
-            chunking: raw.chunking,
-            ..Self::default()
-        };
+        let mut table = Self { chunking: raw.chunking, ..Self::default() };
         for known in &raw.providers {
             let name = Provider::new(&known.name);
             table.by_provider.insert(name, (known.tls, known.chunking));
@@ -153,23 +150,14 @@ impl TransportTable {
             RawChunking::Never => Framing::Data,
             RawChunking::Offered => Framing::Chunking,
         };
-        Transport {
-            security,
-            framing,
-            is_required,
-            published,
-        }
+        Transport { security, framing, is_required, published }
     }
 
     fn is_required_for(&self, domain: &Domain) -> bool {
         let named = self.domains.get(domain).copied();
         let tls = named.unwrap_or_else(|| {
             let ends = |(suffix, _): &&(String, RawTls)| domain.as_str().ends_with(suffix.as_str());
-            let longest = self
-                .suffixes
-                .iter()
-                .filter(ends)
-                .max_by_key(|(suffix, _)| suffix.len());
+            let longest = self.suffixes.iter().filter(ends).max_by_key(|(suffix, _)| suffix.len());
             longest.map_or(RawTls::Opportunistic, |(_, tls)| *tls)
         });
         tls == RawTls::Required
@@ -181,14 +169,9 @@ mod tests {
     use super::*;
 
     fn table(domains: &[(&str, RawTls)]) -> TransportTable {
-        let domain = |(name, tls): &(&str, RawTls)| RawDomain {
-            name: (*name).into(),
-            tls: *tls,
-        };
-        let raw = RawConfig {
-            domains: domains.iter().map(domain).collect(),
-            ..RawConfig::default()
-        };
+        let domain = |(name, tls): &(&str, RawTls)| RawDomain { name: (*name).into(), tls: *tls };
+        let raw =
+            RawConfig { domains: domains.iter().map(domain).collect(), ..RawConfig::default() };
         let mut faults = Faults::new("delivery");
         let table = TransportTable::of_config(&mut faults, &raw);
         faults.finish(Some(table)).unwrap()

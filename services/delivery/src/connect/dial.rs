@@ -39,11 +39,7 @@ impl SourceFault {
     /// The fault if binding `address` failed with `error`. `None` if the machine only lacks ports or files.
     pub(crate) fn of_bind(address: IpAddr, error: &io::Error) -> Option<Self> {
         let is_missing = error.kind() == io::ErrorKind::AddrNotAvailable;
-        is_missing.then(|| {
-            Self(format!(
-                "{address} is not an address of the worker's machine"
-            ))
-        })
+        is_missing.then(|| Self(format!("{address} is not an address of the worker's machine")))
     }
 }
 
@@ -69,15 +65,9 @@ impl Dialler {
     /// Dials one address. The error may hold a [`SourceFault`].
     pub(crate) async fn dial(self, address: IpAddr) -> io::Result<TcpStream> {
         if let Some(proxy) = &self.proxy {
-            return proxy
-                .dial(SocketAddr::new(address, self.port), self.timeout)
-                .await;
+            return proxy.dial(SocketAddr::new(address, self.port), self.timeout).await;
         }
-        let socket = if address.is_ipv4() {
-            TcpSocket::new_v4()?
-        } else {
-            TcpSocket::new_v6()?
-        };
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         if let Some(source) = self.source {
             let bound = socket.bind(SocketAddr::new(source, 0));
             bound
@@ -148,9 +138,7 @@ impl Race {
         };
         let dialler = self.dialler.clone();
         self.in_progress.push(address);
-        self.dialling.push(Box::pin(
-            async move { (address, dialler.dial(address).await) },
-        ));
+        self.dialling.push(Box::pin(async move { (address, dialler.dial(address).await) }));
         self.next_start = Instant::now() + HEAD_START;
     }
 }
@@ -193,12 +181,7 @@ mod tests {
     }
 
     fn dialler(port: u16) -> Dialler {
-        Dialler {
-            port,
-            source: None,
-            proxy: None,
-            timeout: Duration::from_secs(2),
-        }
+        Dialler { port, source: None, proxy: None, timeout: Duration::from_secs(2) }
     }
 
     #[tokio::test]
@@ -215,10 +198,7 @@ mod tests {
             let (address, connected) = race.next(&mut budget).await.unwrap();
             assert_eq!((address, connected.is_ok(), budget), (other, true, 3));
             let took = begun.elapsed();
-            assert!(
-                took >= HEAD_START && took < dialler(port).timeout,
-                "{took:?}"
-            );
+            assert!(took >= HEAD_START && took < dialler(port).timeout, "{took:?}");
             // The silent address stays in the race, in case the session on the other one fails.
             let (address, failed) = race.next(&mut budget).await.unwrap();
             let kind = failed.unwrap_err().kind();
@@ -260,28 +240,18 @@ mod tests {
     async fn addresses_of_a_family_are_dialled_in_turn() {
         let (port, v4, _v6) = listeners();
         let _queue = blackhole(&v4).await;
-        let short = Dialler {
-            timeout: HEAD_START * 2,
-            ..dialler(port)
-        };
+        let short = Dialler { timeout: HEAD_START * 2, ..dialler(port) };
         let begun = Instant::now();
         let mut race = Race::new(short.clone(), [V4, V4, V4]);
         let mut budget = 2;
         while race.next(&mut budget).await.is_some() {}
         assert_eq!((budget, race.waiting.len()), (0, 1));
-        assert!(
-            begun.elapsed() >= short.timeout * 2,
-            "{:?}",
-            begun.elapsed()
-        );
+        assert!(begun.elapsed() >= short.timeout * 2, "{:?}", begun.elapsed());
     }
 
     #[tokio::test]
     async fn a_source_address_reaches_its_own_family_only() {
-        let from_v4 = Dialler {
-            source: Some(V4),
-            ..dialler(25)
-        };
+        let from_v4 = Dialler { source: Some(V4), ..dialler(25) };
         assert!(from_v4.reaches(V4) && !from_v4.reaches(V6));
         assert!(dialler(25).reaches(V4) && dialler(25).reaches(V6));
     }

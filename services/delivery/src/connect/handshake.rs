@@ -36,10 +36,7 @@ impl Connector {
         hop: &Hop,
     ) -> Result<OpenSession, SessionError> {
         // If the host name is not valid for TLS, the address is used.
-        let host = hop
-            .mx_host
-            .parse()
-            .unwrap_or_else(|_| HostName::from(address));
+        let host = hop.mx_host.parse().unwrap_or_else(|_| HostName::from(address));
         let mut options = self.options_for(policy.transport);
         options.demands.clone_from(&policy.demands);
         let may_fall_back = policy.transport.security == Security::Opportunistic
@@ -69,10 +66,7 @@ impl Connector {
 
     pub(crate) fn options_for(&self, transport: Transport) -> Options {
         let mut options = self.options.clone();
-        options.timeouts = client::Timeouts {
-            content: self.timeouts.content,
-            ..options.timeouts
-        };
+        options.timeouts = client::Timeouts { content: self.timeouts.content, ..options.timeouts };
         options.framing = transport.framing;
         if transport.security == Security::Required && !self.requires_tls() {
             options.tls = TlsMode::Required;
@@ -89,10 +83,7 @@ impl Connector {
 /// The options to try after `options` led to `failure`. Each fallback drops a feature, so the
 /// retries end. Data injected after STARTTLS has no fallback: the mail waits.
 fn fallback(failure: &SessionError, options: &Options) -> Option<Options> {
-    let with_tls = |tls| Options {
-        tls,
-        ..options.clone()
-    };
+    let with_tls = |tls| Options { tls, ..options.clone() };
     match (failure, failure.verb()?) {
         (SessionError::Tls(TlsFailure::Handshake(_)), _)
             if options.tls == TlsMode::Opportunistic =>
@@ -105,10 +96,7 @@ fn fallback(failure: &SessionError, options: &Options) -> Option<Options> {
         (SessionError::Tls(_), _) => None,
         (_, Verb::StartTls | Verb::Handshake) => Some(with_tls(TlsMode::Off)),
         (SessionError::Closed { .. }, Verb::Ehlo) if options.dialect == Dialect::Esmtp => {
-            Some(Options {
-                dialect: Dialect::Smtp,
-                ..options.clone()
-            })
+            Some(Options { dialect: Dialect::Smtp, ..options.clone() })
         }
         _ => None,
     }

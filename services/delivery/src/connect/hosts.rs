@@ -38,16 +38,13 @@ struct HostState {
 
 impl HostState {
     fn is_past_cooldown(&self, now: Instant) -> bool {
-        self.failed_at
-            .is_none_or(|at| now.saturating_duration_since(at) >= COOLDOWN)
+        self.failed_at.is_none_or(|at| now.saturating_duration_since(at) >= COOLDOWN)
     }
 }
 
 impl Default for Hosts {
     fn default() -> Self {
-        let cache = Cache::builder()
-            .max_capacity(MAX_HOSTS)
-            .time_to_idle(IDLE_TTL);
+        let cache = Cache::builder().max_capacity(MAX_HOSTS).time_to_idle(IDLE_TTL);
         Self(cache.build())
     }
 }
@@ -57,11 +54,7 @@ impl Hosts {
     pub(crate) fn succeeded(&self, host: &str) {
         let state = self.state(host);
         if !state.works {
-            let state = HostState {
-                works: true,
-                failed_at: None,
-                ..state
-            };
+            let state = HostState { works: true, failed_at: None, ..state };
             self.0.insert(host.to_owned(), state);
         }
     }
@@ -69,29 +62,19 @@ impl Hosts {
     /// Records that `host` was unreachable, refused the session, or deferred a message because of
     /// its own problem.
     pub(crate) fn failed(&self, host: &str) {
-        let state = HostState {
-            works: false,
-            failed_at: Some(Instant::now()),
-            ..self.state(host)
-        };
+        let state = HostState { works: false, failed_at: Some(Instant::now()), ..self.state(host) };
         self.0.insert(host.to_owned(), state);
     }
 
     /// Records that `host` lost commands although it offers PIPELINING.
     pub(crate) fn lost_commands(&self, host: &str) {
-        let state = HostState {
-            lost_commands_at: Some(Instant::now()),
-            ..self.state(host)
-        };
+        let state = HostState { lost_commands_at: Some(Instant::now()), ..self.state(host) };
         self.0.insert(host.to_owned(), state);
     }
 
     /// Records that DANE has refused the certificate of `host` only for its names.
     pub(crate) fn misnamed(&self, host: &str) {
-        let state = HostState {
-            is_misnamed: true,
-            ..self.state(host)
-        };
+        let state = HostState { is_misnamed: true, ..self.state(host) };
         self.0.insert(host.to_owned(), state);
     }
 
@@ -148,10 +131,7 @@ mod tests {
     use super::*;
 
     fn exchangers() -> Vec<Exchanger> {
-        let host = |preference: u16| Exchanger {
-            preference,
-            host: format!("m{preference}"),
-        };
+        let host = |preference: u16| Exchanger { preference, host: format!("m{preference}") };
         (1..=4).map(host).collect()
     }
 

@@ -53,10 +53,9 @@ impl Files {
         let opening = async {
             let share = match standing {
                 Standing::Prompt => None,
-                Standing::Unknown | Standing::Slow => Arc::clone(&self.free_for_unproven)
-                    .acquire_owned()
-                    .await
-                    .ok(),
+                Standing::Unknown | Standing::Slow => {
+                    Arc::clone(&self.free_for_unproven).acquire_owned().await.ok()
+                }
             };
             [share, Arc::clone(&self.free).acquire_owned().await.ok()]
         };
@@ -91,10 +90,6 @@ mod tests {
             assert_eq!(open.len(), expected);
         }
         open.pop();
-        assert!(
-            timeout(WARN_AFTER, files.open(Standing::Prompt))
-                .await
-                .is_ok()
-        );
+        assert!(timeout(WARN_AFTER, files.open(Standing::Prompt)).await.is_ok());
     }
 }

@@ -70,10 +70,7 @@ impl HostPolicy {
     ) -> Self {
         let dane = tlsa.and_then(|tlsa| {
             let names = [&tlsa.base_domain].into_iter().chain(other_names);
-            Dane::new(
-                &tlsa.records,
-                names.filter_map(|name| name.parse().ok()).collect(),
-            )
+            Dane::new(&tlsa.records, names.filter_map(|name| name.parse().ok()).collect())
         });
         let is_enforced = transport.published == Published::StsEnforce;
         let name = match transport.published {
@@ -105,14 +102,7 @@ impl HostPolicy {
     /// The policy of a relay. What the recipient's domain publishes is for the relay to obey.
     pub(crate) fn of_relay(transport: Transport) -> Self {
         let published = Published::Nothing;
-        Self::of(
-            Transport {
-                published,
-                ..transport
-            },
-            None,
-            &[],
-        )
+        Self::of(Transport { published, ..transport }, None, &[])
     }
 
     /// What an MTA-STS policy in testing mode would have refused about a session. Empty if nothing.
@@ -152,11 +142,7 @@ impl Connector {
             let hop = self.hop_without_address(route, host);
             NotConnected::forbidden(hop, PolicyName::Dane, BounceClass::Dns, error.to_string())
         })?;
-        Ok(HostPolicy::of(
-            transport,
-            tlsa.as_deref(),
-            route.other_names(),
-        ))
+        Ok(HostPolicy::of(transport, tlsa.as_deref(), route.other_names()))
     }
 
     /// The hop of an attempt that ends before it connects. `host` may be empty.
@@ -199,25 +185,15 @@ mod tests {
 
     /// The policy's name and the checks that it adds, for an exchanger whose TLSA record has `usage`.
     fn chosen(security: Security, published: Published, usage: Option<u8>) -> String {
-        let record = |usage| Tlsa {
-            usage,
-            selector: 1,
-            matching: 1,
-            data: vec![0; 32],
-        };
+        let record = |usage| Tlsa { usage, selector: 1, matching: 1, data: vec![0; 32] };
         let tlsa = usage.map(|usage| TlsaRecords {
             base_domain: "mx.test".into(),
             records: vec![record(usage)],
         });
-        let transport = Transport {
-            published,
-            ..Transport::new(security, Framing::Data)
-        };
+        let transport = Transport { published, ..Transport::new(security, Framing::Data) };
         assert!(HostPolicy::of_relay(transport).demands.is_none());
         let policy = HostPolicy::of(transport, tlsa.as_ref(), &[]);
-        let checks = policy
-            .demands
-            .map(|demands| (demands.authority, demands.dane.is_some()));
+        let checks = policy.demands.map(|demands| (demands.authority, demands.dane.is_some()));
         let checks = match checks {
             None => "-",
             Some((false, false)) => "encryption",
@@ -235,22 +211,12 @@ mod tests {
         for (security, published, usage, expected) in [
             (Opportunistic, Nothing, None, " -"),
             (Opportunistic, Nothing, Some(3), "dane tlsa"),
-            (
-                Opportunistic,
-                Nothing,
-                Some(1),
-                "dane-encryption encryption",
-            ),
+            (Opportunistic, Nothing, Some(1), "dane-encryption encryption"),
             (Opportunistic, StsEnforce, None, "mta-sts authority"),
             (Opportunistic, StsEnforce, Some(3), "dane tlsa"),
             (Opportunistic, StsEnforce, Some(1), "mta-sts authority"),
             (Opportunistic, StsTesting, None, "mta-sts-testing -"),
-            (
-                Opportunistic,
-                StsTesting,
-                Some(1),
-                "dane-encryption encryption",
-            ),
+            (Opportunistic, StsTesting, Some(1), "dane-encryption encryption"),
             (Required, Exempt, None, "required -"),
             (Required, Nothing, Some(3), "required both"),
             (Required, Nothing, Some(1), "required authority"),

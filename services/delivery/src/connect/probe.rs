@@ -56,19 +56,13 @@ impl Probe {
     ) -> anyhow::Result<Self> {
         let connector = connector(config, clock, host_name)?;
         let providers = config.named_providers().collect();
-        Ok(Self {
-            connector,
-            providers,
-        })
+        Ok(Self { connector, providers })
     }
 
     /// Tests the source of `connector`.
     pub(crate) fn of(connector: Connector) -> Self {
         let providers = Vec::new();
-        Self {
-            connector,
-            providers,
-        }
+        Self { connector, providers }
     }
 
     /// Tests `source` in place of the source in the configuration. `sealer` decrypts its password.
@@ -99,11 +93,7 @@ impl Probe {
     /// The names in `delivery.providers` that are recipient domains, each with the name of its provider.
     pub async fn misnamed_providers(&self) -> BTreeMap<String, String> {
         let mut misnamed = BTreeMap::new();
-        for name in self
-            .providers
-            .iter()
-            .filter(|name| name.as_str().contains('.'))
-        {
+        for name in self.providers.iter().filter(|name| name.as_str().contains('.')) {
             if let Ok(domain) = name.as_str().parse()
                 && let Ok(route) = self.route(&domain).await
                 && route.provider() != name

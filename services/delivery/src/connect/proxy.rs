@@ -46,10 +46,7 @@ impl Proxy {
                 .into()),
             Err(error) => {
                 let reason = error.to_string();
-                Err(io::Error::other(format!(
-                    "through the proxy {}: {reason}",
-                    self.endpoint
-                )))
+                Err(io::Error::other(format!("through the proxy {}: {reason}", self.endpoint)))
             }
         }
     }
@@ -57,13 +54,9 @@ impl Proxy {
     /// Connects to the proxy and logs in.
     pub(crate) async fn greet(&self) -> Result<Socks5Stream<TcpStream>, SourceFault> {
         let login = self.credentials.clone();
-        let login =
-            login.map(
-                |Credentials { username, password }| AuthenticationMethod::Password {
-                    username,
-                    password,
-                },
-            );
+        let login = login.map(|Credentials { username, password }| {
+            AuthenticationMethod::Password { username, password }
+        });
         let greeting = async {
             let stream = TcpStream::connect((self.endpoint.host(), self.endpoint.port())).await?;
             stream.set_nodelay(true)?;

@@ -24,9 +24,8 @@ pub(crate) fn connector(
     host_name: &str,
 ) -> anyhow::Result<Connector> {
     let own_name = config.ehlo_name.as_deref().unwrap_or(host_name);
-    let hello = ehlo_name(own_name)
-        .map_err(anyhow::Error::msg)
-        .context("set delivery.ehlo_name")?;
+    let hello =
+        ehlo_name(own_name).map_err(anyhow::Error::msg).context("set delivery.ehlo_name")?;
     if !own_name.contains(['.', ':']) {
         tracing::warn!(
             name = own_name,
@@ -35,9 +34,7 @@ pub(crate) fn connector(
     }
     let tls_settings = TlsSettings::new(Arc::clone(clock), trusted(&config.trusted_roots)?)
         .context("prepare TLS")?;
-    let Timeouts {
-        reply, end_of_data, ..
-    } = config.timeouts;
+    let Timeouts { reply, end_of_data, .. } = config.timeouts;
     let timeouts = client::Timeouts {
         greeting: reply,
         hello: reply,
@@ -61,20 +58,10 @@ pub(crate) fn connector(
     let files = runtime::open_files();
     let settings = routing::Settings {
         sockets: files / 4,
-        trust_anchors: config
-            .tls
-            .trust_anchors
-            .as_deref()
-            .map(trust_anchors)
-            .transpose()?,
+        trust_anchors: config.tls.trust_anchors.as_deref().map(trust_anchors).transpose()?,
         dns_servers: config.dns_servers.clone(),
         own_hosts: vec![own_name.to_owned()],
-        providers: config
-            .providers
-            .iter()
-            .filter(|(_, mx)| !mx.is_empty())
-            .map(named)
-            .collect(),
+        providers: config.providers.iter().filter(|(_, mx)| !mx.is_empty()).map(named).collect(),
         ..routing::Settings::default()
     };
     Ok(Connector {
@@ -85,10 +72,7 @@ pub(crate) fn connector(
         source_address: config.source_address,
         via: Via::Direct,
         timeouts: config.timeouts,
-        options: Options {
-            timeouts,
-            ..Options::new(hello, tls_settings)
-        },
+        options: Options { timeouts, ..Options::new(hello, tls_settings) },
         hosts: Hosts::default(),
         files: Files::within(files),
         waits: Arc::new(Waits::default()),

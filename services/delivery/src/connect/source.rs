@@ -35,27 +35,15 @@ pub(crate) enum Via {
 impl Connector {
     /// The connector of `source`. It shares caches and the limit of open files with this one.
     pub(crate) fn of_source(&self, source: &SourceRecord, sealer: Option<&Sealer>) -> Self {
-        let mut own = Self {
-            source: source.name.clone(),
-            source_address: None,
-            ..self.clone()
-        };
-        if let Some(name) = source
-            .ehlo_name
-            .as_ref()
-            .and_then(|name| name.as_str().parse().ok())
-        {
+        let mut own = Self { source: source.name.clone(), source_address: None, ..self.clone() };
+        if let Some(name) = source.ehlo_name.as_ref().and_then(|name| name.as_str().parse().ok()) {
             own.options.hello = name;
         }
         match (source.way.clone(), credentials(source, sealer)) {
             (_, Err(fault)) => own.via = Via::Unusable(fault),
             (Way::Local(address), _) => own.source_address = Some(address),
             (Way::Proxy { endpoint, address }, Ok(credentials)) => {
-                own.via = Via::Proxy(Arc::new(Proxy {
-                    endpoint,
-                    address,
-                    credentials,
-                }));
+                own.via = Via::Proxy(Arc::new(Proxy { endpoint, address, credentials }));
             }
             (Way::Relay { endpoint, tls }, Ok(credentials)) => {
                 own.via = Via::Relay(Arc::new(Route::to_relay(endpoint.host())));
@@ -67,11 +55,9 @@ impl Connector {
                     RelayTls::Opportunistic => TlsMode::Opportunistic,
                 };
                 let timeouts = &mut own.options.timeouts;
-                for timeout in [
-                    &mut timeouts.greeting,
-                    &mut timeouts.hello,
-                    &mut timeouts.handshake,
-                ] {
+                for timeout in
+                    [&mut timeouts.greeting, &mut timeouts.hello, &mut timeouts.handshake]
+                {
                     *timeout = RELAY_TIMEOUT.min(*timeout);
                 }
             }
@@ -90,10 +76,7 @@ impl Connector {
     /// The path of mail for `provider` from this source. A relay is its own provider.
     pub(crate) fn path(&self, provider: &Provider) -> Path {
         let provider = self.relay().map_or(provider, |relay| relay.provider());
-        Path {
-            provider: provider.clone(),
-            source: self.source.clone(),
-        }
+        Path { provider: provider.clone(), source: self.source.clone() }
     }
 
     /// As [`connect_within`](Self::connect_within), outside of all limits.
@@ -103,8 +86,7 @@ impl Connector {
         transport: Transport,
     ) -> Result<Connection, NotConnected> {
         let exchangers = self.hosts.attempt_order(route);
-        self.connect_within(route, &exchangers, transport, &mut Unlimited)
-            .await
+        self.connect_within(route, &exchangers, transport, &mut Unlimited).await
     }
 
     /// Connects to one of the `exchangers` of `route` from this source, or to the source's relay.
@@ -117,8 +99,7 @@ impl Connector {
     ) -> Result<Connection, NotConnected> {
         match &self.via {
             Via::Direct | Via::Proxy(_) => {
-                self.connect_to_exchanger(route, exchangers, transport, admission)
-                    .await
+                self.connect_to_exchanger(route, exchangers, transport, admission).await
             }
             Via::Relay(relay) => self.connect_to_relay(relay, transport).await,
             Via::Unusable(fault) => Err(fault.clone().into()),
@@ -160,12 +141,7 @@ impl Connector {
             sessions: 1,
         };
         let failure = match self
-            .connect_to(
-                addresses,
-                &HostPolicy::of_relay(transport),
-                hop,
-                &mut budget,
-            )
+            .connect_to(addresses, &HostPolicy::of_relay(transport), hop, &mut budget)
             .await
         {
             Ok(connection) => return Ok(Connection { file, ..connection }),
@@ -197,11 +173,8 @@ fn credentials(
     let Some(login) = &source.login else {
         return Ok(None);
     };
-    let opened = sealer.and_then(|sealer| {
-        sealer
-            .open(&login.sealed_password, &source.password_place())
-            .ok()
-    });
+    let opened = sealer
+        .and_then(|sealer| sealer.open(&login.sealed_password, &source.password_place()).ok());
     let password = opened.and_then(|bytes| String::from_utf8(bytes).ok());
     let problem =
         "its password cannot be decrypted; give delivery the same domains.secret_file as ingest";

@@ -107,10 +107,7 @@ async fn session_in_the_clear(security: Security) -> Result<Session, SessionErro
 async fn tls_policy_is_enforced() {
     let error = session_in_the_clear(Security::Required).await;
     let error = error.unwrap_err();
-    assert!(
-        matches!(error, SessionError::Tls(TlsFailure::NotOffered)),
-        "{error:?}"
-    );
+    assert!(matches!(error, SessionError::Tls(TlsFailure::NotOffered)), "{error:?}");
     assert_eq!(error.verb(), Some(Verb::Ehlo));
 }
 
@@ -136,20 +133,11 @@ async fn the_peer_address_is_checked_after_connecting() {
     let mut connector = connector(port);
     connector.dialable = Dialable::new(vec!["0.0.0.0/32".parse().unwrap()], Vec::new());
     let addresses = vec!["0.0.0.0".parse().unwrap()];
-    let mut budget = Budget {
-        addresses: 1,
-        sessions: 1,
-    };
+    let mut budget = Budget { addresses: 1, sessions: 1 };
     let hop = |address| connector.hop(&Route::to_relay("acme"), "mx.example.com", address);
     let transport = transport(Security::Opportunistic);
     let policy = HostPolicy::of(transport, None, &[]);
     let connected = connector.connect_to(addresses, &policy, hop, &mut budget);
     let failure = connected.await.err().flatten().unwrap();
-    assert!(
-        failure
-            .detail
-            .contains("must not be dialled: 127.0.0.1 is in"),
-        "{}",
-        failure.detail
-    );
+    assert!(failure.detail.contains("must not be dialled: 127.0.0.1 is in"), "{}", failure.detail);
 }

@@ -47,11 +47,7 @@ struct State {
 impl Waits {
     /// Lists a wait for `host` until the guard is dropped.
     pub(crate) fn begin(&self, path: &Path, host: &str, awaited: Awaited) -> WaitGuard<'_> {
-        let wait = Wait {
-            awaited,
-            host: host.to_owned(),
-            since: Instant::now(),
-        };
+        let wait = Wait { awaited, host: host.to_owned(), since: Instant::now() };
         let mut state = self.0.lock();
         state.begun += 1;
         let key = (path.to_string(), state.begun);

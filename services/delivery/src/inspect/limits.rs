@@ -15,10 +15,9 @@ pub(super) fn describe(bottleneck: Bottleneck) -> (Limit, String) {
     match bottleneck {
         Bottleneck::Rate(rate) => (Limit::Rate, rate.to_string()),
         Bottleneck::LearnedRate(rate) => (Limit::LearnedRate, describe_rate(rate)),
-        Bottleneck::GrowingRate(rate) => (
-            Limit::LearnedRate,
-            format!("{} and rising", describe_rate(rate)),
-        ),
+        Bottleneck::GrowingRate(rate) => {
+            (Limit::LearnedRate, format!("{} and rising", describe_rate(rate)))
+        }
         Bottleneck::Connections(count) => (Limit::Connections, count.to_string()),
         Bottleneck::LearnedConnections(count) => (Limit::LearnedConnections, count.to_string()),
         Bottleneck::Pause(until) => (Limit::Paused, format!("next probe at {until:.0}")),
@@ -28,11 +27,7 @@ pub(super) fn describe(bottleneck: Bottleneck) -> (Limit, String) {
                 Window::Day => "d",
             };
             (
-                if cap.is_warm_up {
-                    Limit::WarmUp
-                } else {
-                    Limit::Cap
-                },
+                if cap.is_warm_up { Limit::WarmUp } else { Limit::Cap },
                 format!("{}/{window}, until {until:.0}", cap.count),
             )
         }
@@ -45,9 +40,7 @@ pub(crate) fn observe(metrics: &Metrics, limiter: &Arc<Limiter>) {
     let gauges: [(&'static Metric, Read); 4] = [
         (&LEARNED_RATE, |row| row.messages_per_second),
         (&LEARNED_CONNECTIONS, |row| f64::from(row.connections)),
-        (&CUT_TIME, |row| {
-            row.cut_at.map_or(0.0, |at| at.seconds as f64)
-        }),
+        (&CUT_TIME, |row| row.cut_at.map_or(0.0, |at| at.seconds as f64)),
         (&CAP_USE, |row| f64::from(row.sent_last_day)),
     ];
     for (metric, read) in gauges {
@@ -66,10 +59,6 @@ fn rows(limiter: &Weak<Limiter>) -> Vec<LearnedLimits> {
         return Vec::new();
     };
     let states = limiter.saved_paths();
-    let known = states
-        .iter()
-        .filter(|state| limiter.knows(state.scope().provider()));
-    known
-        .filter_map(|state| limiter.learned(state, SystemClock.now()))
-        .collect()
+    let known = states.iter().filter(|state| limiter.knows(state.scope().provider()));
+    known.filter_map(|state| limiter.learned(state, SystemClock.now())).collect()
 }

@@ -52,8 +52,7 @@ impl Survey {
             let domain = active.job.destination();
             waiting += 1;
             if !self.domain_providers.contains_key(domain) {
-                self.domain_providers
-                    .insert(domain.clone(), provider.clone());
+                self.domain_providers.insert(domain.clone(), provider.clone());
             }
         });
         let connections = site.connections();
@@ -72,12 +71,7 @@ impl Survey {
 
     /// Adds a sending domain whose mail waits for its own limit.
     pub(super) fn add_limited_domain(&mut self, scope: Scope, (_, value): (Limit, String)) {
-        if let Scope::Domain {
-            provider,
-            tenant,
-            domain,
-        } = scope
-        {
+        if let Scope::Domain { provider, tenant, domain } = scope {
             let (tenant, detail) = (tenant.to_string(), format!("{domain}, {value}"));
             let row = self.providers.entry(provider).or_default();
             row.limited_domains.push(LimitedDomain { tenant, detail });
@@ -86,11 +80,7 @@ impl Survey {
 
     /// Counts a job in progress as waiting, even if it is being sent: a server may hang for long.
     pub(super) fn add_job(&mut self, mail: &(Tenant, Domain), wait: Wait) {
-        let Wait {
-            class,
-            was_attempted,
-            since,
-        } = wait;
+        let Wait { class, was_attempted, since } = wait;
         let row = self.rows.entry(mail.clone()).or_default();
         let (jobs, oldest) = row.held.entry((class, was_attempted)).or_insert((0, since));
         (*jobs, *oldest) = (*jobs + 1, since.min(*oldest));
@@ -103,8 +93,7 @@ impl Survey {
     /// Drops the rows of all other domains.
     pub(super) fn keep(&mut self, domains: &HashSet<Domain>) {
         self.rows.retain(|(_, domain), _| domains.contains(domain));
-        self.domain_providers
-            .retain(|domain, _| domains.contains(domain));
+        self.domain_providers.retain(|domain, _| domains.contains(domain));
     }
 
     /// The domains that have a row.
@@ -129,53 +118,35 @@ impl Survey {
     /// The answer, in parts that each fit into a message.
     pub(super) fn into_parts(self, jobs: Vec<HeldJob>, tally: &Tally) -> Vec<Bytes> {
         let with_rows = self.domains().into_iter().collect::<HashSet<Domain>>();
-        let others = self
-            .domain_providers
-            .iter()
-            .filter(|(domain, _)| !with_rows.contains(domain));
+        let others = self.domain_providers.iter().filter(|(domain, _)| !with_rows.contains(domain));
         let others = others.map(|(domain, provider)| Traffic {
             domain: domain.to_string(),
             provider: provider.to_string(),
             ..Traffic::default()
         });
-        let traffic: Vec<Traffic> = self
-            .rows
-            .iter()
-            .map(|row| self.row(row))
-            .chain(others)
-            .collect();
-        let providers: Vec<ProviderTraffic> = self
-            .providers
-            .iter()
-            .map(|row| provider_row(row, tally))
-            .collect();
-        let traffic = traffic.chunks(ROWS).map(|rows| WorkerAnswer {
-            traffic: rows.to_vec(),
-            ..WorkerAnswer::default()
-        });
-        let providers = providers.chunks(ROWS).map(|rows| WorkerAnswer {
-            providers: rows.to_vec(),
-            ..WorkerAnswer::default()
-        });
-        let jobs = WorkerAnswer {
-            jobs,
-            ..WorkerAnswer::default()
-        };
+        let traffic: Vec<Traffic> =
+            self.rows.iter().map(|row| self.row(row)).chain(others).collect();
+        let providers: Vec<ProviderTraffic> =
+            self.providers.iter().map(|row| provider_row(row, tally)).collect();
+        let traffic = traffic
+            .chunks(ROWS)
+            .map(|rows| WorkerAnswer { traffic: rows.to_vec(), ..WorkerAnswer::default() });
+        let providers = providers
+            .chunks(ROWS)
+            .map(|rows| WorkerAnswer { providers: rows.to_vec(), ..WorkerAnswer::default() });
+        let jobs = WorkerAnswer { jobs, ..WorkerAnswer::default() };
         let parts = traffic.chain(providers).chain([jobs]);
         parts.map(|part| part.encode_to_vec().into()).collect()
     }
 
     fn row(&self, ((tenant, domain), row): (&(Tenant, Domain), &Row)) -> Traffic {
         let provider = self.domain_providers.get(domain);
-        let held = row
-            .held
-            .iter()
-            .map(|((class, was_attempted), (jobs, oldest))| HeldMail {
-                was_attempted: *was_attempted,
-                class: api::class_to_wire(*class).into(),
-                jobs: *jobs,
-                oldest: Some(api::timestamp_to_wire(*oldest)),
-            });
+        let held = row.held.iter().map(|((class, was_attempted), (jobs, oldest))| HeldMail {
+            was_attempted: *was_attempted,
+            class: api::class_to_wire(*class).into(),
+            jobs: *jobs,
+            oldest: Some(api::timestamp_to_wire(*oldest)),
+        });
         Traffic {
             tenant: tenant.to_string(),
             domain: domain.to_string(),

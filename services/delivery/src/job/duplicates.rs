@@ -76,11 +76,7 @@ impl Duplicates {
             Entry::Occupied(mut other) => drop(other.insert(Arc::clone(&state))),
             Entry::Vacant(free) => drop(free.insert(Arc::clone(&state))),
         }
-        Some(InProgress {
-            job: job.id,
-            state,
-            duplicates: self.clone(),
-        })
+        Some(InProgress { job: job.id, state, duplicates: self.clone() })
     }
 
     /// Whether `job` was prepared for sending. `None` if it is not in progress.

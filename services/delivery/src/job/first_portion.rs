@@ -48,12 +48,7 @@ impl FirstPortions {
             let records = records.list(POLICY_PREFIX).into_iter();
             Policies::among(records.filter_map(|(key, record)| Some((key, record.value.ok()?))))
         });
-        Self {
-            records,
-            policies,
-            workers,
-            campaigns: Mutex::default(),
-        }
+        Self { records, policies, workers, campaigns: Mutex::default() }
     }
 
     /// How long `job` must wait for the results of its campaign's first portion. `None`: it may go, and is counted.
@@ -94,9 +89,7 @@ impl FirstPortions {
         let record = self.records.get(&results_key(&job.tenant));
         let record = record.and_then(|record| record.value.ok());
         let results = record.as_deref().and_then(GuardRecord::results);
-        results.map_or(0, |results| {
-            results.messages_of(job.class, &job.labels.campaign, now)
-        })
+        results.map_or(0, |results| results.messages_of(job.class, &job.labels.campaign, now))
     }
 }
 
@@ -106,9 +99,7 @@ impl Campaign {
     fn admit(&mut self, share: u32, wait: Duration, now: Timestamp) -> Option<Duration> {
         self.seen_at = now;
         if self.passed >= share / 2 {
-            let free_at = *self
-                .free_at
-                .get_or_insert(now.saturating_add(wait).unwrap_or(now));
+            let free_at = *self.free_at.get_or_insert(now.saturating_add(wait).unwrap_or(now));
             if self.passed >= share {
                 let delay = Duration::try_from(free_at.duration_since(now)).ok();
                 return delay.filter(|delay| !delay.is_zero());
@@ -126,22 +117,14 @@ mod tests {
     #[test]
     fn only_a_fast_campaign_waits_after_its_portion() {
         let delays = |interval: Duration| -> Vec<u64> {
-            let mut campaign = Campaign {
-                passed: 0,
-                free_at: None,
-                seen_at: Timestamp::UNIX_EPOCH,
-            };
+            let mut campaign =
+                Campaign { passed: 0, free_at: None, seen_at: Timestamp::UNIX_EPOCH };
             let times = (0..10).map(|number| Timestamp::UNIX_EPOCH + interval * number);
             let delays = times.map(|now| campaign.admit(4, Duration::from_secs(5), now));
-            delays
-                .map(|delay| delay.unwrap_or_default().as_secs())
-                .collect()
+            delays.map(|delay| delay.unwrap_or_default().as_secs()).collect()
         };
         assert_eq!(delays(Duration::ZERO), [0, 0, 0, 0, 5, 5, 5, 5, 5, 5]);
-        assert_eq!(
-            delays(Duration::from_secs(1)),
-            [0, 0, 0, 0, 3, 2, 1, 0, 0, 0]
-        );
+        assert_eq!(delays(Duration::from_secs(1)), [0, 0, 0, 0, 3, 2, 1, 0, 0, 0]);
         assert_eq!(delays(Duration::from_secs(3)), [0; 10]);
     }
 }

@@ -30,28 +30,18 @@ impl Orders {
             let records = directory.list("").into_iter();
             ByAction::new(records.filter_map(|(_, record)| record.value.ok()))
         };
-        Self {
-            index: Arc::new(Derived::new(directory, build_index)),
-            clock,
-        }
+        Self { index: Arc::new(Derived::new(directory, build_index)), clock }
     }
 
     pub(crate) fn current(&self) -> CurrentOrders {
-        CurrentOrders {
-            index: self.index.get(),
-            now: self.clock.now(),
-        }
+        CurrentOrders { index: self.index.get(), now: self.clock.now() }
     }
 }
 
 impl CurrentOrders {
     pub(crate) fn is_empty(&self) -> bool {
         let ByAction { suspend, cancel } = &*self.index;
-        let mut all = suspend
-            .orders
-            .values()
-            .chain(cancel.orders.values())
-            .flatten();
+        let mut all = suspend.orders.values().chain(cancel.orders.values()).flatten();
         !all.any(|order| order.is_in_force(self.now))
     }
 
@@ -97,10 +87,7 @@ impl ByAction {
     fn new(orders: impl Iterator<Item = Arc<Order>>) -> Self {
         let orders = orders.filter(|order| order.action != Action::Release);
         let (suspend, cancel) = orders.partition(|order| order.action == Action::Suspend);
-        Self {
-            suspend: BySelection::new(suspend),
-            cancel: BySelection::new(cancel),
-        }
+        Self { suspend: BySelection::new(suspend), cancel: BySelection::new(cancel) }
     }
 }
 
@@ -115,35 +102,17 @@ struct BySelection {
 impl BySelection {
     fn new(orders: Vec<Arc<Order>>) -> Self {
         let parts = |selection: &Selection| {
-            let Selection {
-                tenant,
-                campaign,
-                domain,
-                provider,
-                class,
-            } = selection;
+            let Selection { tenant, campaign, domain, provider, class } = selection;
             let (campaign, domain) = (campaign.is_some(), domain.is_some());
-            [
-                tenant.is_some(),
-                campaign,
-                domain,
-                provider.is_some(),
-                class.is_some(),
-            ]
+            [tenant.is_some(), campaign, domain, provider.is_some(), class.is_some()]
         };
         let kinds = orders.iter().map(|order| &order.selection);
         let kinds: HashMap<_, _> = kinds.map(|one| (parts(one), one.clone())).collect();
         let mut index: HashMap<_, Vec<_>> = HashMap::new();
         for order in orders {
-            index
-                .entry(order.selection.clone())
-                .or_default()
-                .push(order);
+            index.entry(order.selection.clone()).or_default().push(order);
         }
-        Self {
-            kinds: kinds.into_values().collect(),
-            orders: index,
-        }
+        Self { kinds: kinds.into_values().collect(), orders: index }
     }
 
     /// The orders that select `mail`.
@@ -192,10 +161,7 @@ mod tests {
     fn a_job_needs_one_lookup_per_kind_of_selection() {
         let (job, google) = (job(), Provider::new("google"));
         let (now, later) = (job.accepted_at, job.expires_at);
-        let of_google = Selection {
-            provider: Some(google.clone()),
-            ..Selection::default()
-        };
+        let of_google = Selection { provider: Some(google.clone()), ..Selection::default() };
         let campaigns = (0..TENANTS * ORDERS_PER_TENANT).map(|number| {
             let selection = campaign(number % TENANTS, number / TENANTS);
             order(Action::Suspend, selection, later)
@@ -221,10 +187,7 @@ mod tests {
     #[test]
     fn a_hold_takes_only_untried_jobs_of_its_backlog() {
         let (job, anywhere) = (job(), Provider::new("anywhere"));
-        let all = Selection {
-            tenant: Some(job.tenant.clone()),
-            ..Selection::default()
-        };
+        let all = Selection { tenant: Some(job.tenant.clone()), ..Selection::default() };
         let hold = Order {
             hold: Some(model::Hold {
                 after: job.accepted_at - Duration::from_secs(1),
@@ -236,15 +199,9 @@ mod tests {
             ..Order::clone(&order(Action::Suspend, all.clone(), Timestamp::MAX))
         };
         let orders = [Arc::new(hold), order(Action::Release, all, Timestamp::MAX)];
-        let orders = at(
-            &Arc::new(ByAction::new(orders.into_iter())),
-            job.accepted_at,
-        );
+        let orders = at(&Arc::new(ByAction::new(orders.into_iter())), job.accepted_at);
         let is_held = |change: fn(&mut Job)| {
-            let mut job = Job {
-                attempt: 0,
-                ..job.clone()
-            };
+            let mut job = Job { attempt: 0, ..job.clone() };
             change(&mut job);
             orders.suspended_for(&job, &anywhere).is_some()
         };
@@ -258,18 +215,12 @@ mod tests {
     fn an_order_expires_and_does_not_cancel_later_jobs() {
         let mut job = job();
         let until = job.accepted_at + Duration::from_secs(60);
-        let all = Selection {
-            tenant: Some(job.tenant.clone()),
-            ..Selection::default()
-        };
+        let all = Selection { tenant: Some(job.tenant.clone()), ..Selection::default() };
         let orders = [Action::Suspend, Action::Cancel].map(|one| order(one, all.clone(), until));
         let index = Arc::new(ByAction::new(orders.into_iter()));
         let anywhere = Provider::new("anywhere");
         let before = at(&index, until - Duration::from_secs(1));
-        assert_eq!(
-            before.suspended_for(&job, &anywhere),
-            Some(Duration::from_secs(1))
-        );
+        assert_eq!(before.suspended_for(&job, &anywhere), Some(Duration::from_secs(1)));
         assert!(before.cancels(&job) && !before.is_empty());
         let ended = at(&index, until);
         assert_eq!(ended.suspended_for(&job, &anywhere), None);

@@ -44,9 +44,7 @@ pub(crate) struct GuardedAttempt {
 
 impl GuardedAttempt {
     fn new(isolation: Option<OwnedSemaphorePermit>) -> Self {
-        Self {
-            isolation: Mutex::new(isolation),
-        }
+        Self { isolation: Mutex::new(isolation) }
     }
 
     /// Lets the next suspected job start.
@@ -58,10 +56,7 @@ impl GuardedAttempt {
 
 impl PoisonGuard {
     pub(crate) fn new(history: History) -> Self {
-        Self {
-            history,
-            isolation: Arc::new(Semaphore::new(1)),
-        }
+        Self { history, isolation: Arc::new(Semaphore::new(1)) }
     }
 
     /// Writes the guard before an attempt. If Redis fails, the job is not suspected. The write may

@@ -83,11 +83,7 @@ impl SendLock {
 
 impl SendLocks {
     pub(crate) fn new(history: History, ttl: Duration) -> Self {
-        Self {
-            history,
-            ttl,
-            redis_is_down: AtomicBool::default(),
-        }
+        Self { history, ttl, redis_is_down: AtomicBool::default() }
     }
 
     /// Acquires the lock. If it is denied, the error says what to do with the job. Without Redis,
@@ -96,11 +92,7 @@ impl SendLocks {
         let may_be_shared = active.lease.may_be_shared();
         let requested_at = Instant::now();
         // Jobs already have their tokens. If many waited for Redis here, they would leave in a burst.
-        let retry = if active.custody().is_contested() {
-            Retry::Once
-        } else {
-            Retry::Never
-        };
+        let retry = if active.custody().is_contested() { Retry::Once } else { Retry::Never };
         let is_confirmed = match self.try_lock(&active.job, retry).await {
             Some(false) if may_be_shared => return Err(Disposition::Leave),
             Some(false) => return Err(Disposition::GiveBackAfter(LOCKED_RETRY_DELAY)),
@@ -108,10 +100,7 @@ impl SendLocks {
             None => false,
         };
         let valid_until = Mutex::new(Some(self.valid_until(requested_at)));
-        Ok(SendLock {
-            valid_until,
-            is_confirmed,
-        })
+        Ok(SendLock { valid_until, is_confirmed })
     }
 
     /// Renews the lock for as long as this future is polled: until the server has replied to the
@@ -163,10 +152,7 @@ impl SendLocks {
         match retry {
             Retry::Never => {
                 let locking = self.history.acquire_send_lock(job.id, self.ttl);
-                tokio::time::timeout(SHORT_TIMEOUT, locking)
-                    .await
-                    .ok()?
-                    .ok()
+                tokio::time::timeout(SHORT_TIMEOUT, locking).await.ok()?.ok()
             }
             Retry::Once => self.try_lock_twice(job).await,
         }
@@ -193,10 +179,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_denied_lock_stays_invalid() {
-        let lock = SendLock {
-            valid_until: Mutex::new(Some(Instant::now())),
-            is_confirmed: true,
-        };
+        let lock = SendLock { valid_until: Mutex::new(Some(Instant::now())), is_confirmed: true };
         let later = Instant::now() + Duration::from_secs(20);
         lock.extend(later);
         assert!(lock.is_valid());

@@ -83,9 +83,7 @@ impl Window {
 
     fn try_occupy(&self, kib: usize) -> Option<OccupiedRoom> {
         let try_acquire = |semaphore: &Arc<Semaphore>, count| {
-            Arc::clone(semaphore)
-                .try_acquire_many_owned(to_u32(count))
-                .ok()
+            Arc::clone(semaphore).try_acquire_many_owned(to_u32(count)).ok()
         };
         let permit = try_acquire(&self.jobs, 1)?;
         let room = try_acquire(&self.kib, kib.min(self.kib_limit))?;
@@ -115,11 +113,7 @@ impl Window {
             let newest = (Instant::now(), Arc::downgrade(&occupied));
             lock(&self.by_age).push_back(newest);
         }
-        Occupancy {
-            bytes: (kib * KIB) as u64,
-            occupied,
-            stay: self.stay,
-        }
+        Occupancy { bytes: (kib * KIB) as u64, occupied, stay: self.stay }
     }
 
     /// Takes all free permits, up to `max`. Waits until a permit and some room are free.
@@ -130,10 +124,7 @@ impl Window {
         if let Ok(more) = Arc::clone(&self.jobs).try_acquire_many_owned(to_u32(more)) {
             permits.merge(more);
         }
-        Permits {
-            permits,
-            window: self.clone(),
-        }
+        Permits { permits, window: self.clone() }
     }
 }
 
@@ -267,10 +258,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 async fn acquire(semaphore: &Arc<Semaphore>, count: usize) -> OwnedSemaphorePermit {
-    match Arc::clone(semaphore)
-        .acquire_many_owned(to_u32(count))
-        .await
-    {
+    match Arc::clone(semaphore).acquire_many_owned(to_u32(count)).await {
         Ok(permits) => permits,
         // Only a closed semaphore refuses, and these are never closed.
         Err(_) => std::future::pending().await,
@@ -317,10 +305,7 @@ mod tests {
         let mut others = window.permits(250).await;
         assert_eq!(others.count(), 2);
         let together = others.occupy_together(&[10; 64]).now_or_never();
-        assert!(
-            together.is_none(),
-            "there are two permits, and three are needed"
-        );
+        assert!(together.is_none(), "there are two permits, and three are needed");
         drop(occupancies);
         assert!(others.occupy_together(&[10; 64]).now_or_never().is_some());
     }
@@ -335,10 +320,7 @@ mod tests {
         }
         drop(permits);
         window.move_slow_jobs(&slow);
-        assert!(
-            window.permits(1).now_or_never().is_none(),
-            "not for long yet"
-        );
+        assert!(window.permits(1).now_or_never().is_none(), "not for long yet");
         tokio::time::advance(SLOW_AFTER).await;
         window.move_slow_jobs(&slow);
         assert_eq!(window.permits(250).await.count(), 2, "two of three moved");
@@ -411,14 +393,8 @@ mod tests {
         let window = bounded(100, 64 * 1024);
         let mut permits = window.permits(250).await;
         let large = permits.occupy(10 << 20).await;
-        assert!(
-            permits.occupy(1).now_or_never().is_none(),
-            "no room beside the large one"
-        );
-        assert!(
-            window.permits(250).now_or_never().is_none(),
-            "nothing is pulled without room"
-        );
+        assert!(permits.occupy(1).now_or_never().is_none(), "no room beside the large one");
+        assert!(window.permits(250).now_or_never().is_none(), "nothing is pulled without room");
         drop(large);
         assert!(permits.occupy(1).now_or_never().is_some());
     }

@@ -30,11 +30,7 @@ impl Backoff {
         let delay = self.delays[index].mul_f64(rand::rng().random_range(0.8..=1.2));
         let left = Duration::try_from(end.duration_since(now)).unwrap_or_default();
         let last = left.mul_f64(rand::rng().random_range(0.8..=0.95));
-        let delay = if delay < left {
-            delay
-        } else {
-            last.max(delay / 2)
-        };
+        let delay = if delay < left { delay } else { last.max(delay / 2) };
         now.checked_add(delay).ok().filter(|next| *next < end)
     }
 }
@@ -56,10 +52,7 @@ mod tests {
                 pauses.iter().all(|pause| range.contains(pause)),
                 "attempt {attempt}: {pauses:?}"
             );
-            assert!(
-                pauses.iter().max() > pauses.iter().min(),
-                "attempt {attempt} has no jitter"
-            );
+            assert!(pauses.iter().max() > pauses.iter().min(), "attempt {attempt} has no jitter");
         }
     }
 

@@ -70,10 +70,7 @@ struct Deferred {
 
 impl Default for RelayAnswers {
     fn default() -> Self {
-        Self {
-            seen: Mutex::default(),
-            deferred: Cache::new(MAX_JOBS),
-        }
+        Self { seen: Mutex::default(), deferred: Cache::new(MAX_JOBS) }
     }
 }
 
@@ -98,15 +95,7 @@ impl RelayAnswers {
         let earlier = earlier.filter(|earlier| earlier.kind == kind);
         let doubt = self.seen.lock().refuse(kind, job, earlier, event)?;
         let (at, count) = (now, earlier.map_or(1, |earlier| earlier.count + 1));
-        self.deferred.insert(
-            job.id,
-            Deferred {
-                kind,
-                at,
-                count,
-                doubt,
-            },
-        );
+        self.deferred.insert(job.id, Deferred { kind, at, count, doubt });
         if event.kind == EventKind::Bounced {
             let soon = now.checked_add(PACED_DELAY).ok();
             let soon = soon.filter(|soon| job.attempt == 0 && *soon < job.expires_at);
@@ -147,12 +136,7 @@ impl Kind {
             BounceClass::MessageTooLarge => false,
             _ => event.kind == EventKind::Bounced,
         };
-        matters.then(|| Self {
-            stage,
-            code: reply.code(),
-            enhanced: reply.enhanced(),
-            class,
-        })
+        matters.then(|| Self { stage, code: reply.code(), enhanced: reply.enhanced(), class })
     }
 }
 

@@ -85,11 +85,7 @@ pub(crate) fn scope_of(provider: &Provider, job: &Job) -> Option<Scope> {
 
 impl LimitedDomains {
     pub(super) fn new(throttle: Throttle) -> Self {
-        Self {
-            throttle,
-            watched: RwLock::default(),
-            waiting: Mutex::default(),
-        }
+        Self { throttle, watched: RwLock::default(), waiting: Mutex::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -100,15 +96,8 @@ impl LimitedDomains {
     pub(crate) fn watch(&self, scope: Scope) {
         let (mut watched, now) = (self.watched.write(), Instant::now());
         let domain = watched.entry(scope).or_insert_with_key(|scope| {
-            let state = State {
-                waiting: 0,
-                next_return: now,
-                watched_until: now,
-            };
-            Arc::new(LimitedDomain {
-                scope: scope.clone(),
-                state: Mutex::new(state),
-            })
+            let state = State { waiting: 0, next_return: now, watched_until: now };
+            Arc::new(LimitedDomain { scope: scope.clone(), state: Mutex::new(state) })
         });
         domain.state.lock().watched_until = now + WATCHED_FOR;
     }
@@ -120,8 +109,7 @@ impl LimitedDomains {
 
     /// The sending domain of `job`, if `provider` limits it.
     pub(crate) fn limited(&self, provider: &Provider, job: &Job) -> Option<Arc<LimitedDomain>> {
-        self.get(provider, job)
-            .filter(|domain| self.rate(domain).is_some())
+        self.get(provider, job).filter(|domain| self.rate(domain).is_some())
     }
 
     /// Waits for a token of `domain` for mail of `class`. The error says for how long to postpone the job instead:
@@ -157,17 +145,10 @@ impl LimitedDomains {
         };
         let bottleneck = |domain: &Arc<LimitedDomain>| {
             let rate = || self.rate(domain).map(Bottleneck::LearnedRate);
-            let bottleneck = self
-                .throttle
-                .bottleneck(domain.scope.clone())
-                .or_else(rate)?;
+            let bottleneck = self.throttle.bottleneck(domain.scope.clone()).or_else(rate)?;
             Some((domain.scope.clone(), bottleneck))
         };
-        watched
-            .values()
-            .filter(has_mail)
-            .filter_map(bottleneck)
-            .collect()
+        watched.values().filter(has_mail).filter_map(bottleneck).collect()
     }
 
     pub(super) fn remove_unused(&self) {
@@ -181,8 +162,7 @@ impl LimitedDomains {
     }
 
     fn rate(&self, domain: &LimitedDomain) -> Option<f64> {
-        self.throttle
-            .rate(domain.scope.clone(), &Limits::of_domain())
+        self.throttle.rate(domain.scope.clone(), &Limits::of_domain())
     }
 }
 
@@ -223,12 +203,7 @@ impl<'a> Place<'a> {
         let mut state = domain.state.lock();
         state.waiting += 1;
         let fits = domains.waiting.lock().enter(domain.tenant(), room);
-        Self {
-            domains,
-            domain,
-            own: state.waiting - 1,
-            fits,
-        }
+        Self { domains, domain, own: state.waiting - 1, fits }
     }
 }
 

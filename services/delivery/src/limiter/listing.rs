@@ -21,24 +21,14 @@ impl Limiter {
         let names = only.map_or(names, |only| vec![only.clone()]);
         let mut states = self.copies("");
         states.retain(|state| only.is_none_or(|only| only == state.scope().provider()));
-        let mut learned: Vec<LearnedLimits> = states
-            .iter()
-            .filter_map(|state| self.learned(state, now))
-            .collect();
-        learned.sort_by_key(|row| {
-            (
-                Reverse(row.cut_at.map(|at| at.seconds)),
-                row.provider.clone(),
-            )
-        });
+        let mut learned: Vec<LearnedLimits> =
+            states.iter().filter_map(|state| self.learned(state, now)).collect();
+        learned.sort_by_key(|row| (Reverse(row.cut_at.map(|at| at.seconds)), row.provider.clone()));
         let more_learned = learned.len().saturating_sub(MAX_LEARNED) as u32;
         learned.truncate(MAX_LEARNED);
         ListLimitsResponse {
             settings: Vec::new(),
-            providers: names
-                .iter()
-                .map(|name| provider_row(name, table.of(name)))
-                .collect(),
+            providers: names.iter().map(|name| provider_row(name, table.of(name))).collect(),
             learned,
             more_learned,
         }
@@ -47,25 +37,17 @@ impl Limiter {
     /// The learned values of `state` that are in force, and its counts. `None` if there are neither.
     pub(crate) fn learned(&self, state: &State, now: Timestamp) -> Option<LearnedLimits> {
         let limits = self.table.get().of(state.scope().provider());
-        let learned = limits
-            .start_rate
-            .map(|_| state.learned(now))
-            .unwrap_or_default();
+        let learned = limits.start_rate.map(|_| state.learned(now)).unwrap_or_default();
         let sent_last_day = state.sent_in(Window::Day, now);
         if learned == Learned::default() && sent_last_day == 0 {
             return None;
         }
-        let ceiling = limits
-            .rate
-            .map_or(f64::INFINITY, |(rate, _)| rate.per_second_f64());
+        let ceiling = limits.rate.map_or(f64::INFINITY, |(rate, _)| rate.per_second_f64());
         let (reply, cut_at) = learned.cause.unzip();
         let mut row = LearnedLimits {
             provider: state.scope().provider().to_string(),
             messages_per_second: learned.rate.unwrap_or_default().min(ceiling),
-            connections: learned
-                .connections
-                .unwrap_or_default()
-                .min(limits.connections.0),
+            connections: learned.connections.unwrap_or_default().min(limits.connections.0),
             messages_per_connection: learned.messages_per_connection.unwrap_or_default(),
             paused_until: learned.paused_until.map(api::timestamp_to_wire),
             cut_at: cut_at.map(api::timestamp_to_wire),
@@ -106,8 +88,5 @@ fn value((value, origin): Value<impl ToString>) -> LimitValue {
         Origin::KumoMta => LimitOrigin::Kumomta,
         Origin::Guess => LimitOrigin::Guess,
     };
-    LimitValue {
-        value: value.to_string(),
-        origin: origin.into(),
-    }
+    LimitValue { value: value.to_string(), origin: origin.into() }
 }

@@ -63,11 +63,7 @@ impl Bodies {
     pub(crate) fn new(bytes: u64) -> Self {
         let kib = usize::try_from(bytes).unwrap_or(usize::MAX) / KIB;
         let kib = kib.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
-        Self {
-            memory: Arc::new(Semaphore::new(kib)),
-            kib,
-            in_memory: Mutex::default(),
-        }
+        Self { memory: Arc::new(Semaphore::new(kib)), kib, in_memory: Mutex::default() }
     }
 
     /// The body `name`, of `size` bytes. Awaits `read` only if the body is not in memory.
@@ -86,18 +82,11 @@ impl Bodies {
         }
         let kib = usize::try_from(size).unwrap_or(usize::MAX).div_ceil(KIB);
         let kib = u32::try_from(kib.clamp(1, self.kib)).unwrap_or(u32::MAX);
-        let memory = timeout(
-            WAIT_TIMEOUT,
-            Arc::clone(&self.memory).acquire_many_owned(kib),
-        )
-        .await;
+        let memory = timeout(WAIT_TIMEOUT, Arc::clone(&self.memory).acquire_many_owned(kib)).await;
         let Ok(Ok(memory)) = memory else {
             return Err(BodyError::NoMemory);
         };
-        let loaded = Arc::new(LoadedBody {
-            bytes: read.await?,
-            _memory: memory,
-        });
+        let loaded = Arc::new(LoadedBody { bytes: read.await?, _memory: memory });
         *body = Arc::downgrade(&loaded);
         Ok(Bytes::from_owner(BodyRef(loaded)))
     }
@@ -142,11 +131,7 @@ mod tests {
             Ok(body())
         };
         let sending = join_all((0..100).map(|_| bodies.get("a", MIB, read()))).await;
-        assert!(
-            sending
-                .iter()
-                .all(|sent| sent.as_ref().unwrap().len() == MIB as usize)
-        );
+        assert!(sending.iter().all(|sent| sent.as_ref().unwrap().len() == MIB as usize));
         assert_eq!(reads.load(Ordering::Relaxed), 1);
         drop(sending);
         bodies.get("a", MIB, read()).await.unwrap();
@@ -171,9 +156,7 @@ mod tests {
     #[tokio::test]
     async fn a_failed_read_is_not_cached() {
         let bodies = Bodies::new(MIB);
-        let failed = bodies
-            .get("a", MIB, async { Err(BodyError::Corrupt) })
-            .await;
+        let failed = bodies.get("a", MIB, async { Err(BodyError::Corrupt) }).await;
         assert!(failed.is_err());
         assert!(bodies.get("a", MIB, async { Ok(body()) }).await.is_ok());
     }

@@ -22,10 +22,7 @@ pub(crate) struct ReportFields {
 impl ReportFields {
     /// No report fields: the message keeps its sender and its fields.
     pub(crate) fn none(job: &Job) -> Self {
-        Self {
-            sender: job.sender.clone(),
-            fields: job.recipient_header.clone(),
-        }
+        Self { sender: job.sender.clone(), fields: job.recipient_header.clone() }
     }
 
     /// The report fields of a message from `domain`. `content` begins with its header section.
@@ -58,10 +55,7 @@ impl ReportFields {
         let has_return_path = job.sender.is_some() && domain.has_return_path();
         let return_path = || format!("{local}@{}", domain.return_path()).parse().ok();
         Self {
-            sender: has_return_path
-                .then(return_path)
-                .flatten()
-                .or_else(|| job.sender.clone()),
+            sender: has_return_path.then(return_path).flatten().or_else(|| job.sender.clone()),
             fields: fields.into(),
         }
     }
@@ -72,9 +66,7 @@ impl ReportFields {
 fn feedback_id(job: &Job, domain: &SendingDomain) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let campaign = job.labels.campaign.chars().take(MAX_CAMPAIGN_CHARS);
-    let mut campaign: String = campaign
-        .map(|c| if is_plain(c) { c } else { '-' })
-        .collect();
+    let mut campaign: String = campaign.map(|c| if is_plain(c) { c } else { '-' }).collect();
     if !campaign.is_empty() {
         campaign.push(':');
     }
@@ -158,14 +150,8 @@ mod tests {
         let fields = |job: &Job, content: &str| {
             let (keys, url) = (Keys::new(&[1; 32], &[]), "https://mail.example.com/u/");
             let domain = domain("shop.example", DomainState::Verified);
-            let report_fields = ReportFields::new(
-                &keys,
-                Some(url),
-                job,
-                &job.tenant,
-                &domain,
-                content.as_bytes(),
-            );
+            let report_fields =
+                ReportFields::new(&keys, Some(url), job, &job.tenant, &domain, content.as_bytes());
             String::from_utf8(report_fields.fields.to_vec()).unwrap()
         };
         let mut job = job();
@@ -199,17 +185,9 @@ mod tests {
     #[test]
     fn a_feedback_id_appears_once_and_has_a_valid_length() {
         let own = "Subject: hi\r\nfeedback-id: a:b:c:shop1\r\n\r\n";
-        assert!(
-            !report_fields(&job(), DomainState::Verified, own)
-                .1
-                .contains("Feedback-ID")
-        );
+        assert!(!report_fields(&job(), DomainState::Verified, own).1.contains("Feedback-ID"));
         let quoted = "Subject: hi\r\n\r\nFeedback-ID: a:b:c:shop1\r\n";
-        assert!(
-            report_fields(&job(), DomainState::Verified, quoted)
-                .1
-                .contains("Feedback-ID")
-        );
+        assert!(report_fields(&job(), DomainState::Verified, quoted).1.contains("Feedback-ID"));
         let sender = |name| feedback_id(&job(), &domain(name, DomainState::Verified));
         assert_eq!(sender("a.io"), "Feedback-ID: acme:bulk:a.io-\r\n");
         let long = sender("newsletters.shop.example");

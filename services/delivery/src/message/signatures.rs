@@ -57,10 +57,8 @@ impl Signatures {
     /// Logs an error at startup if the secret cannot decrypt the DKIM keys of sending domains.
     pub(crate) fn check_secret(&self) {
         let records = self.directory.list(&domain_prefix(None));
-        let readable: Vec<Arc<DirectoryRecord>> = records
-            .into_iter()
-            .filter_map(|(_, record)| record.value.ok())
-            .collect();
+        let readable: Vec<Arc<DirectoryRecord>> =
+            records.into_iter().filter_map(|(_, record)| record.value.ok()).collect();
         let domains = readable.iter().filter_map(|record| record.domain());
         if let Err(error) = signing::check_secret(domains, self.sealer.as_deref()) {
             tracing::error!(%error, "mail of sending domains waits: set domains.secret_file to the secret of their DKIM keys");
@@ -123,11 +121,7 @@ impl Signatures {
         };
         let failed = || Err("the message could not be signed".to_owned());
         let signed = signing.map(move |signed| signed.ok().flatten().unwrap_or_else(failed));
-        Ok(Signature {
-            max_size,
-            promotion: Some(promotion),
-            signed: signed.boxed().shared(),
-        })
+        Ok(Signature { max_size, promotion: Some(promotion), signed: signed.boxed().shared() })
     }
 
     /// The domain's signer, cached for each revision of its record.
@@ -154,9 +148,8 @@ impl Signatures {
     async fn open(&self, record: Arc<DirectoryRecord>) -> SignerResult {
         let sealer = self.sealer.clone();
         let opening = self.tasks.compute("open DKIM keys", move || {
-            let domain = record
-                .domain()
-                .ok_or("its record in the directory is not a domain record")?;
+            let domain =
+                record.domain().ok_or("its record in the directory is not a domain record")?;
             open(domain, sealer.as_deref())
         });
         let opened = opening.await.ok().flatten();
@@ -165,10 +158,7 @@ impl Signatures {
 }
 
 fn is_verified(record: &Record<DirectoryRecord>) -> bool {
-    record
-        .value
-        .as_ref()
-        .is_ok_and(|record| record.is_verified_domain())
+    record.value.as_ref().is_ok_and(|record| record.is_verified_domain())
 }
 
 fn open(domain: &SendingDomain, sealer: Option<&Sealer>) -> SignerResult {
@@ -202,11 +192,7 @@ impl Signature {
     /// The empty signature of an unsigned message.
     fn none() -> Self {
         let signed = std::future::ready(Ok(Bytes::new()));
-        Self {
-            max_size: 0,
-            promotion: None,
-            signed: signed.boxed().shared(),
-        }
+        Self { max_size: 0, promotion: None, signed: signed.boxed().shared() }
     }
 
     /// Lets a bulk message be signed as soon as a transactional one, because one waits behind it.

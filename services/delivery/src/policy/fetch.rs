@@ -37,9 +37,7 @@ impl Fetcher {
     pub(super) fn new(config: &Config, connector: &Connector) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
         roots.add_parsable_certificates(trusted(&config.trusted_roots)?);
-        let mut tls = ClientConfig::builder()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let mut tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         tls.resumption = Resumption::disabled();
         Ok(Self {
             routing: Arc::clone(&connector.routing),
@@ -71,27 +69,17 @@ impl Fetcher {
         let url = format!("https://{host}:{}/.well-known/mta-sts.txt", self.port);
         let url = reqwest::Url::parse(&url)?;
         // Under any other name, the client would ask the system's resolver.
-        ensure!(
-            url.domain() == Some(host),
-            "the name cannot be part of a URL"
-        );
+        ensure!(url.domain() == Some(host), "the name cannot be part of a URL");
         let mut answer = client.get(url).send().await?;
         let status = answer.status();
-        ensure!(
-            status == StatusCode::OK,
-            "the status is {}, not 200",
-            status.as_u16()
-        );
+        ensure!(status == StatusCode::OK, "the status is {}, not 200", status.as_u16());
         let kind = answer.headers().get(CONTENT_TYPE);
         let kind = kind.and_then(|kind| kind.to_str().ok()?.split(';').next());
         let is_text = kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("text/plain"));
         ensure!(is_text, "the Content-Type is not text/plain");
         let mut body = Vec::new();
         while let Some(chunk) = answer.chunk().await? {
-            ensure!(
-                body.len() + chunk.len() <= MAX_BYTES,
-                "the policy is larger than 64 KiB"
-            );
+            ensure!(body.len() + chunk.len() <= MAX_BYTES, "the policy is larger than 64 KiB");
             body.extend_from_slice(&chunk);
         }
         Ok(StsPolicy::parse(&body)?)
@@ -102,9 +90,6 @@ impl Fetcher {
         let mut addresses = self.routing.addresses(host).await?;
         addresses.retain(|address| self.dialable.check(*address).is_ok());
         addresses.first().context("it has no public address")?;
-        Ok(addresses
-            .into_iter()
-            .map(|address| (address, self.port).into())
-            .collect())
+        Ok(addresses.into_iter().map(|address| (address, self.port).into()).collect())
     }
 }

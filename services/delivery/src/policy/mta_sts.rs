@@ -112,9 +112,7 @@ impl MtaSts {
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let attempts = Cache::builder()
-            .max_capacity(MAX_REMEMBERED)
-            .time_to_live(MEMORY);
+        let attempts = Cache::builder().max_capacity(MAX_REMEMBERED).time_to_live(MEMORY);
         let this = Arc::new(Self {
             fetcher,
             store,
@@ -125,10 +123,7 @@ impl MtaSts {
             tasks: tasks.clone(),
         });
         let (refreshing, until) = (Arc::clone(&this).refresh_all(), tasks.shutdown().token());
-        tasks.spawn(
-            "refresh MTA-STS policies",
-            until.run_until_cancelled_owned(refreshing),
-        );
+        tasks.spawn("refresh MTA-STS policies", until.run_until_cancelled_owned(refreshing));
         this
     }
 
@@ -143,10 +138,7 @@ impl MtaSts {
             routing.doubt_sts_record(domain).await;
         }
         let record = routing.sts_record(domain).await;
-        let mut found = Discovery {
-            cached: self.valid(domain),
-            ..Discovery::default()
-        };
+        let mut found = Discovery { cached: self.valid(domain), ..Discovery::default() };
         match (record, &found.cached) {
             (StsRecord::Id(id), cached) if cached.as_ref().is_none_or(|cached| cached.id != id) => {
                 return Box::pin(self.announced(domain, id, found)).await;
@@ -174,18 +166,11 @@ impl MtaSts {
     ) -> Discovery {
         let last_attempt = || self.attempts.get(domain).filter(|last| last.id == id);
         match last_attempt() {
-            Some(Attempt {
-                failure: Some(failure),
-                ended,
-                ..
-            }) => {
+            Some(Attempt { failure: Some(failure), ended, .. }) => {
                 if ended.elapsed() >= RETRY_DELAY {
                     self.begin(domain, Purpose::Announced(Arc::clone(&id)));
                 }
-                return Discovery {
-                    failure: Some(failure),
-                    ..found
-                };
+                return Discovery { failure: Some(failure), ..found };
             }
             // Another worker has stored another id since: their resolvers disagree.
             Some(last) if found.cached.is_some() && last.ended.elapsed() < RETRY_DELAY => {
@@ -198,16 +183,9 @@ impl MtaSts {
         {
             let _ = timeout_at(started + HOLD, end.changed()).await;
         }
-        let (cached, failure) = (
-            self.valid(domain),
-            last_attempt().and_then(|last| last.failure),
-        );
+        let (cached, failure) = (self.valid(domain), last_attempt().and_then(|last| last.failure));
         let is_known = cached.as_ref().is_some_and(|cached| cached.id == id);
-        Discovery {
-            is_fetching: !is_known && failure.is_none(),
-            cached,
-            failure,
-        }
+        Discovery { is_fetching: !is_known && failure.is_none(), cached, failure }
     }
 
     /// Whether `domain` is known to have an enforced policy. Does not query DNS.
@@ -216,9 +194,7 @@ impl MtaSts {
     }
 
     fn valid(&self, domain: &Domain) -> Option<Arc<Cached>> {
-        self.store
-            .get(domain)
-            .filter(|cached| cached.is_valid(self.clock.now()))
+        self.store.get(domain).filter(|cached| cached.is_valid(self.clock.now()))
     }
 
     /// Starts a fetch, or returns the one that runs for `domain`. `None` if too many run.
@@ -229,17 +205,12 @@ impl MtaSts {
             return Some(fetch.clone());
         }
         let owner = registered_domain(domain);
-        let owners = running
-            .keys()
-            .filter(|other| registered_domain(other) == owner);
+        let owners = running.keys().filter(|other| registered_domain(other) == owner);
         if running.len() >= MAX_FETCHES || owners.count() >= MAX_FETCHES_PER_OWNER {
             return None;
         }
         let (open, end) = watch::channel(());
-        let fetch = Running {
-            started: Instant::now(),
-            end,
-        };
+        let fetch = Running { started: Instant::now(), end };
         running.insert(domain.clone(), fetch.clone());
         let (this, domain) = (Arc::clone(self), domain.clone());
         let fetching = async move {
@@ -247,10 +218,7 @@ impl MtaSts {
             drop(open);
         };
         let until = self.tasks.shutdown().token();
-        self.tasks.spawn(
-            "fetch an MTA-STS policy",
-            until.run_until_cancelled_owned(fetching),
-        );
+        self.tasks.spawn("fetch an MTA-STS policy", until.run_until_cancelled_owned(fetching));
         Some(fetch)
     }
 
@@ -259,11 +227,7 @@ impl MtaSts {
         let (id, used_at, kind) = match purpose {
             Purpose::Announced(id) => (id, tried_at, "new"),
             Purpose::Refresh(seen, used_at) => {
-                let claimed = Cached {
-                    tried_at,
-                    used_at,
-                    ..Cached::clone(&seen)
-                };
+                let claimed = Cached { tried_at, used_at, ..Cached::clone(&seen) };
                 if !self.store.claim(domain, &seen, claimed).await {
                     return;
                 }
@@ -274,18 +238,7 @@ impl MtaSts {
             Ok(policy) => {
                 tracing::debug!(%domain, mode = ?policy.mode, "MTA-STS policy fetched");
                 let (id, fetched_at) = (Arc::clone(&id), self.clock.now());
-                self.store
-                    .put(
-                        domain,
-                        Cached {
-                            id,
-                            policy,
-                            fetched_at,
-                            tried_at,
-                            used_at,
-                        },
-                    )
-                    .await;
+                self.store.put(domain, Cached { id, policy, fetched_at, tried_at, used_at }).await;
                 None
             }
             Err(failure) => {
@@ -293,20 +246,9 @@ impl MtaSts {
                 Some(Arc::from(failure))
             }
         };
-        self.fetches.add(
-            1,
-            &[
-                kind,
-                if failure.is_none() {
-                    "fetched"
-                } else {
-                    "failed"
-                },
-            ],
-        );
+        self.fetches.add(1, &[kind, if failure.is_none() { "fetched" } else { "failed" }]);
         let ended = Instant::now();
-        self.attempts
-            .insert(domain.clone(), Attempt { id, ended, failure });
+        self.attempts.insert(domain.clone(), Attempt { id, ended, failure });
     }
 
     /// Refreshes policies before they expire, also while no mail needs them.
@@ -358,23 +300,11 @@ mod tests {
         let due = |used, fetched, tried, now| {
             let (used_at, fetched_at, tried_at) = (hour(used), hour(fetched), hour(tried));
             let (id, policy) = ("1".into(), week.clone());
-            is_due(
-                &Cached {
-                    id,
-                    policy,
-                    fetched_at,
-                    tried_at,
-                    used_at,
-                },
-                hour(now),
-            )
+            is_due(&Cached { id, policy, fetched_at, tried_at, used_at }, hour(now))
         };
         assert_eq!([due(0, 0, 0, 23), due(0, 0, 0, 24)], [false, true]);
         assert_eq!([due(0, 0, 24, 26), due(0, 0, 24, 27)], [false, true]);
         assert!(!due(0, 0, 24, 168), "expired");
-        assert_eq!(
-            [due(0, 800, 800, 824), due(0, 824, 824, 848)],
-            [true, false]
-        );
+        assert_eq!([due(0, 800, 800, 824), due(0, 824, 824, 848)], [true, false]);
     }
 }

@@ -80,15 +80,11 @@ impl Stored {
     pub(crate) fn read(key: &str, bytes: &Bytes) -> Result<Self, String> {
         if key.starts_with(TLSA_PREFIX) {
             let seen_at = String::from_utf8_lossy(bytes).parse::<Timestamp>();
-            return seen_at
-                .map(Self::TlsaSeen)
-                .map_err(|error| error.to_string());
+            return seen_at.map(Self::TlsaSeen).map_err(|error| error.to_string());
         }
         let record = StsPolicyRecord::decode(bytes.clone()).map_err(|error| error.to_string())?;
         let time = |time: Option<_>| {
-            time.as_ref()
-                .and_then(api::timestamp_from_wire)
-                .ok_or("a time is missing")
+            time.as_ref().and_then(api::timestamp_from_wire).ok_or("a time is missing")
         };
         Ok(Self::Policy(Arc::new(Cached {
             policy: StsPolicy::parse(record.policy.as_bytes())
@@ -115,11 +111,7 @@ impl Store {
         let unstored = Cache::builder()
             .weigher(|_, cached: &Arc<Cached>| u32::try_from(cached.size()).unwrap_or(u32::MAX))
             .max_capacity(MAX_UNSTORED_BYTES);
-        Self {
-            bucket,
-            bytes: Arc::default(),
-            unstored: unstored.build(),
-        }
+        Self { bucket, bytes: Arc::default(), unstored: unstored.build() }
     }
 
     /// The newest policy of `domain`.
@@ -147,11 +139,7 @@ impl Store {
 
     /// Replaces the policy `seen` with the same one at later times. Of the workers that try this, one gets `true`.
     pub(super) async fn claim(&self, domain: &Domain, seen: &Arc<Cached>, claimed: Cached) -> bool {
-        if self
-            .unstored
-            .get(domain)
-            .is_some_and(|own| Arc::ptr_eq(&own, seen))
-        {
+        if self.unstored.get(domain).is_some_and(|own| Arc::ptr_eq(&own, seen)) {
             self.unstored.insert(domain.clone(), Arc::new(claimed));
             return true;
         }
@@ -161,9 +149,7 @@ impl Store {
         let Some(record) = self.bucket.get(&key).filter(is_seen) else {
             return false;
         };
-        let written = self
-            .bucket
-            .put(&key, claimed.encode(), Some(record.revision));
+        let written = self.bucket.put(&key, claimed.encode(), Some(record.revision));
         written.await.is_ok()
     }
 
@@ -203,8 +189,7 @@ impl Store {
         let fits = added == 0
             || owned + added <= MAX_BYTES_PER_OWNER
                 && (has_room || before > 0 && added <= RECORD_BYTES);
-        self.bytes
-            .fetch_add(if fits { added } else { 0 }, Ordering::Relaxed);
+        self.bytes.fetch_add(if fits { added } else { 0 }, Ordering::Relaxed);
         fits
     }
 }

@@ -108,11 +108,8 @@ impl TlsaDomains {
     ) -> Option<Check> {
         let permit = Arc::clone(&self.running).try_acquire_owned().ok()?;
         let ((open, end), began) = (watch::channel(()), Instant::now());
-        let check = Check {
-            began,
-            hold_until: last.map_or(began + HOLD, |last| last.hold_until),
-            end,
-        };
+        let check =
+            Check { began, hold_until: last.map_or(began + HOLD, |last| last.hold_until), end };
         self.checks.insert(domain.clone(), check.clone());
         let (this, domain) = (Arc::clone(self), domain.clone());
         let checking = async move {

@@ -46,11 +46,8 @@ const DUPLICATE_DELAY: Duration = Duration::from_secs(3);
 /// How far the nats-server's clock may be ahead of ours.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 /// The pauses between tries to read a completion record. Together they outlast a Redis failover.
-const COMPLETION_PAUSES: [Duration; 3] = [
-    Duration::from_millis(200),
-    Duration::from_millis(1000),
-    Duration::from_millis(2500),
-];
+const COMPLETION_PAUSES: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_millis(1000), Duration::from_millis(2500)];
 
 /// Screens jobs; one for the whole worker.
 pub(crate) struct Intake {
@@ -143,10 +140,7 @@ impl Intake {
             return Next::Postpone(early);
         }
         let pools = self.sources.pools();
-        match pools
-            .place(&active.job, &self.routing, self.clock.now())
-            .await
-        {
+        match pools.place(&active.job, &self.routing, self.clock.now()).await {
             Ok(placement) => {
                 let orders = self.screen.orders.current();
                 let suspended = orders.suspended_for(&active.job, placement.route.provider());
@@ -182,10 +176,9 @@ impl Intake {
         let (result, hop) = match self.policies.apply(job, placement).await {
             Ok(placement) => return Next::Send(placement),
             Err(Stop::Fetching) => return Next::Postpone(FETCH_DELAY),
-            Err(Stop::Forbidden(failure)) => (
-                AttemptResult::soft(failure.class, failure.detail),
-                failure.hop,
-            ),
+            Err(Stop::Forbidden(failure)) => {
+                (AttemptResult::soft(failure.class, failure.detail), failure.hop)
+            }
             Err(Stop::Unconfirmed) => {
                 let text = "REQUIRETLS: neither DNSSEC nor MTA-STS confirms the names of the mail exchangers";
                 let refused = AttemptResult::Refused {
@@ -197,9 +190,7 @@ impl Intake {
                 (refused, None)
             }
         };
-        let judgement = self
-            .judge
-            .judge(job, &provider, result, hop, self.clock.now());
+        let judgement = self.judge.judge(job, &provider, result, hop, self.clock.now());
         Next::Settle(Box::new(judgement))
     }
 
@@ -208,14 +199,7 @@ impl Intake {
     async fn read(&self, pulled: Pulled, occupancy: Occupancy) -> Option<ActiveJob> {
         let connected = *self.connections.borrow();
         let initial_custody = Custody::of(&pulled, connected + MAX_CLOCK_SKEW);
-        let Pulled {
-            payload,
-            stored_at,
-            stage,
-            overflowed,
-            lease,
-            ..
-        } = pulled;
+        let Pulled { payload, stored_at, stage, overflowed, lease, .. } = pulled;
         let job = match api::decode_job(payload) {
             Ok(job) => job,
             Err(error) => {
@@ -299,24 +283,15 @@ impl Intake {
             .retry(pauses.iter().copied())
             .notify(|error, _| tracing::debug!(%job, %error, "completion record not read"))
             .await;
-        self.redis_is_down
-            .store(completion.is_err(), Ordering::Relaxed);
+        self.redis_is_down.store(completion.is_err(), Ordering::Relaxed);
         completion.unwrap_or_default()
     }
 
     fn unroutable(&self, job: &Job, error: &RouteError) -> Next {
-        let verdict = Verdict {
-            class: error.bounce_class(),
-            permanence: error.permanence(),
-        };
-        let result = AttemptResult::Failed {
-            verdict,
-            detail: error.to_string(),
-        };
+        let verdict = Verdict { class: error.bounce_class(), permanence: error.permanence() };
+        let result = AttemptResult::Failed { verdict, detail: error.to_string() };
         let provider = Provider::new(job.destination().as_str());
-        let judgement = self
-            .judge
-            .judge(job, &provider, result, None, self.clock.now());
+        let judgement = self.judge.judge(job, &provider, result, None, self.clock.now());
         Next::Settle(Box::new(judgement))
     }
 

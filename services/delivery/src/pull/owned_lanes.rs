@@ -111,11 +111,7 @@ impl OwnedLanes {
         self.pull(self.pullers(&lanes));
         let names: Vec<&str> = lanes.iter().map(Lane::key).collect();
         let names = names.join(" ");
-        tracing::info!(
-            workers = workers.len(),
-            lanes = names,
-            "lanes assigned to this worker"
-        );
+        tracing::info!(workers = workers.len(), lanes = names, "lanes assigned to this worker");
         self.owned = lanes;
     }
 
@@ -145,13 +141,9 @@ impl OwnedLanes {
         for (puller, stay) in pullers {
             let window = Window::new(jobs, bytes, stay);
             windows.push(window.clone());
-            let (intake, tasks, end) = (
-                Arc::clone(&self.intake),
-                self.tasks.clone(),
-                self.pulling.clone(),
-            );
-            self.tasks
-                .spawn_vital("pull", stream::run(puller, window, intake, tasks, end));
+            let (intake, tasks, end) =
+                (Arc::clone(&self.intake), self.tasks.clone(), self.pulling.clone());
+            self.tasks.spawn_vital("pull", stream::run(puller, window, intake, tasks, end));
         }
         let moving = move_slow_jobs(windows, self.slow.clone(), self.pulling.clone());
         self.tasks.spawn("move slow jobs", moving);

@@ -36,11 +36,7 @@ pub(crate) async fn run(
         //
         // After an empty pull, lift the byte limit: a message above it would block all messages
         // behind it.
-        let bytes = if is_flowing {
-            permits.free_bytes()
-        } else {
-            usize::MAX
-        };
+        let bytes = if is_flowing { permits.free_bytes() } else { usize::MAX };
         match pull(&puller, bytes, permits, &intake, &tasks).await {
             Ok(received) => is_flowing = received > 0,
             Err(error) => {

@@ -67,10 +67,7 @@ async fn first_free(sender: &Sender, site: &Arc<Site>, peer: &Peer<'_>) -> Optio
         let limits = limits(sender, claim.source(), &target.path);
         // Do not overtake sessions that wait for a token.
         if claim.is_full()
-            || sender
-                .throttle
-                .bottleneck(&target.path)
-                .is_some_and(|limit| limit.is_rate())
+            || sender.throttle.bottleneck(&target.path).is_some_and(|limit| limit.is_rate())
         {
             continue;
         }
@@ -92,13 +89,7 @@ async fn wait_for_any(
     let numbers = site.candidates();
     let is_needless = |wait: Wait| wait.reason.is_about_connections() && site.has_other_sessions();
     let waits = numbers.iter().map(|number| {
-        Box::pin(wait_for_slot(
-            sender,
-            site,
-            &site.sources[*number],
-            peer,
-            is_needless,
-        ))
+        Box::pin(wait_for_slot(sender, site, &site.sources[*number], peer, is_needless))
     });
     let waits: Vec<_> = waits.collect();
     if waits.is_empty() {
@@ -149,11 +140,7 @@ pub(super) async fn wait_for_slot(
 /// Resolves if a session that waits for a token should make way for a source that is not at its limit.
 pub(super) async fn other_source_is_free(sender: &Sender, site: &Site, own: &Claim) {
     let is_free = |number: usize| {
-        number != own.number
-            && sender
-                .throttle
-                .bottleneck(&site.sources[number].path)
-                .is_none()
+        number != own.number && sender.throttle.bottleneck(&site.sources[number].path).is_none()
     };
     loop {
         sleep(RECHECK_INTERVAL).await;

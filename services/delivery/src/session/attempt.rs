@@ -37,9 +37,8 @@ pub(crate) async fn attempt(
     next: Option<&Envelope>,
     is_first: IsFirst,
 ) -> Disposition {
-    let sending = AssertUnwindSafe(send(
-        sender, site, permit, connection, outgoing, next, is_first,
-    ));
+    let sending =
+        AssertUnwindSafe(send(sender, site, permit, connection, outgoing, next, is_first));
     let disposition = sending.catch_unwind().await;
     disposition.unwrap_or_else(|_| panicked(sender, &outgoing.active))
 }
@@ -67,19 +66,13 @@ async fn send(
         Err(disposition) => {
             // The envelope may have been pipelined behind the previous message.
             let withdrawing = connection.session.withdraw();
-            sender
-                .standings
-                .watch(&permit.target, &permit.slot, withdrawing)
-                .await;
+            sender.standings.watch(&permit.target, &permit.slot, withdrawing).await;
             return disposition;
         }
     };
     let was_ahead = connection.session.is_ahead();
     let transacting = transact(sender, connection, outgoing, &signatures, next);
-    let result = sender
-        .standings
-        .watch(&permit.target, &permit.slot, transacting)
-        .await;
+    let result = sender.standings.watch(&permit.target, &permit.slot, transacting).await;
     update_host(sender, permit, connection, &result);
     connection.has_answered_ahead |= was_ahead && result.is_ok();
     let is_paced = match &result {
@@ -124,9 +117,7 @@ fn review_relay(
     let began = active.times.taken.unwrap_or(judgement.event.occurred_at);
     let doubt = answers.review(&sender.judge, &active.job, began, judgement)?;
     if let (Doubt::Account, Some(reply)) = (doubt, &judgement.event.reply) {
-        sender
-            .refusal_warnings
-            .warn_of_account(&hop.provider, reply);
+        sender.refusal_warnings.warn_of_account(&hop.provider, reply);
     }
     Some(doubt)
 }
@@ -258,13 +249,8 @@ fn loses_commands(connection: &Connection, result: &TransactionResult) -> bool {
 /// Whether the server sent something unexpected between its replies to a message and to the next,
 /// pipelined envelope. It may have accepted the message. Without pipelining, such text is ignored.
 fn has_stray_reply(connection: &Connection, result: &TransactionResult) -> bool {
-    let is_about_message = matches!(
-        result,
-        Err(SessionError::Protocol {
-            verb: Verb::EndOfData,
-            ..
-        })
-    );
+    let is_about_message =
+        matches!(result, Err(SessionError::Protocol { verb: Verb::EndOfData, .. }));
     is_about_message && connection.session.extensions().pipelining
 }
 
@@ -313,10 +299,7 @@ async fn transact(
         past_dot.store(passes, Ordering::Relaxed);
         passes
     };
-    let transaction = Transaction {
-        envelope: &outgoing.envelope,
-        content: &content,
-    };
+    let transaction = Transaction { envelope: &outgoing.envelope, content: &content };
     let sending = connection.session.send(&transaction, next, &fence);
     let drained = async {
         sender.shutdown().requested().await;

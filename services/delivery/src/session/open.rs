@@ -40,13 +40,8 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
     let begun = sender.clock.now();
     let connector = &claim.source().outlet.connector;
     sender.settler.tally.expect_mail_on(&permit.target.path);
-    let mut permits = Permits {
-        sender,
-        site,
-        source: claim.source(),
-        host: host.clone(),
-        current: Some(permit),
-    };
+    let mut permits =
+        Permits { sender, site, source: claim.source(), host: host.clone(), current: Some(permit) };
     let connecting =
         connector.connect_within(&site.route, &exchangers, site.transport, &mut permits);
     let connected = tokio::select! {
@@ -74,9 +69,7 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
                 .as_ref()
                 .filter(|reply| reply.is_permanent() && failure.blame != Blame::Source)
             {
-                sender
-                    .refusal_warnings
-                    .warn(&path.provider, failure.class, reply);
+                sender.refusal_warnings.warn(&path.provider, failure.class, reply);
             }
             if let Some(permit) = &permit {
                 if failure.reply.is_none() {
@@ -105,27 +98,19 @@ struct Permits<'a> {
 
 impl Admission for Permits<'_> {
     async fn admit(&mut self, host: &str) -> Option<Standing> {
-        let Self {
-            sender,
-            site,
-            source,
-            ..
-        } = *self;
+        let Self { sender, site, source, .. } = *self;
         if host != self.host {
             let peer = self.watch(Peer::find(site, host)).await;
-            if let Some(earlier) = self
-                .current
-                .take_if(|permit| permit.target != peer.target(source))
+            if let Some(earlier) =
+                self.current.take_if(|permit| permit.target != peer.target(source))
             {
                 earlier.slot.pass_token_on();
             }
             if self.current.is_none() {
                 // A pause or a cap can last for hours. The next attempt waits for it, or tries the first host again.
                 let waiting = wait_for_slot(sender, site, source, &peer, |_| false);
-                self.current = timeout(source.outlet.connector.timeouts.connect, waiting)
-                    .await
-                    .ok()
-                    .flatten();
+                self.current =
+                    timeout(source.outlet.connector.timeouts.connect, waiting).await.ok().flatten();
             }
             host.clone_into(&mut self.host);
         }
@@ -205,8 +190,6 @@ pub(super) fn judge_failure(
         detail: failure.detail.clone(),
     };
     let (hop, now) = (failure.hop.clone(), sender.clock.now());
-    let provider = site
-        .route
-        .provider_of(hop.as_ref().map_or("", |hop| &hop.mx_host));
+    let provider = site.route.provider_of(hop.as_ref().map_or("", |hop| &hop.mx_host));
     sender.judge.judge(&active.job, provider, result, hop, now)
 }

@@ -83,57 +83,34 @@ impl Outgoing {
     ) -> Result<Self, Unsendable> {
         if active.is_lost() {
             let disposition = Disposition::Leave;
-            return Err(Unsendable {
-                active,
-                disposition,
-            });
+            return Err(Unsendable { active, disposition });
         }
         let send_lock = match acquire_send_lock(sender, site, &active).await {
             Ok(send_lock) => send_lock,
             Err(disposition) => {
-                return Err(Unsendable {
-                    active,
-                    disposition,
-                });
+                return Err(Unsendable { active, disposition });
             }
         };
         let guarded = match begin_guard(sender, &active).await {
             Ok(guarded) => guarded,
             Err(disposition) => {
                 sender.send_locks.release(&active.job, &send_lock).await;
-                return Err(Unsendable {
-                    active,
-                    disposition,
-                });
+                return Err(Unsendable { active, disposition });
             }
         };
         let preparing = AssertUnwindSafe(build(sender, site, encoding, &active));
         let preparing = preparing.catch_unwind().await;
         match preparing.unwrap_or_else(|_| Err(panicked(sender, &active))) {
-            Ok(Prepared {
-                envelope,
-                content,
-                signature,
-            }) => {
+            Ok(Prepared { envelope, content, signature }) => {
                 active.in_progress.mark_sending();
-                Ok(Self {
-                    active,
-                    envelope,
-                    signature,
-                    content,
-                    send_lock,
-                    guarded,
-                })
+                Ok(Self { active, envelope, signature, content, send_lock, guarded })
             }
             Err(disposition) => {
                 end_guard(sender, &active, guarded).await;
                 if !matches!(disposition, Disposition::Settle(_)) {
                     sender.send_locks.release(&active.job, &send_lock).await;
                 }
-                Err(Unsendable {
-                    active,
-                    disposition,
-                })
+                Err(Unsendable { active, disposition })
             }
         }
     }
@@ -164,10 +141,7 @@ impl Outgoing {
     /// Called when the attempt stalls. A crash from now on does not count against this job.
     pub(crate) async fn clear_suspicion(&self, sender: &Sender) {
         if let Some(guarded) = &self.guarded {
-            sender
-                .poison
-                .clear_suspicion(&self.active.job, guarded)
-                .await;
+            sender.poison.clear_suspicion(&self.active.job, guarded).await;
         }
     }
 
@@ -221,27 +195,15 @@ async fn build(
     }
     let defer = |problem: String| unsigned(sender, site, active, &problem);
     let domain = sender.signatures.find(&job.tenant, &body).map_err(defer)?;
-    let ReportFields {
-        sender: from,
-        fields,
-    } = report_fields(sender, job, domain.as_ref(), &body);
+    let ReportFields { sender: from, fields } = report_fields(sender, job, domain.as_ref(), &body);
     let content = [fields, body];
     let damaged = |error: NotCanonical| quarantined(sender, active, &error.to_string());
     let (content, facts) = encode(encoding, content).map_err(damaged)?;
     // The content must not change from here on, or the signature would break.
-    let signing = sender
-        .signatures
-        .begin(job.class, domain, &content[0], &content[1]);
+    let signing = sender.signatures.begin(job.class, domain, &content[0], &content[1]);
     let signature = signing.await.map_err(defer)?;
-    let facts = ContentFacts {
-        size: facts.size + signature.max_size as u64,
-        ..facts
-    };
-    Ok(Prepared {
-        envelope: envelope(job, from, facts),
-        content,
-        signature,
-    })
+    let facts = ContentFacts { size: facts.size + signature.max_size as u64, ..facts };
+    Ok(Prepared { envelope: envelope(job, from, facts), content, signature })
 }
 
 /// Converts 8-bit content to 7 bits if the server needs that. If the conversion fails, the content
@@ -405,11 +367,7 @@ fn matches_checksum(job: &Job, body: &Bytes) -> bool {
 /// Quarantines a job whose attempt panicked.
 pub(crate) fn panicked(sender: &Sender, active: &ActiveJob) -> Disposition {
     tracing::error!(job = %active.job.id, "attempt panicked, quarantining the job");
-    quarantined(
-        sender,
-        active,
-        "a bug in Postrider interrupted the attempt to send it",
-    )
+    quarantined(sender, active, "a bug in Postrider interrupted the attempt to send it")
 }
 
 /// Ends the attempt by quarantining the job.

@@ -66,20 +66,15 @@ pub(super) async fn record_outcome(
                 0 => Attempt::First(&active.job.tenant),
                 _ => Attempt::Retry(&active.job.tenant),
             };
-            slot.record(Answer::Unnamed(attempt, suspect.as_ref()), began)
-                .await;
+            slot.record(Answer::Unnamed(attempt, suspect.as_ref()), began).await;
             if let Some(scope) = domains.watched(provider, &active.job) {
-                sender
-                    .throttle
-                    .record(scope, &Limits::of_domain(), Answer::Passed, began)
-                    .await;
+                sender.throttle.record(scope, &Limits::of_domain(), Answer::Passed, began).await;
             }
             return suspect.is_some() && slot.has_unnamed_limit();
         }
         Some((Limited::MessagesPerConnection, reply)) => {
             if connection.delivered > 0 {
-                slot.record(Answer::TooManyMessages(reply, carried), began)
-                    .await;
+                slot.record(Answer::TooManyMessages(reply, carried), began).await;
             }
             return false;
         }
@@ -129,8 +124,7 @@ pub(super) async fn record_failure(
         Some(_) => return false,
         None => {
             if let Some(reply) = suspect(sender, &target.path.provider, stage, reply) {
-                slot.record(Answer::Unnamed(Attempt::Connection, Some(reply)), began)
-                    .await;
+                slot.record(Answer::Unnamed(Attempt::Connection, Some(reply)), began).await;
             }
             return false;
         }
@@ -196,11 +190,7 @@ mod tests {
     #[test]
     fn the_words_of_an_address_are_not_the_servers() {
         for (address, said, left) in [
-            (
-                r#""slow down"@a.test"#,
-                r#"<"slow down"@a.test>"#,
-                "<x@a.test>",
-            ),
+            (r#""slow down"@a.test"#, r#"<"slow down"@a.test>"#, "<x@a.test>"),
             (r#""slow down"@a.test"#, "<slow down@a.test>", "<x@a.test>"),
             ("ann@slow-down.test", "no slow-down.test", "no x"),
             ("slow@a.test", "slow down", "slow down"),

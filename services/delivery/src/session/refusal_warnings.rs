@@ -14,9 +14,7 @@ pub(crate) struct RefusalWarnings(Cache<(Provider, Option<BounceClass>), ()>);
 
 impl Default for RefusalWarnings {
     fn default() -> Self {
-        let cache = Cache::builder()
-            .max_capacity(10_000)
-            .time_to_live(WARNING_INTERVAL);
+        let cache = Cache::builder().max_capacity(10_000).time_to_live(WARNING_INTERVAL);
         Self(cache.build())
     }
 }
@@ -68,11 +66,8 @@ mod tests {
 
     #[test]
     fn a_refusal_for_our_name_says_which_setting_helps() {
-        let reply = Reply::new(
-            504,
-            None,
-            "<web1>: Helo command rejected: need fully-qualified hostname",
-        );
+        let reply =
+            Reply::new(504, None, "<web1>: Helo command rejected: need fully-qualified hostname");
         assert!(remedy(BounceClass::Reputation, &reply).contains("delivery.ehlo_name"));
     }
 }

@@ -34,9 +34,7 @@ pub(crate) fn reroute(
         return Some(moved);
     }
     if reply.is_permanent() && class != BounceClass::MailboxFull {
-        sender
-            .refusal_warnings
-            .warn(&connection.hop.provider, class, reply);
+        sender.refusal_warnings.warn(&connection.hop.provider, class, reply);
     }
     None
 }
@@ -86,11 +84,8 @@ mod tests {
             let actual = is_about_connection(SmtpStage::RcptTo, &reply, class);
             assert_eq!(actual, expected, "{reply}");
         }
-        let after_final_dot = is_about_connection(
-            SmtpStage::EndOfData,
-            &reply(452, ""),
-            BounceClass::RemoteSystem,
-        );
+        let after_final_dot =
+            is_about_connection(SmtpStage::EndOfData, &reply(452, ""), BounceClass::RemoteSystem);
         assert!(!after_final_dot);
     }
 }

@@ -68,12 +68,9 @@ impl Sender {
         let (signal, written) = oneshot::channel();
         let traced = settler.traces.carried(&active.job.traceparent);
         let settling = async move {
-            settler
-                .settle_and_signal(active, judgement, CompletionSignal::new(signal))
-                .await;
+            settler.settle_and_signal(active, judgement, CompletionSignal::new(signal)).await;
         };
-        self.tasks
-            .spawn("settle", telemetry::following(traced, settling));
+        self.tasks.spawn("settle", telemetry::following(traced, settling));
         written
     }
 }

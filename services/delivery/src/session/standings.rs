@@ -28,10 +28,7 @@ pub(crate) struct Standings {
 
 impl Default for Standings {
     fn default() -> Self {
-        Self {
-            standings: cache(),
-            accepting: cache(),
-        }
+        Self { standings: cache(), accepting: cache() }
     }
 }
 
@@ -82,10 +79,7 @@ impl Standings {
 }
 
 fn cache<V: Clone + Send + Sync + 'static>() -> Cache<Target, V> {
-    Cache::builder()
-        .max_capacity(MAX_EXCHANGERS)
-        .time_to_live(TTL)
-        .build()
+    Cache::builder().max_capacity(MAX_EXCHANGERS).time_to_live(TTL).build()
 }
 
 /// Runs `quitting`, and sets `slot` aside if that takes long.
@@ -125,31 +119,20 @@ mod tests {
 
     fn target(provider: &str, address: &str) -> Target {
         let (provider, source) = (Provider::new(provider), "mta-1".parse().unwrap());
-        Target {
-            path: Path { provider, source },
-            address: address.into(),
-        }
+        Target { path: Path { provider, source }, address: address.into() }
     }
 
     /// How long a new exchanger waits for one of 5 slots, behind `dead` others that never answer.
     async fn wait_behind(standings: &Standings, dead: usize) -> Duration {
-        let settings = Settings {
-            assumed_workers: 1,
-            ..Settings::for_worker("test", "one")
-        };
+        let settings = Settings { assumed_workers: 1, ..Settings::for_worker("test", "one") };
         let (throttle, _) = Throttle::connect("redis://127.0.0.1:1", settings).unwrap();
         let slot = async |target: &Target| {
             let waiter: Arc<dyn Waiter> = Arc::new(Bulk);
-            throttle
-                .slot(target.clone(), &Limits::new(None, 5), &waiter)
-                .await
-                .unwrap()
+            throttle.slot(target.clone(), &Limits::new(None, 5), &waiter).await.unwrap()
         };
         let hanging = (0..dead).map(async |number| {
             let target = target("google", &number.to_string());
-            standings
-                .watch(&target, &slot(&target).await, pending::<()>())
-                .await;
+            standings.watch(&target, &slot(&target).await, pending::<()>()).await;
         });
         let working = async {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -182,11 +165,7 @@ mod tests {
             target("gmx", "192.0.2.2"),
         ];
         let standings = Standings::default();
-        let speaking = || {
-            targets
-                .each_ref()
-                .map(|one| standings.speaks_for_provider(one))
-        };
+        let speaking = || targets.each_ref().map(|one| standings.speaks_for_provider(one));
         assert_eq!(speaking(), [true, true, true]);
         standings.record_delivery(&targets[0]);
         assert_eq!(speaking(), [true, false, true]);

@@ -34,10 +34,7 @@ impl<'site> Peer<'site> {
         let connector = &source.outlet.connector;
         match connector.relay() {
             Some(_) => Target::from(&source.path),
-            None => Target {
-                path: connector.path(self.provider),
-                address: self.address.clone(),
-            },
+            None => Target { path: connector.path(self.provider), address: self.address.clone() },
         }
     }
 }

@@ -15,11 +15,7 @@ pub(crate) struct FailureRecorder {
 impl FailureRecorder {
     /// `host` is the worker's EHLO name.
     pub(crate) fn new(queue: &Queue, blobs: &Blobs, host: &HostName) -> Self {
-        Self {
-            failures: queue.failures(),
-            blobs: blobs.clone(),
-            host: host.to_string(),
-        }
+        Self { failures: queue.failures(), blobs: blobs.clone(), host: host.to_string() }
     }
 
     /// Stores a failure for `job` if its final `event` calls for a bounce mail.

@@ -23,37 +23,18 @@ pub(crate) fn record(traces: &Traces, active: &ActiveJob, event: &Event) {
     let from = times.stored;
     let attempt = traces.record(&message, attempt(active, event, from));
     let part = |name, kind, from, until, attributes| {
-        let span = PastSpan {
-            name,
-            kind,
-            from,
-            until,
-            attributes,
-            problem: None,
-        };
+        let span = PastSpan { name, kind, from, until, attributes, problem: None };
         traces.record(&attempt, span);
     };
     let queue = vec![KeyValue::new("messaging.system", "nats")];
     part("queue", SpanKind::Internal, from, times.pulled, queue);
     let turn = times.taken.unwrap_or(until);
-    part(
-        "wait for turn and token",
-        SpanKind::Internal,
-        times.pulled,
-        turn,
-        vec![],
-    );
+    part("wait for turn and token", SpanKind::Internal, times.pulled, turn, vec![]);
     if let Some((from, until)) = times.connecting {
         part("connect", SpanKind::Client, from, until, vec![]);
     }
     if let Some(from) = times.sending {
-        part(
-            "smtp",
-            SpanKind::Client,
-            from,
-            until,
-            smtp_attributes(event),
-        );
+        part("smtp", SpanKind::Client, from, until, smtp_attributes(event));
     }
 }
 
@@ -94,10 +75,7 @@ fn smtp_attributes(event: &Event) -> Vec<KeyValue> {
     let mut attributes = Vec::new();
     if let Some(hop) = &event.hop {
         attributes.push(KeyValue::new("server.address", hop.mx_host.clone()));
-        attributes.push(KeyValue::new(
-            "postrider.provider",
-            hop.provider.to_string(),
-        ));
+        attributes.push(KeyValue::new("postrider.provider", hop.provider.to_string()));
         attributes.push(KeyValue::new("postrider.source", hop.source.to_string()));
     }
     if let Some(reply) = &event.reply {

@@ -31,17 +31,9 @@ pub(crate) struct Traffic {
 
 impl Default for Traffic {
     fn default() -> Self {
-        let minutes = Cache::builder()
-            .max_capacity(MAX_ENTRIES)
-            .time_to_idle(MINUTE);
-        let attempts = Cache::builder()
-            .max_capacity(MAX_ENTRIES)
-            .time_to_idle(RETENTION);
-        Self {
-            since: Instant::now(),
-            minutes: minutes.build(),
-            attempts: attempts.build(),
-        }
+        let minutes = Cache::builder().max_capacity(MAX_ENTRIES).time_to_idle(MINUTE);
+        let attempts = Cache::builder().max_capacity(MAX_ENTRIES).time_to_idle(RETENTION);
+        Self { since: Instant::now(), minutes: minutes.build(), attempts: attempts.build() }
     }
 }
 
@@ -106,8 +98,7 @@ impl Traffic {
     pub(crate) fn last_minute(&self) -> Vec<((Tenant, Domain), Counts)> {
         let bucket = self.bucket();
         let all = self.minutes.iter();
-        all.map(|(key, minute)| ((*key).clone(), lock(&minute).sum(bucket)))
-            .collect()
+        all.map(|(key, minute)| ((*key).clone(), lock(&minute).sum(bucket))).collect()
     }
 
     /// How the last attempts for `domain` ended.
@@ -194,10 +185,7 @@ mod tests {
 
     #[test]
     fn traffic_counts_the_last_minute() {
-        let sent = |sent| Counts {
-            sent,
-            ..Counts::default()
-        };
+        let sent = |sent| Counts { sent, ..Counts::default() };
         let mut minute = Minute::default();
         minute.add(3, sent(5));
         minute.add(3, sent(1));

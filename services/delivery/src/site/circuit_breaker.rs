@@ -100,17 +100,11 @@ mod tests {
             circuit_breaker.failed(now);
         }
         let then = now + MIN_PAUSE;
-        assert!(
-            !circuit_breaker.is_open(then),
-            "concurrent failures count as one"
-        );
+        assert!(!circuit_breaker.is_open(then), "concurrent failures count as one");
         circuit_breaker.tried(then);
         assert!(circuit_breaker.is_open(then) && !circuit_breaker.is_open(then + MIN_PAUSE));
         circuit_breaker.failed(then);
-        assert!(
-            circuit_breaker.is_open(then + MIN_PAUSE),
-            "the pause doubles"
-        );
+        assert!(circuit_breaker.is_open(then + MIN_PAUSE), "the pause doubles");
         circuit_breaker.succeeded();
         assert!(!circuit_breaker.is_open(then));
     }

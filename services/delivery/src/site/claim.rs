@@ -40,9 +40,7 @@ impl Site {
     /// The numbers of the sources that work.
     fn working(&self) -> Vec<usize> {
         let numbers = 0..self.sources.len();
-        numbers
-            .filter(|at| self.sources[*at].outlet.works())
-            .collect()
+        numbers.filter(|at| self.sources[*at].outlet.works()).collect()
     }
 
     /// The numbers of the sources that the next connection may use, the best first.
@@ -56,11 +54,7 @@ impl Site {
         let candidates = state.choice.order(self.working(), Instant::now());
         let number = candidates.into_iter().find(|at| is_eligible(*at))?;
         state.choice.claim(number);
-        Some(Claim {
-            site: Arc::clone(self),
-            number,
-            is_connected: false,
-        })
+        Some(Claim { site: Arc::clone(self), number, is_connected: false })
     }
 
     /// The most connections that the site opens. The heaviest source gets all that its limit allows, and the others
@@ -69,10 +63,7 @@ impl Site {
         let working = self.sources.iter().filter(|one| one.outlet.works());
         let (weighted, heaviest) = working.fold((0, 1), |(sum, heaviest), one| {
             let weight = u64::from(one.weight);
-            (
-                sum + u64::from(one.limits().connections()) * weight,
-                weight.max(heaviest),
-            )
+            (sum + u64::from(one.limits().connections()) * weight, weight.max(heaviest))
         });
         u32::try_from(weighted / heaviest).unwrap_or(u32::MAX)
     }
@@ -80,17 +71,13 @@ impl Site {
     /// The messages of `class` that the working sources may send in a day. `None` if one of them is warm.
     pub(crate) fn warm_up_per_day(&self, class: Class) -> Option<u64> {
         let working = self.sources.iter().filter(|one| one.outlet.works());
-        working
-            .map(|one| one.limits().warm_up(class).map(u64::from))
-            .sum()
+        working.map(|one| one.limits().warm_up(class).map(u64::from)).sum()
     }
 
     /// Each source with its open connections.
     pub(crate) fn connections_by_source(&self) -> Vec<(&SiteSource, u32)> {
         let (state, sources) = (self.lock(), self.sources.iter().enumerate());
-        sources
-            .map(|(at, source)| (source, state.choice.connections(at)))
-            .collect()
+        sources.map(|(at, source)| (source, state.choice.connections(at))).collect()
     }
 }
 
@@ -117,10 +104,7 @@ impl Claim {
     }
 
     pub(crate) fn record_full(&self) {
-        self.site
-            .lock()
-            .choice
-            .record_full(self.number, Instant::now());
+        self.site.lock().choice.record_full(self.number, Instant::now());
     }
 
     pub(crate) fn record_connect(&mut self) {
@@ -141,11 +125,7 @@ impl Claim {
     /// Records that the site has no address in the source's family. Returns whether another source may fit. If those are
     /// all down, the site waits for them.
     pub(crate) fn record_wrong_family(&self) -> bool {
-        let fitting = self
-            .site
-            .lock()
-            .choice
-            .record_wrong_family(self.number, Instant::now());
+        let fitting = self.site.lock().choice.record_wrong_family(self.number, Instant::now());
         let works = |at: &usize| self.site.sources[*at].outlet.works();
         if !fitting.is_empty() && !fitting.iter().any(works) {
             self.site.pause_connecting();

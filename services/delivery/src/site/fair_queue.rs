@@ -154,10 +154,7 @@ impl<J: Waiting> FairQueue<J> {
 
     /// The arrival time of the job that has waited longest.
     pub(crate) fn oldest(&self) -> Option<Instant> {
-        [self.transactional.oldest(), self.bulk.oldest()]
-            .into_iter()
-            .flatten()
-            .min()
+        [self.transactional.oldest(), self.bulk.oldest()].into_iter().flatten().min()
     }
 
     fn of(&mut self, class: Class) -> &mut ClassQueue<J> {
@@ -179,13 +176,7 @@ struct ClassQueue<J> {
 
 impl<J> Default for ClassQueue<J> {
     fn default() -> Self {
-        Self {
-            tenants: VecDeque::new(),
-            jobs: HashMap::new(),
-            len: 0,
-            postponable: 0,
-            memory: 0,
-        }
+        Self { tenants: VecDeque::new(), jobs: HashMap::new(), len: 0, postponable: 0, memory: 0 }
     }
 }
 
@@ -200,12 +191,8 @@ impl<J: Waiting> ClassQueue<J> {
         self.count_in(&job);
         let queue = self.tenant_queue(&job);
         // Backdate the job, so that it precedes both fresh and scheduled jobs.
-        let first = queue
-            .first()
-            .and_then(|(_, since)| since.checked_sub(Duration::from_nanos(1)));
-        queue
-            .deque_for(&job)
-            .push_front((job, first.unwrap_or(now)));
+        let first = queue.first().and_then(|(_, since)| since.checked_sub(Duration::from_nanos(1)));
+        queue.deque_for(&job).push_front((job, first.unwrap_or(now)));
     }
 
     fn count_in(&mut self, job: &J) {
@@ -227,9 +214,7 @@ impl<J: Waiting> ClassQueue<J> {
         if !self.jobs.contains_key(tenant) {
             self.tenants.push_back(tenant.clone());
         }
-        self.jobs
-            .entry(tenant.clone())
-            .or_insert_with(TenantQueue::new)
+        self.jobs.entry(tenant.clone()).or_insert_with(TenantQueue::new)
     }
 
     fn pop(&mut self) -> Option<J> {
@@ -277,10 +262,7 @@ impl<J: Waiting> ClassQueue<J> {
     }
 
     fn oldest(&self) -> Option<Instant> {
-        self.jobs
-            .values()
-            .filter_map(|queue| queue.first().map(|(_, since)| *since))
-            .min()
+        self.jobs.values().filter_map(|queue| queue.first().map(|(_, since)| *since)).min()
     }
 }
 

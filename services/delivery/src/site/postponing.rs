@@ -123,10 +123,7 @@ impl Postponing {
         }
         let base = INITIAL_DELAY * 2u32.pow(self.doublings);
         self.slow_until = Some(now + base.min(SLOW_STATE_TTL));
-        if self
-            .last_doubled
-            .is_none_or(|last| now.saturating_duration_since(last) >= base)
-        {
+        if self.last_doubled.is_none_or(|last| now.saturating_duration_since(last) >= base) {
             self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
             self.last_doubled = Some(now);
         }
@@ -210,10 +207,7 @@ impl Postponing {
             Class::Bulk => (&mut self.next_bulk, self.next_transactional),
         };
         let is_first = next.is_none_or(|next| next + SLOW_AFTER < earliest);
-        let turn = [*next, behind]
-            .into_iter()
-            .flatten()
-            .fold(earliest, Instant::max);
+        let turn = [*next, behind].into_iter().flatten().fold(earliest, Instant::max);
         let delay = if turn - now < MAX_DELAY {
             let growing_for = match self.is_growing {
                 true => (turn - earliest).as_secs_f64().min(MAX_GROWTH_SECONDS),
@@ -242,9 +236,7 @@ impl Postponing {
 
     /// The delay for a job whose turn is beyond [`MAX_DELAY`]. Each group gets a random one.
     fn random_delay(&mut self, earliest: Instant, now: Instant) -> Duration {
-        let group = self
-            .random_group
-            .filter(|(at, more)| *more > 0 && *at >= earliest);
+        let group = self.random_group.filter(|(at, more)| *more > 0 && *at >= earliest);
         let (at, more) = group.unwrap_or_else(|| {
             let delay = MAX_DELAY.mul_f64(rand::rng().random_range(0.5..=1.0));
             (now + delay, GROUP_SIZE)

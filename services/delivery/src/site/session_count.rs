@@ -187,8 +187,7 @@ impl Sessions {
 
     /// Whether a message was delivered within [`RECENT_DELIVERY`].
     pub(crate) fn has_delivered_recently(&self, now: Instant) -> bool {
-        self.delivered_at
-            .is_some_and(|at| now.saturating_duration_since(at) < RECENT_DELIVERY)
+        self.delivered_at.is_some_and(|at| now.saturating_duration_since(at) < RECENT_DELIVERY)
     }
 
     /// Whether no session stalled within [`RECENT_STALL`].

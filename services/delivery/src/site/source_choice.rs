@@ -178,9 +178,7 @@ impl SourceChoice {
     /// Records that the site has no address in the family of `source`. Returns the sources that may still fit.
     pub(crate) fn record_wrong_family(&mut self, source: usize, now: Instant) -> Vec<usize> {
         self.0[source].unfit_until = Some(now + FAMILY_TIME);
-        (0..self.0.len())
-            .filter(|at| self.0[*at].rank(now) < 2)
-            .collect()
+        (0..self.0.len()).filter(|at| self.0[*at].rank(now) < 2).collect()
     }
 }
 

@@ -67,11 +67,7 @@ mod tests {
         waits.begin(at(0));
         waits.begin(at(400));
         assert_eq!(waits.measure(2, at(1000)), Bottleneck::Worker);
-        assert_eq!(
-            waits.measure(2, at(2000)),
-            Bottleneck::Worker,
-            "both still wait"
-        );
+        assert_eq!(waits.measure(2, at(2000)), Bottleneck::Worker, "both still wait");
         assert_eq!(waits.measure(20, at(3000)), Bottleneck::Site, "18 do not");
         waits.end(at(3400));
         waits.end(at(3400));

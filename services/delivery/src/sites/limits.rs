@@ -40,14 +40,7 @@ impl Sites {
             {
                 let (route, pool) = (Arc::clone(&site.route), Arc::clone(&site.pool));
                 let published = site.transport.published;
-                self.push(
-                    Placement {
-                        route,
-                        pool,
-                        published,
-                    },
-                    active,
-                );
+                self.push(Placement { route, pool, published }, active);
             }
         }
     }

@@ -84,9 +84,7 @@ impl Sources {
         let now = self.clock.now();
         let reported = self.directory.outage(outlet.name(), now);
         let is_recent = |report: &SourceOutage| now < report.checked_at + CONFIRM_AFTER;
-        let outage = outlet
-            .outage()
-            .filter(|_| !reported.as_ref().is_some_and(is_recent));
+        let outage = outlet.outage().filter(|_| !reported.as_ref().is_some_and(is_recent));
         let Some((fault, since)) = outage else {
             return;
         };

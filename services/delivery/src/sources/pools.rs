@@ -161,9 +161,7 @@ impl Pools {
         let named = named.map(|(name, pool)| (name.clone(), self.active(pool)));
         // A pool replaces the source with its name.
         let all: HashMap<_, _> = alone.chain(named).collect();
-        all.into_iter()
-            .filter_map(|(name, pool)| Some((name, pool?)))
-            .collect()
+        all.into_iter().filter_map(|(name, pool)| Some((name, pool?))).collect()
     }
 
     /// `None` if one of its sources does not exist.
@@ -219,11 +217,7 @@ impl Pools {
             Some(relay) => Arc::clone(relay),
             None => resolve(routing, job).await?,
         };
-        Ok(Placement {
-            route,
-            pool,
-            published: Published::Nothing,
-        })
+        Ok(Placement { route, pool, published: Published::Nothing })
     }
 
     /// The relay that the last job for `domain` was placed at. It stands for the domain's provider.

@@ -45,10 +45,7 @@ impl Sources {
         trial: &SourceTrial,
         result: &mut SourceTrialResult,
     ) -> Result<String, String> {
-        let (plan, _) = self
-            .directory
-            .source_plan()
-            .map_err(|why| why.to_string())?;
+        let (plan, _) = self.directory.source_plan().map_err(|why| why.to_string())?;
         let name = trial.source.parse::<Source>().ok();
         let record = name.and_then(|name| plan.sources.get(&name));
         let connector = match record {

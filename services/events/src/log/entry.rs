@@ -20,10 +20,7 @@ pub(super) fn entry(mut event: Event) -> Option<Entry> {
     let job = take(&mut event.job_id);
     let id = event.id.strip_prefix(&job).unwrap_or(&event.id);
     event.id = id.trim_start_matches(':').to_owned();
-    let at = event
-        .occurred_at
-        .as_ref()
-        .and_then(api::timestamp_from_wire);
+    let at = event.occurred_at.as_ref().and_then(api::timestamp_from_wire);
     let (Ok(tenant), Ok(job), Some(at)) = (take(&mut event.tenant).parse(), job.parse(), at) else {
         tracing::error!(job, event = event.id, "event is not readable, skipping it");
         return None;

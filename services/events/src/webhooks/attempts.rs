@@ -56,7 +56,5 @@ async fn add(
         false => failures.next().is_some(),
     });
     let list = ListWebhookAttemptsResponse { attempts };
-    outboxes
-        .set_attempts(outbox, list.encode_to_vec().into())
-        .await
+    outboxes.set_attempts(outbox, list.encode_to_vec().into()).await
 }

@@ -48,10 +48,7 @@ pub(super) fn fits_format(webhook: &StoredWebhook, event: &Event) -> bool {
 
 /// A body with the first of `events`, and as many more as fit into the batch size and `max_bytes`.
 pub(super) fn build(webhook: &StoredWebhook, events: &[Event], max_bytes: usize) -> Body {
-    let (format, batch_size) = (
-        webhook.shown.format(),
-        webhook.shown.batch_size.max(1) as usize,
-    );
+    let (format, batch_size) = (webhook.shown.format(), webhook.shown.batch_size.max(1) as usize);
     let (begin, separator, end) = match format {
         WebhookFormat::Ndjson => ("", "\n", "\n"),
         _ if batch_size > 1 => ("[", ",", "]"),

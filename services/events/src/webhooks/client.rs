@@ -96,9 +96,7 @@ fn authorities(ca_file: Option<&Path>) -> anyhow::Result<rustls::RootCertStore> 
     if let Some(file) = ca_file {
         let context = || format!("read events.webhooks.ca_file: {}", file.display());
         for certificate in CertificateDer::pem_file_iter(file).with_context(context)? {
-            roots
-                .add(certificate.with_context(context)?)
-                .with_context(context)?;
+            roots.add(certificate.with_context(context)?).with_context(context)?;
         }
         anyhow::ensure!(
             roots.len() > public.len(),
@@ -122,11 +120,7 @@ impl Client {
             .user_agent(concat!("Postrider/", env!("CARGO_PKG_VERSION")))
             .build()?;
         let settings = Arc::clone(settings);
-        Ok(Self {
-            http,
-            guard,
-            settings,
-        })
+        Ok(Self { http, guard, settings })
     }
 
     /// Makes one attempt.
@@ -158,10 +152,7 @@ impl Client {
             Err(error) => attempt.detail = short_line(&self.explain(&error)),
         }
         attempt.duration_ms = u32::try_from(started.elapsed().as_millis()).unwrap_or(u32::MAX);
-        Posted {
-            attempt,
-            retry_after,
-        }
+        Posted { attempt, retry_after }
     }
 
     async fn send(
@@ -185,10 +176,7 @@ impl Client {
             .header(CONTENT_TYPE, content_type)
             .header("webhook-id", &request.id)
             .header("webhook-timestamp", now.as_second())
-            .header(
-                "webhook-signature",
-                signatures(&secrets, &request.id, now, &request.bytes),
-            );
+            .header("webhook-signature", signatures(&secrets, &request.id, now, &request.bytes));
         Ok(post.body(request.bytes.clone()).send().await?)
     }
 
@@ -277,11 +265,7 @@ mod tests {
             previous_expires_at: Some(api::timestamp_to_wire(second(100))),
             ..WebhookSecrets::default()
         };
-        let count = |now| {
-            signatures(&secrets, "msg_1", second(now), b"{}")
-                .split(' ')
-                .count()
-        };
+        let count = |now| signatures(&secrets, "msg_1", second(now), b"{}").split(' ').count();
         assert_eq!((count(99), count(100)), (2, 1));
     }
 
@@ -303,10 +287,7 @@ mod tests {
     fn retry_after_has_seconds_or_a_date() {
         let now = "2026-01-31T12:00:00Z".parse().unwrap();
         assert_eq!(delay("90", now), Some(Duration::from_secs(90)));
-        assert_eq!(
-            delay("Sat, 31 Jan 2026 12:02:00 GMT", now),
-            Some(Duration::from_secs(120))
-        );
+        assert_eq!(delay("Sat, 31 Jan 2026 12:02:00 GMT", now), Some(Duration::from_secs(120)));
         assert_eq!(delay("Sat, 31 Jan 2026 11:00:00 GMT", now), None);
         assert_eq!(delay("soon", now), None);
     }

@@ -33,10 +33,7 @@ type Enabled = HashMap<String, Vec<Arc<StoredWebhook>>>;
 pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let shutdown = shared.tasks.shutdown();
     // New requests would hide what has expired while no process was running.
-    shutdown
-        .token()
-        .run_until_cancelled(gaps::check_until_done(&shared))
-        .await;
+    shutdown.token().run_until_cancelled(gaps::check_until_done(&shared)).await;
     let enabled = Derived::new(shared.directory.clone(), enabled);
     loop {
         let start = tokio::select! {
@@ -69,10 +66,7 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
 fn enabled(directory: &Directory<StoredWebhook>) -> Enabled {
     let mut enabled = Enabled::new();
     for webhook in readable(directory).filter(|webhook| webhook.is_enabled()) {
-        enabled
-            .entry(webhook.tenant.to_string())
-            .or_default()
-            .push(webhook);
+        enabled.entry(webhook.tenant.to_string()).or_default().push(webhook);
     }
     enabled
 }
@@ -97,10 +91,8 @@ async fn wait_for<T>(shared: &Shared, probe: impl Fn() -> Option<T>) -> T {
 
 /// Returns whether to acknowledge the batches.
 async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) -> bool {
-    let events: Vec<Event> = batches
-        .into_iter()
-        .flat_map(|batch| decode(batch, &shared.erasures))
-        .collect();
+    let events: Vec<Event> =
+        batches.into_iter().flat_map(|batch| decode(batch, &shared.erasures)).collect();
     let mut by_tenant = HashMap::<&str, Vec<&Event>>::new();
     for event in &events {
         by_tenant.entry(&event.tenant).or_default().push(event);
@@ -128,9 +120,7 @@ async fn queue_tenant(
     for webhook in webhooks {
         let events = wanted(webhook, &events);
         let groups = request::groups(&events, webhook.shown.batch_size);
-        cost += groups
-            .map(|group| group.bytes + REQUEST_COST)
-            .sum::<usize>();
+        cost += groups.map(|group| group.bytes + REQUEST_COST).sum::<usize>();
         if cost > BUDGET {
             break;
         }
@@ -189,8 +179,6 @@ async fn store(
 
 async fn note_dropped(shared: &Shared, webhook: &StoredWebhook, dropped: &[&Event]) {
     if let Some(since) = request::earliest(dropped) {
-        shared
-            .note_missed(webhook, since, Loss::Full, dropped.len() as u64)
-            .await;
+        shared.note_missed(webhook, since, Loss::Full, dropped.len() as u64).await;
     }
 }

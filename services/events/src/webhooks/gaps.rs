@@ -56,10 +56,7 @@ pub(super) async fn watch(
     let watching = async {
         loop {
             sleep(pause).await;
-            let is_own = running
-                .borrow()
-                .as_ref()
-                .is_some_and(|all| all.owns(b"gaps"));
+            let is_own = running.borrow().as_ref().is_some_and(|all| all.owns(b"gaps"));
             let began = Instant::now();
             if is_own && let Err(error) = check(&shared).await {
                 tracing::warn!(%error, "webhooks not checked for gaps, trying again");
@@ -86,12 +83,7 @@ async fn check(shared: &Shared) -> Result<(), QueueError> {
     let last = shared.outboxes.checkpoint().await?;
     let last = WebhookCheckpoint::decode(last).unwrap_or_default();
     for webhook in readable(&shared.directory) {
-        if let Some(Gap {
-            since,
-            loss,
-            events,
-        }) = present.gap(&last, &webhook)
-        {
+        if let Some(Gap { since, loss, events }) = present.gap(&last, &webhook) {
             shared.note_missed(&webhook, since, loss, events).await;
         }
     }
@@ -105,10 +97,7 @@ async fn look(shared: &Shared) -> Result<Present, QueueError> {
     let (cursor, next_at) = shared.reader.progress(READER).await?;
     let sizes = shared.outboxes.sizes(None).await?;
     let reads = stream::iter(sizes.outboxes).map(|(outbox, size)| backlog(shared, outbox, size));
-    let backlogs: Vec<_> = reads
-        .buffer_unordered(CONCURRENT_READS)
-        .try_collect()
-        .await?;
+    let backlogs: Vec<_> = reads.buffer_unordered(CONCURRENT_READS).try_collect().await?;
     let mut backlogs: Vec<_> = backlogs.into_iter().flatten().collect();
     backlogs.sort_unstable_by_key(|(_, backlog)| backlog.number);
     Ok(Present {
@@ -152,31 +141,17 @@ impl Present {
             loss: Loss::Expired,
             events,
         });
-        let loss = self
-            .unqueued_loss(last, webhook)
-            .filter(|_| webhook.is_enabled());
-        let unqueued = loss.map(|loss| Gap {
-            since: webhook.queued_until(last),
-            loss,
-            events: 1,
-        });
+        let loss = self.unqueued_loss(last, webhook).filter(|_| webhook.is_enabled());
+        let unqueued = loss.map(|loss| Gap { since: webhook.queued_until(last), loss, events: 1 });
         let gaps = expired.into_iter().chain(unqueued);
-        gaps.reduce(|expired, unqueued| Gap {
-            since: expired.since.min(unqueued.since),
-            ..expired
-        })
+        gaps.reduce(|expired, unqueued| Gap { since: expired.since.min(unqueued.since), ..expired })
     }
 
     /// If requests of this outbox have expired: the time of their first event, and about how many they were.
     fn expired(&self, last: &WebhookCheckpoint, outbox: WebhookId) -> Option<(Timestamp, u64)> {
         let key = outbox.to_string();
         let before = last.backlogs.get(&key)?;
-        let now = self
-            .checkpoint
-            .backlogs
-            .get(&key)
-            .copied()
-            .unwrap_or_default();
+        let now = self.checkpoint.backlogs.get(&key).copied().unwrap_or_default();
         let is_gone = now.number != before.number;
         let count = before.requests.saturating_sub(now.requests).max(1);
         let has_expired = is_gone && time(before.stored_at)? <= self.expired_until(last);

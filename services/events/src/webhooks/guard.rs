@@ -50,9 +50,7 @@ impl Resolve for Guard {
                 let _until_done = turn;
                 (name.as_str(), 0).to_socket_addrs()
             });
-            let allowed = found
-                .await??
-                .filter(|address| dialable.check(address.ip()).is_ok());
+            let allowed = found.await??.filter(|address| dialable.check(address.ip()).is_ok());
             let allowed: Vec<SocketAddr> = allowed.collect();
             match allowed.is_empty() {
                 true => Err(REFUSED.into()),

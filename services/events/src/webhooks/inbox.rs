@@ -21,12 +21,7 @@ pub(super) fn of(tenant: &Tenant) -> Outbox {
 /// Empties the inbox whenever `wake` says that it may have events, until `stop`.
 pub(super) async fn run(shared: Arc<Shared>, inbox: Outbox, wake: Arc<Notify>, stop: Shutdown) {
     let mut last_read = 0;
-    while stop
-        .token()
-        .run_until_cancelled(wake.notified())
-        .await
-        .is_some()
-    {
+    while stop.token().run_until_cancelled(wake.notified()).await.is_some() {
         if let Err(error) = empty(&shared, &inbox, &mut last_read, &stop).await {
             tracing::debug!(%error, tenant = %inbox.tenant, "inbox not emptied, trying again");
             tokio::time::sleep(RETRY_DELAY).await;

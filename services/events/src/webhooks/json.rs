@@ -39,17 +39,13 @@ macro_rules! named {
 
 impl<'a> Object<'a> {
     fn write(out: &'a mut Vec<u8>, fill: impl FnOnce(&mut Self)) {
-        let mut object = Self {
-            out,
-            separator: b'{',
-        };
+        let mut object = Self { out, separator: b'{' };
         fill(&mut object);
         object.out.push(b'}');
     }
 
     fn key(&mut self, name: &str) {
-        self.out
-            .extend([std::mem::replace(&mut self.separator, b','), b'"']);
+        self.out.extend([std::mem::replace(&mut self.separator, b','), b'"']);
         self.out.extend_from_slice(name.as_bytes());
         self.out.extend_from_slice(b"\":");
     }
@@ -97,11 +93,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
     let kind = named!(EventKind, "EVENT_KIND_", *kind);
     let class = named!(Class, "CLASS_", *class);
     let bounce_class = named!(BounceClass, "BOUNCE_CLASS_", *bounce_class);
-    let suppression_reason = named!(
-        SuppressionReason,
-        "SUPPRESSION_REASON_",
-        *suppression_reason
-    );
+    let suppression_reason = named!(SuppressionReason, "SUPPRESSION_REASON_", *suppression_reason);
     // Sorted, so that every attempt has the same body.
     let tags: BTreeMap<_, _> = tags.iter().collect();
     let [occurred_at, accepted_at, next_attempt_at] =
@@ -120,13 +112,7 @@ fn write_event(event: &Event, object: &mut Object<'_>) {
 }
 
 fn write_engagement(engagement: &Engagement, object: &mut Object<'_>) {
-    let Engagement {
-        url,
-        machine,
-        is_first,
-        is_anonymous,
-        user_agent,
-    } = engagement;
+    let Engagement { url, machine, is_first, is_anonymous, user_agent } = engagement;
     fields!(object: url, machine, is_first, is_anonymous, user_agent);
 }
 
@@ -137,22 +123,12 @@ fn write_audit(entry: &AuditEntry, object: &mut Object<'_>) {
 }
 
 fn write_message(message: &MessageSummary, object: &mut Object<'_>) {
-    let MessageSummary {
-        subject,
-        from,
-        header_message_id,
-        size_bytes,
-        api_key,
-    } = message;
+    let MessageSummary { subject, from, header_message_id, size_bytes, api_key } = message;
     fields!(object: subject, from, header_message_id, size_bytes, api_key);
 }
 
 fn write_reply(reply: &Reply, object: &mut Object<'_>) {
-    let Reply {
-        code,
-        enhanced_code,
-        text,
-    } = reply;
+    let Reply { code, enhanced_code, text } = reply;
     fields!(object: code, enhanced_code, text);
 }
 
@@ -176,12 +152,7 @@ mod tests {
 
     #[test]
     fn the_data_is_the_event_as_the_api_shows_it() {
-        let time = |nanos| {
-            Some(prost_types::Timestamp {
-                seconds: 1_800_000_000,
-                nanos,
-            })
-        };
+        let time = |nanos| Some(prost_types::Timestamp { seconds: 1_800_000_000, nanos });
         let bounced = Event {
             kind: EventKind::Bounced.into(),
             job_id: "j".into(),
@@ -193,21 +164,15 @@ mod tests {
             next_attempt_at: time(500_000_000),
             tags: [("a\"".into(), "ü\n".into())].into(),
             recipient_key: vec![0xff; 8].into(),
-            message: Some(MessageSummary {
-                size_bytes: 1 << 40,
-                ..MessageSummary::default()
-            }),
+            message: Some(MessageSummary { size_bytes: 1 << 40, ..MessageSummary::default() }),
             reply: Some(Reply::default()),
             hop: Some(Hop::default()),
             audit: Some(AuditEntry::default()),
             engagement: Some(Engagement::default()),
             ..Event::default()
         };
-        let verified = Event {
-            kind: EventKind::DomainVerified.into(),
-            bounce_class: 999,
-            ..Event::default()
-        };
+        let verified =
+            Event { kind: EventKind::DomainVerified.into(), bounce_class: 999, ..Event::default() };
         for (event, event_type) in [(bounced, "message.bounced"), (verified, "domain.verified")] {
             let mut out = Vec::new();
             write_envelope(&event, &mut out);

@@ -55,9 +55,7 @@ async fn queue_from(
         }
     };
     if has_lost && Some(position.1) <= time(span.until) {
-        shared
-            .note_missed(webhook, position.1, Loss::Unread, 1)
-            .await;
+        shared.note_missed(webhook, position.1, Loss::Unread, 1).await;
     }
     while let Some(batch) = batches.try_next().await? {
         let Some(current) = shared.current(webhook) else {
@@ -65,9 +63,7 @@ async fn queue_from(
         };
         let events = crate::batch::decode(batch.payload, &shared.erasures);
         let events = events.iter().filter(is_replayed);
-        let events: Vec<&Event> = events
-            .filter(|event| body::wants(&current, event))
-            .collect();
+        let events: Vec<&Event> = events.filter(|event| body::wants(&current, event)).collect();
         let groups = request::groups(&events, current.shown.batch_size);
         let payloads: Vec<_> = groups.map(|group| group.encode()).collect();
         if !payloads.is_empty() {

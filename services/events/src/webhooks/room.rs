@@ -45,9 +45,7 @@ impl Room {
         sizes: &[usize],
     ) -> Result<usize, QueueError> {
         let mut usage = self.usage().await?;
-        let fitting = sizes
-            .iter()
-            .take_while(|size| usage.reserve(outbox, **size));
+        let fitting = sizes.iter().take_while(|size| usage.reserve(outbox, **size));
         Ok(fitting.count())
     }
 
@@ -60,9 +58,7 @@ impl Room {
         let mut usage = self.usage().await?;
         let is_idle = usage.has_min_share(outbox);
         if is_idle {
-            payloads
-                .iter()
-                .for_each(|payload| usage.add(outbox, payload.len()));
+            payloads.iter().for_each(|payload| usage.add(outbox, payload.len()));
         }
         Ok(is_idle)
     }
@@ -87,12 +83,7 @@ impl Usage {
         for (outbox, size) in &sizes.outboxes {
             *tenants.entry(outbox.tenant.clone()).or_default() += size.bytes;
         }
-        Self {
-            read_at: Some(Instant::now()),
-            sizes,
-            total: tenants.values().sum(),
-            tenants,
-        }
+        Self { read_at: Some(Instant::now()), sizes, total: tenants.values().sum(), tenants }
     }
 
     fn bytes(&self, outbox: &Outbox) -> u64 {

@@ -97,9 +97,7 @@ impl Sender {
             }
         }
         if self.shared.current(&self.webhook).is_some() {
-            self.attempts
-                .store(&self.shared.outboxes, &self.outbox)
-                .await;
+            self.attempts.store(&self.shared.outboxes, &self.outbox).await;
         }
     }
 
@@ -139,8 +137,7 @@ impl Sender {
             let (shared, webhook) = (Arc::clone(&self.shared), Arc::clone(&self.webhook));
             let max_bytes = self.pace.max_bytes(Instant::now());
             let sending = turn::take(shared, self.client.clone(), webhook, open, max_bytes);
-            self.in_flight
-                .push(self.shared.tasks.spawn("post a webhook", sending));
+            self.in_flight.push(self.shared.tasks.spawn("post a webhook", sending));
         }
         Ok(())
     }
@@ -149,11 +146,7 @@ impl Sender {
     /// retry may fail because of its content.
     async fn next_request(&mut self) -> Result<Option<(Turn, WaitingRequest)>, QueueError> {
         if self.unsent.is_empty() && self.has_more {
-            let (page, has_more) = self
-                .shared
-                .outboxes
-                .after(&self.outbox, self.last_read)
-                .await?;
+            let (page, has_more) = self.shared.outboxes.after(&self.outbox, self.last_read).await?;
             self.last_read = page.last().map_or(self.last_read, |last| last.number);
             (self.unsent, self.has_more) = (page.into(), has_more);
         }
@@ -175,9 +168,7 @@ impl Sender {
     /// failure does not switch the webhook off.
     async fn tidy(&mut self) {
         if self.attempts.due().is_some_and(|due| due <= Instant::now()) {
-            self.attempts
-                .store(&self.shared.outboxes, &self.outbox)
-                .await;
+            self.attempts.store(&self.shared.outboxes, &self.outbox).await;
         }
         if !self.has_new() && self.in_flight.is_empty() && self.retries.is_empty() {
             self.failing_since = None;
@@ -192,29 +183,13 @@ impl Sender {
     /// When there is something to do, even if no request ends or arrives.
     fn next_due(&self) -> Option<Instant> {
         let now = Instant::now();
-        let request = self
-            .has_new()
-            .then_some(now)
-            .or(self.retries.first().map(|(due, _)| *due));
-        let request = self
-            .pace
-            .paused_until(now)
-            .or(request.filter(|_| self.has_free_slot()));
+        let request = self.has_new().then_some(now).or(self.retries.first().map(|(due, _)| *due));
+        let request = self.pace.paused_until(now).or(request.filter(|_| self.has_free_slot()));
         request.into_iter().chain(self.attempts.due()).min()
     }
 
-    async fn settle(
-        &mut self,
-        Ended {
-            open,
-            bytes,
-            posted,
-        }: Ended,
-    ) {
-        let Posted {
-            attempt,
-            retry_after,
-        } = posted;
+    async fn settle(&mut self, Ended { open, bytes, posted }: Ended) {
+        let Posted { attempt, retry_after } = posted;
         let (now, turn) = (Instant::now(), open.turn);
         if attempt.succeeded {
             if self.pace.is_open() {
@@ -223,24 +198,18 @@ impl Sender {
             self.pace.succeeded();
             self.failing_since = None;
             self.shared.note_recovery(&self.webhook).await;
-            self.continued
-                .extend(Some(open).filter(|open| !open.is_done()));
+            self.continued.extend(Some(open).filter(|open| !open.is_done()));
         } else if attempt.status == TOO_LARGE && attempt.events > 1 {
             self.pace.too_large(bytes, now);
             self.pace.wait(retry_after.unwrap_or_default(), now);
             self.continued.push_back(open);
         } else {
-            let next = Turn {
-                attempt: turn.attempt + 1,
-                ..turn
-            };
+            let next = Turn { attempt: turn.attempt + 1, ..turn };
             self.retries.insert((now + retry_delay(turn.attempt), next));
             self.pace.failed(turn.attempt, now);
             self.pace.wait(retry_after.unwrap_or_default(), now);
             let since = *self.failing_since.get_or_insert(self.shared.clock.now());
-            self.shared
-                .note_failure(&self.webhook, &attempt, since)
-                .await;
+            self.shared.note_failure(&self.webhook, &attempt, since).await;
         }
         self.attempts.push(attempt);
     }

@@ -48,12 +48,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let shutdown = shared.tasks.shutdown().clone();
     let mut notices = std::pin::pin!(notices);
-    let mut all = Senders {
-        shared,
-        senders: HashMap::new(),
-        replays: HashMap::new(),
-        stream_created_at: 0,
-    };
+    let mut all =
+        Senders { shared, senders: HashMap::new(), replays: HashMap::new(), stream_created_at: 0 };
     loop {
         tokio::select! {
             biased;
@@ -77,10 +73,7 @@ fn owned(
     let is_own = |id: WebhookId| running.is_some_and(|running| running.owns(id.as_bytes()));
     let mut webhooks: Vec<_> = readable(&shared.directory).collect();
     let tenants: HashSet<&Tenant> = webhooks.iter().map(|webhook| &webhook.tenant).collect();
-    let inboxes = tenants
-        .into_iter()
-        .map(inbox::of)
-        .filter(|inbox| is_own(inbox.webhook));
+    let inboxes = tenants.into_iter().map(inbox::of).filter(|inbox| is_own(inbox.webhook));
     let inboxes = inboxes.map(|inbox| (inbox.webhook, inbox)).collect();
     webhooks.retain(|webhook| is_own(webhook.id));
     (webhooks, inboxes)
@@ -97,14 +90,9 @@ impl Senders {
             return Ok(());
         };
         let waiting = |webhook: &StoredWebhook| {
-            sizes
-                .outboxes
-                .get(&outbox(webhook))
-                .map_or(0, |size| size.requests)
+            sizes.outboxes.get(&outbox(webhook)).map_or(0, |size| size.requests)
         };
-        self.shared
-            .tally
-            .set_owned(owned.iter().map(|webhook| (&**webhook, waiting(webhook))));
+        self.shared.tally.set_owned(owned.iter().map(|webhook| (&**webhook, waiting(webhook))));
         if std::mem::replace(&mut self.stream_created_at, sizes.created_at) != sizes.created_at {
             self.senders.clear();
         }
@@ -115,9 +103,7 @@ impl Senders {
             (enabled.contains_key(id) || inboxes.contains_key(id)) && !task.handle.is_finished()
         });
         self.replays.retain(|id, (_, span)| {
-            enabled
-                .get(id)
-                .is_some_and(|webhook| webhook.shown.replay == Some(*span))
+            enabled.get(id).is_some_and(|webhook| webhook.shown.replay == Some(*span))
         });
         for webhook in enabled.values() {
             self.start_sender(webhook)?;
@@ -171,10 +157,7 @@ impl Senders {
     }
 
     fn start_replay(&mut self, webhook: &Arc<StoredWebhook>) {
-        let Some(span) = webhook
-            .shown
-            .replay
-            .filter(|_| !self.replays.contains_key(&webhook.id))
+        let Some(span) = webhook.shown.replay.filter(|_| !self.replays.contains_key(&webhook.id))
         else {
             return;
         };
@@ -184,8 +167,7 @@ impl Senders {
         let handle = self.shared.tasks.spawn("replay events", async move {
             until.run_until_cancelled(replaying).await;
         });
-        self.replays
-            .insert(webhook.id, (Task { stop, handle }, span));
+        self.replays.insert(webhook.id, (Task { stop, handle }, span));
     }
 
     fn wake(&self, webhook: WebhookId) {

@@ -48,10 +48,7 @@ impl Shared {
         if changed == *current {
             return false;
         }
-        let stored = self
-            .directory
-            .put(&key, changed.encode(), Some(record.revision))
-            .await;
+        let stored = self.directory.put(&key, changed.encode(), Some(record.revision)).await;
         let stored = stored
             .inspect_err(|error| tracing::debug!(%error, key, "state of a webhook not stored"));
         stored.is_ok()
@@ -108,10 +105,7 @@ impl Shared {
         }
         if failing_for >= self.disable_after {
             return self
-                .disable(
-                    webhook,
-                    &format!("every request since {since:.0} has failed: {result}"),
-                )
+                .disable(webhook, &format!("every request since {since:.0} has failed: {result}"))
                 .await;
         }
         let fail = |current: &mut StoredWebhook| {
@@ -138,22 +132,12 @@ impl Shared {
             detail: reason.to_owned(),
             ..Event::default()
         };
-        let recording = async {
-            self.recorder
-                .record(event.encode_to_vec())
-                .await
-                .ok()?
-                .await
-                .ok()
-        };
-        let is_recorded = matches!(
-            tokio::time::timeout(EVENT_TIMEOUT, recording).await,
-            Ok(Some(()))
-        );
+        let recording =
+            async { self.recorder.record(event.encode_to_vec()).await.ok()?.await.ok() };
+        let is_recorded =
+            matches!(tokio::time::timeout(EVENT_TIMEOUT, recording).await, Ok(Some(())));
         if is_recorded
-            && self
-                .change(webhook, |current| current.disable(now, reason, &checkpoint))
-                .await
+            && self.change(webhook, |current| current.disable(now, reason, &checkpoint)).await
         {
             tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, reason, "webhook switched off");
         }

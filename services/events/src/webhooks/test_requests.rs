@@ -43,17 +43,9 @@ async fn run(
     settings: &Arc<ClientSettings>,
     running: &Mutex<HashSet<String>>,
 ) -> anyhow::Result<WebhookAttempt> {
-    let (webhook, client) = (
-        StoredWebhook::decode(test.webhook.clone())?,
-        Client::new(settings)?,
-    );
+    let (webhook, client) = (StoredWebhook::decode(test.webhook.clone())?, Client::new(settings)?);
     begin(&mut running.lock(), &webhook)?;
-    let posted = client
-        .post(
-            &webhook,
-            &body::test_request(&webhook, settings.clock.now()),
-        )
-        .await;
+    let posted = client.post(&webhook, &body::test_request(&webhook, settings.clock.now())).await;
     running.lock().remove(&webhook.key());
     Ok(posted.attempt)
 }

@@ -35,11 +35,7 @@ pub(super) struct Ended {
 
 impl Turn {
     pub(super) fn first(number: u64) -> Self {
-        Self {
-            number,
-            attempt: 1,
-            done: 0,
-        }
+        Self { number, attempt: 1, done: 0 }
     }
 }
 
@@ -97,9 +93,5 @@ pub(super) async fn take(
         shared.remove(open.turn.number).await;
     }
     let bytes = body.bytes.len();
-    Some(Ended {
-        open,
-        bytes,
-        posted,
-    })
+    Some(Ended { open, bytes, posted })
 }

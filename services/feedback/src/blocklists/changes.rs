@@ -25,42 +25,26 @@ pub(super) fn events(
         for List { name: list, .. } in lists {
             let is_of_list = |listing: &&Listing| listing.list == *list;
             let what = subject(result);
-            let (kind, word, detail) = match (
-                before.iter().find(is_of_list),
-                result.listings.iter().find(is_of_list),
-            ) {
-                (None, Some(listing)) => (
-                    EventKind::BlocklistListed,
-                    "listed",
-                    describe(&what, listing),
-                ),
-                (Some(_), None) => (
-                    EventKind::BlocklistDelisted,
-                    "delisted",
-                    format!("{list} no longer lists {what}"),
-                ),
-                (None, None) | (Some(_), Some(_)) => continue,
-            };
-            let BlocklistResult {
-                name,
-                address,
-                tenant,
-                ..
-            } = result;
+            let (kind, word, detail) =
+                match (before.iter().find(is_of_list), result.listings.iter().find(is_of_list)) {
+                    (None, Some(listing)) => {
+                        (EventKind::BlocklistListed, "listed", describe(&what, listing))
+                    }
+                    (Some(_), None) => (
+                        EventKind::BlocklistDelisted,
+                        "delisted",
+                        format!("{list} no longer lists {what}"),
+                    ),
+                    (None, None) | (Some(_), Some(_)) => continue,
+                };
+            let BlocklistResult { name, address, tenant, .. } = result;
             events.push(Event {
                 id: format!("{name}:{address}{tenant}:{list}:{round}:{word}"),
                 kind: kind.into(),
                 occurred_at: Some(api::timestamp_to_wire(now)),
                 tenant: tenant.clone(),
-                domain: if is_source(result) {
-                    String::new()
-                } else {
-                    name.clone()
-                },
-                hop: is_source(result).then(|| Hop {
-                    source: name.clone(),
-                    ..Hop::default()
-                }),
+                domain: if is_source(result) { String::new() } else { name.clone() },
+                hop: is_source(result).then(|| Hop { source: name.clone(), ..Hop::default() }),
                 detail,
                 ..Event::default()
             });
@@ -77,32 +61,19 @@ fn subject(result: &BlocklistResult) -> String {
 }
 
 fn describe(what: &str, listing: &Listing) -> String {
-    let refusals = listing
-        .refusals
-        .iter()
-        .map(|found| format!("{} from {}", found.count, found.provider));
-    let tenants = listing
-        .tenants
-        .iter()
-        .map(|found| format!("{} ({})", found.tenant, found.attempts));
+    let refusals =
+        listing.refusals.iter().map(|found| format!("{} from {}", found.count, found.provider));
+    let tenants =
+        listing.tenants.iter().map(|found| format!("{} ({})", found.tenant, found.attempts));
     let details = [
         ("reason", listing.reason.clone()),
-        (
-            "refusals that name it",
-            refusals.collect::<Vec<_>>().join(", "),
-        ),
+        ("refusals that name it", refusals.collect::<Vec<_>>().join(", ")),
         ("attempts by tenant", tenants.collect::<Vec<_>>().join(", ")),
         ("ask for removal at", listing.removal_url.clone()),
     ];
     let details = details.iter().filter(|(_, value)| !value.is_empty());
-    let details: String = details
-        .map(|(name, value)| format!("; {name}: {value}"))
-        .collect();
-    format!(
-        "{} lists {what} ({}){details}",
-        listing.list,
-        listing.codes.join(", ")
-    )
+    let details: String = details.map(|(name, value)| format!("; {name}: {value}")).collect();
+    format!("{} lists {what} ({}){details}", listing.list, listing.codes.join(", "))
 }
 
 /// Records `events`, and logs them. Durable once this returns.

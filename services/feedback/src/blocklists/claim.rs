@@ -31,11 +31,7 @@ impl<'a> Claim<'a> {
         let until = record.and_then(|record| record.value.ok()?.claimed_until);
         let until = until.as_ref().and_then(api::timestamp_from_wire);
         let is_free = until.is_none_or(|until| until <= clock.now());
-        is_free.then_some(Self {
-            records,
-            clock,
-            revision,
-        })
+        is_free.then_some(Self { records, clock, revision })
     }
 
     /// Runs `round`, unless another process claims it first. Gives it up if the claim cannot be renewed.
@@ -69,11 +65,7 @@ impl<'a> Claim<'a> {
             claimed_until: Some(api::timestamp_to_wire(self.clock.now() + LEASE)),
             ..BlocklistRecord::default()
         };
-        self.revision = Some(
-            self.records
-                .put(KEY, record.encode_to_vec(), self.revision)
-                .await?,
-        );
+        self.revision = Some(self.records.put(KEY, record.encode_to_vec(), self.revision).await?);
         Ok(())
     }
 }

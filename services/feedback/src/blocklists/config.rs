@@ -27,11 +27,7 @@ pub struct RawBlocklists {
 
 impl Default for RawBlocklists {
     fn default() -> Self {
-        Self {
-            lists: Vec::new(),
-            interval: "1h".into(),
-            dns_servers: Vec::new(),
-        }
+        Self { lists: Vec::new(), interval: "1h".into(), dns_servers: Vec::new() }
     }
 }
 
@@ -105,34 +101,19 @@ pub struct SourceAddress {
 /// Validates the section. No error shows a zone, because somebody may have written the key into it.
 pub(crate) fn blocklists(faults: &mut Faults, raw: RawBlocklists) -> Option<Blocklists> {
     if raw.lists.len() > MAX_LISTS {
-        faults.add(
-            "blocklists.lists",
-            format!("has more than {MAX_LISTS} lists; remove some"),
-        );
+        faults.add("blocklists.lists", format!("has more than {MAX_LISTS} lists; remove some"));
     }
     for (index, list) in raw.lists.iter().enumerate() {
         let key = |field: &str| format!("blocklists.lists[{index}].{field}");
         faults.parse::<Source>(&key("name"), &list.name);
-        if raw.lists[..index]
-            .iter()
-            .any(|other| other.name == list.name)
-        {
+        if raw.lists[..index].iter().any(|other| other.name == list.name) {
             faults.add(&key("name"), "is used twice; give each list its own name");
         }
-        if list
-            .zone
-            .replace(KEY, "key")
-            .trim_end_matches('.')
-            .parse::<Domain>()
-            .is_err()
-        {
+        if list.zone.replace(KEY, "key").trim_end_matches('.').parse::<Domain>().is_err() {
             faults.add(&key("zone"), "must be a DNS zone such as bl.spamcop.net");
         }
         if list.zone.contains(KEY) != list.key_file.is_some() {
-            faults.add(
-                &key("key_file"),
-                "and {key} in the zone are needed together",
-            );
+            faults.add(&key("key_file"), "and {key} in the zone are needed together");
         }
         let url = &list.removal_url;
         if !(url.is_empty() || url.starts_with("https://") || url.starts_with("http://")) {
@@ -144,10 +125,7 @@ pub(crate) fn blocklists(faults: &mut Faults, raw: RawBlocklists) -> Option<Bloc
                     faults
                         .parse::<Domain>(&key("test_entry"), &format!("{}.test", list.test_entry)),
                 ),
-                _ => faults.add(
-                    &key("test_entry"),
-                    "is only for kind = \"domain\"; remove it",
-                ),
+                _ => faults.add(&key("test_entry"), "is only for kind = \"domain\"; remove it"),
             }
         }
     }
@@ -158,17 +136,9 @@ pub(crate) fn blocklists(faults: &mut Faults, raw: RawBlocklists) -> Option<Bloc
     let dns_servers = servers.collect();
     let interval = faults.check("blocklists.interval", parse_duration(&raw.interval));
     let range = Duration::from_secs(60)..=Duration::from_secs(86_400);
-    let interval = faults.within(
-        "blocklists.interval",
-        interval,
-        range,
-        "must be from 1min to 1d",
-    )?;
-    Some(Blocklists {
-        lists: raw.lists,
-        interval,
-        dns_servers,
-    })
+    let interval =
+        faults.within("blocklists.interval", interval, range, "must be from 1min to 1d")?;
+    Some(Blocklists { lists: raw.lists, interval, dns_servers })
 }
 
 /// Validates `feedback.worker_sources`.
@@ -206,11 +176,8 @@ mod tests {
                 ..list("Zen", "zen.example.")
             },
         ];
-        let raw = RawBlocklists {
-            lists,
-            interval: "1s".into(),
-            dns_servers: vec!["localhost".into()],
-        };
+        let raw =
+            RawBlocklists { lists, interval: "1s".into(), dns_servers: vec!["localhost".into()] };
         let mut faults = Faults::new("feedback");
         let checked = blocklists(&mut faults, raw);
         let text = faults.finish(checked).unwrap_err().to_string();

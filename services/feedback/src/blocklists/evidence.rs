@@ -45,10 +45,8 @@ pub(super) async fn add(
     reader: &EventReader,
     now: Timestamp,
 ) {
-    let mut listed: Vec<_> = results
-        .iter_mut()
-        .filter(|result| !result.listings.is_empty())
-        .collect();
+    let mut listed: Vec<_> =
+        results.iter_mut().filter(|result| !result.listings.is_empty()).collect();
     if listed.is_empty() {
         return;
     }
@@ -70,9 +68,8 @@ pub(super) async fn add(
             Err(_) => return,
         };
         for result in &mut listed {
-            if let Some(tally) = tallies
-                .get(&result.tenant)
-                .and_then(|tallies| tallies.get(&result.name))
+            if let Some(tally) =
+                tallies.get(&result.tenant).and_then(|tallies| tallies.get(&result.name))
             {
                 tally.fill_in(result, since.max(oldest.unwrap_or(since)));
             }
@@ -94,18 +91,14 @@ async fn count(
             let Some(hop) = event.hop.as_ref().filter(|_| !event.job_id.is_empty()) else {
                 continue;
             };
-            for (tenant, name) in [
-                ("", &hop.source),
-                (event.tenant.as_str(), &event.from_domain),
-            ] {
+            for (tenant, name) in [("", &hop.source), (event.tenant.as_str(), &event.from_domain)] {
                 // A sending domain covers its subdomains.
                 let names = std::iter::successors(Some(name.as_str()), |name| {
                     Some(name.split_once('.')?.1)
                 });
                 for name in names {
-                    if let Some(tally) = tallies
-                        .get_mut(tenant)
-                        .and_then(|tallies| tallies.get_mut(name))
+                    if let Some(tally) =
+                        tallies.get_mut(tenant).and_then(|tallies| tallies.get_mut(name))
                     {
                         tally.count_tenant(&event);
                         tally.count_refusal(&event, &hop.provider, lists);
@@ -132,10 +125,7 @@ impl Tally {
         {
             return;
         }
-        let text = event
-            .reply
-            .as_ref()
-            .map_or(&event.detail, |reply| &reply.text);
+        let text = event.reply.as_ref().map_or(&event.detail, |reply| &reply.text);
         let text = without_addresses(text);
         let lower = text.to_ascii_lowercase();
         for list in lists.iter().filter(|list| list.is_named_in(&lower)) {
@@ -153,18 +143,13 @@ impl Tally {
             .tenants
             .iter()
             .filter(|(_, counts)| is_source(result) && **counts != ListingTenant::default());
-        let tenants = tenants.map(|(name, counts)| ListingTenant {
-            tenant: name.clone(),
-            ..counts.clone()
-        });
+        let tenants =
+            tenants.map(|(name, counts)| ListingTenant { tenant: name.clone(), ..counts.clone() });
         let mut tenants: Vec<_> = tenants.collect();
         tenants.sort_by_cached_key(|tenant| (Reverse(tenant.attempts), tenant.tenant.clone()));
         tenants.truncate(MAX_TENANTS);
         for listing in &mut result.listings {
-            let refusals = self
-                .refusals
-                .iter()
-                .filter(|((list, _), _)| *list == listing.list);
+            let refusals = self.refusals.iter().filter(|((list, _), _)| *list == listing.list);
             let refusals = refusals.map(|((_, provider), counts)| ListingRefusals {
                 provider: provider.clone(),
                 ..counts.clone()

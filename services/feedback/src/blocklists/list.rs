@@ -18,10 +18,7 @@ const MIN_WORD: usize = 4;
 const REMOVAL_URLS: [(&str, &str); 3] = [
     ("spamhaus", "https://check.spamhaus.org/"),
     ("spamcop", "https://www.spamcop.net/bl.shtml"),
-    (
-        "barracudacentral",
-        "https://www.barracudacentral.org/rbl/removal-request",
-    ),
+    ("barracudacentral", "https://www.barracudacentral.org/rbl/removal-request"),
 ];
 
 /// A kind of entry. A list can work for one, and not for another.
@@ -48,25 +45,15 @@ pub(crate) struct List {
 impl List {
     /// Reads the key of a validated list. Fails if its file is missing or holds no key.
     pub(crate) fn open(raw: &RawBlocklist) -> anyhow::Result<Self> {
-        let context = || {
-            format!(
-                "read the key_file of the list {} in feedback.blocklists",
-                raw.name
-            )
-        };
+        let context =
+            || format!("read the key_file of the list {} in feedback.blocklists", raw.name);
         let key = raw.key_file.as_ref().map(std::fs::read_to_string);
-        let key = key
-            .transpose()
-            .with_context(context)?
-            .map(|key| key.trim().to_ascii_lowercase());
+        let key = key.transpose().with_context(context)?.map(|key| key.trim().to_ascii_lowercase());
         let zone = raw.zone.replace(KEY, key.as_deref().unwrap_or_default());
         let zone = zone.trim_end_matches('.').to_ascii_lowercase();
         let is_valid = zone.parse::<Domain>().is_ok() && key.as_deref() != Some("");
         ensure!(is_valid, "{}: it must contain only the key", context());
-        let long = zone
-            .split('.')
-            .filter(|label| label.len() >= KEY_LENGTH)
-            .map(String::from);
+        let long = zone.split('.').filter(|label| label.len() >= KEY_LENGTH).map(String::from);
         Ok(Self {
             name: raw.name.clone(),
             secrets: key.into_iter().chain(long).collect(),
@@ -125,16 +112,10 @@ impl List {
     pub(super) fn removal_url(&self, reason: &str) -> String {
         let mut words = reason.split([' ', '"', '<', '>', '(', ')']);
         let link = words.find(|word| word.starts_with("https://") || word.starts_with("http://"));
-        let known = REMOVAL_URLS
-            .iter()
-            .find(|(word, _)| *word == self.operator());
+        let known = REMOVAL_URLS.iter().find(|(word, _)| *word == self.operator());
         let configured = Some(self.removal_url.as_str()).filter(|url| !url.is_empty());
         let link = link.map(|link| link.trim_end_matches(['.', ',', ';']));
-        configured
-            .or(link)
-            .or(known.map(|(_, url)| *url))
-            .unwrap_or_default()
-            .to_owned()
+        configured.or(link).or(known.map(|(_, url)| *url)).unwrap_or_default().to_owned()
     }
 
     /// Whether a refusal, in lower case, names the list or its operator.

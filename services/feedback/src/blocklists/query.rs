@@ -55,9 +55,7 @@ pub(super) async fn ask_all<'a>(
     let mut asking = Vec::new();
     for list in lists {
         for (index, &family) in list.families().iter().enumerate() {
-            let targets = targets
-                .iter()
-                .filter(|target| target.family == Some(family));
+            let targets = targets.iter().filter(|target| target.family == Some(family));
             let entries: BTreeSet<String> =
                 targets.flat_map(|target| target.entries.clone()).collect();
             if index == 0 || !entries.is_empty() {
@@ -78,26 +76,16 @@ async fn ask<'a>(
     if problem.is_none() && !entries.is_empty() {
         let answers = stream::iter(entries).map(|entry| look_up(dns, list, entry));
         let answers = answers.buffer_unordered(CONCURRENCY);
-        found = answers
-            .take_until(tokio::time::sleep(LIST_TIME))
-            .collect()
-            .await;
+        found = answers.take_until(tokio::time::sleep(LIST_TIME)).collect().await;
         problem = test(dns, list, family).await;
     }
-    Answers {
-        list,
-        family,
-        problem,
-        found,
-    }
+    Answers { list, family, problem, found }
 }
 
 async fn test(dns: &Records, list: &List, family: Family) -> Option<String> {
     let entries = list.test_entries(family);
-    let (present, absent) = tokio::join!(
-        standing(dns, list, &entries.present),
-        standing(dns, list, &entries.absent)
-    );
+    let (present, absent) =
+        tokio::join!(standing(dns, list, &entries.present), standing(dns, list, &entries.absent));
     entries.problem(present, absent)
 }
 

@@ -34,11 +34,7 @@ pub(super) struct Earlier<'a>(HashMap<[String; 3], &'a [Listing]>);
 impl<'a> Earlier<'a> {
     pub(super) fn of(status: &'a BlocklistStatus) -> Self {
         let results = status.sources.iter().chain(&status.domains);
-        Self(
-            results
-                .map(|result| (key(result), &result.listings[..]))
-                .collect(),
-        )
+        Self(results.map(|result| (key(result), &result.listings[..])).collect())
     }
 
     pub(super) fn listings(&self, result: &BlocklistResult) -> &'a [Listing] {
@@ -74,18 +70,14 @@ pub(super) fn sources(
         let target = |address: Option<IpAddr>| Target {
             result: BlocklistResult {
                 name: name.clone(),
-                address: address
-                    .map(|address| address.to_string())
-                    .unwrap_or_default(),
+                address: address.map(|address| address.to_string()).unwrap_or_default(),
                 ..BlocklistResult::default()
             },
-            family: address.map(|address| {
-                if address.is_ipv4() {
-                    Family::Ipv4
-                } else {
-                    Family::Ipv6
-                }
-            }),
+            family: address.map(
+                |address| {
+                    if address.is_ipv4() { Family::Ipv4 } else { Family::Ipv6 }
+                },
+            ),
             entries: address.map(address_entry).into_iter().collect(),
         };
         targets.extend(addresses.is_empty().then(|| target(None)));
@@ -97,20 +89,16 @@ pub(super) fn sources(
 /// A target for each domain that was verified, sorted by name. Anybody can add a domain that is not theirs.
 pub(super) fn domains(directory: &Directory<DirectoryRecord>) -> Vec<Target> {
     let records = directory.list(&domain_prefix(None));
-    let domains = records
-        .iter()
-        .filter_map(|(_, record)| record.value.as_ref().ok()?.domain());
-    let targets = domains
-        .filter(|domain| domain.state.was_verified())
-        .map(|domain| Target {
-            result: BlocklistResult {
-                name: domain.name.to_string(),
-                tenant: domain.tenant.to_string(),
-                ..BlocklistResult::default()
-            },
-            family: Some(Family::Domain),
-            entries: domain_entries(&domain.name),
-        });
+    let domains = records.iter().filter_map(|(_, record)| record.value.as_ref().ok()?.domain());
+    let targets = domains.filter(|domain| domain.state.was_verified()).map(|domain| Target {
+        result: BlocklistResult {
+            name: domain.name.to_string(),
+            tenant: domain.tenant.to_string(),
+            ..BlocklistResult::default()
+        },
+        family: Some(Family::Domain),
+        entries: domain_entries(&domain.name),
+    });
     let mut targets: Vec<Target> = targets.collect();
     targets.sort_by(|one, other| one.result.name.cmp(&other.result.name));
     targets
@@ -123,29 +111,12 @@ pub(super) fn judge(
     earlier: &Earlier<'_>,
     now: Timestamp,
 ) -> Vec<BlocklistResult> {
-    let has_address_list = answers
-        .iter()
-        .any(|answers| answers.family != Family::Domain);
-    let judge = |Target {
-                     mut result,
-                     family,
-                     entries,
-                 }: Target| {
+    let has_address_list = answers.iter().any(|answers| answers.family != Family::Domain);
+    let judge = |Target { mut result, family, entries }: Target| {
         let (before, mut is_covered) = (earlier.listings(&result), false);
-        for answers in answers
-            .iter()
-            .filter(|answers| Some(answers.family) == family)
-        {
-            let before = before
-                .iter()
-                .find(|listing| listing.list == answers.list.name);
-            add(
-                &mut result,
-                answers.list,
-                answers.about(&entries),
-                before,
-                now,
-            );
+        for answers in answers.iter().filter(|answers| Some(answers.family) == family) {
+            let before = before.iter().find(|listing| listing.list == answers.list.name);
+            add(&mut result, answers.list, answers.about(&entries), before, now);
             is_covered = true;
         }
         if family.is_none() && has_address_list {
@@ -196,25 +167,15 @@ pub(super) fn status(
     answers: &[Answers<'_>],
 ) -> BlocklistStatus {
     let show = |list: &List| {
-        let first = answers
-            .iter()
-            .find(|answers| answers.list.name == list.name);
+        let first = answers.iter().find(|answers| answers.list.name == list.name);
         Blocklist {
             name: list.name.clone(),
             kind: list.shown_kind().into(),
-            problem: first
-                .and_then(|answers| answers.problem.clone())
-                .unwrap_or_default(),
+            problem: first.and_then(|answers| answers.problem.clone()).unwrap_or_default(),
         }
     };
-    let of_domains = || {
-        answers
-            .iter()
-            .filter(|answers| answers.family == Family::Domain)
-    };
-    let failing = of_domains()
-        .filter(|answers| answers.problem.is_some())
-        .count();
+    let of_domains = || answers.iter().filter(|answers| answers.family == Family::Domain);
+    let failing = of_domains().filter(|answers| answers.problem.is_some()).count();
     let (sources, mut domains): (Vec<_>, Vec<_>) = results.into_iter().partition(is_source);
     let all = domains.len();
     domains.retain(|domain| !domain.listings.is_empty() || domain.unknown.len() > failing);
@@ -245,12 +206,7 @@ fn fit(status: &mut BlocklistStatus) -> bool {
         for listing in &mut result.listings {
             let (list, since, confirmed_at) =
                 (listing.list.clone(), listing.since, listing.confirmed_at);
-            *listing = Listing {
-                list,
-                since,
-                confirmed_at,
-                ..Listing::default()
-            };
+            *listing = Listing { list, since, confirmed_at, ..Listing::default() };
         }
     }
     let all = status.domains.len();
@@ -280,9 +236,7 @@ mod tests {
         };
         let status = |domains: usize| BlocklistStatus {
             sources: vec![listed("mta-1".into())],
-            domains: (0..domains)
-                .map(|number| listed(format!("{number:0200}.example")))
-                .collect(),
+            domains: (0..domains).map(|number| listed(format!("{number:0200}.example"))).collect(),
             ..BlocklistStatus::default()
         };
         for (domains, is_complete) in [(1000, true), (3000, true), (10_000, false)] {
@@ -290,10 +244,7 @@ mod tests {
             assert_eq!(fit(&mut status), is_complete);
             assert!(status.encoded_len() <= MAX_BYTES);
             assert_eq!(status.sources[0].listings[0].list, "zen");
-            assert_eq!(
-                status.sources[0].listings[0].reason.is_empty(),
-                domains > 1000
-            );
+            assert_eq!(status.sources[0].listings[0].reason.is_empty(), domains > 1000);
         }
     }
 }

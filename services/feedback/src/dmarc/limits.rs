@@ -46,9 +46,7 @@ impl Limits {
 
     /// Reserves `bytes` until the permit is dropped. `None` if they are not free now.
     pub(super) fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.memory)
-            .try_acquire_many_owned(u32::try_from(bytes).ok()?)
-            .ok()
+        Arc::clone(&self.memory).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 }
 

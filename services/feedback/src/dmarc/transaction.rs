@@ -31,13 +31,7 @@ pub(crate) struct Transaction {
 
 impl Transaction {
     pub(crate) fn new(collector: Arc<Collector>, client: IpAddr) -> Self {
-        Self {
-            collector,
-            client,
-            addresses: Vec::new(),
-            domains: Vec::new(),
-            memory: None,
-        }
+        Self { collector, client, addresses: Vec::new(), domains: Vec::new(), memory: None }
     }
 
     /// Takes `address` as a recipient. `None` if it is not a report address.
@@ -61,11 +55,7 @@ impl Transaction {
 
     /// The bytes of content that are needed: one more than is read, which shows that a mail is too large.
     pub(crate) fn kept(&self) -> usize {
-        if self.domains.is_empty() {
-            0
-        } else {
-            MAX_MAIL + 1
-        }
+        if self.domains.is_empty() { 0 } else { MAX_MAIL + 1 }
     }
 
     /// Reserves memory for a mail of `bytes`. Returns whether there is enough.
@@ -76,18 +66,13 @@ impl Transaction {
         }
         self.memory = None;
         self.memory = self.collector.limits.reserve(bytes);
-        self.collector
-            .counted
-            .add(self.memory.is_none().into(), &["deferred"]);
+        self.collector.counted.add(self.memory.is_none().into(), &["deferred"]);
         self.memory.is_some()
     }
 
     /// Counts the reports in `mail`. Durable once this returns. Returns why one of them was not counted, if so.
     pub(crate) async fn collect(&self, mail: Vec<u8>) -> anyhow::Result<Option<ReportError>> {
-        let outcomes = self
-            .collector
-            .collect(mail, self.client, &self.domains)
-            .await?;
+        let outcomes = self.collector.collect(mail, self.client, &self.domains).await?;
         Ok(outcomes.into_iter().find_map(Result::err))
     }
 

@@ -61,14 +61,7 @@ fn judged_from(client: &str, to: &str, content: &str) -> String {
     match judge().judge(&report) {
         Conclusion::Event(found) => {
             let Finding {
-                kind,
-                is_dead_address,
-                bounce_class,
-                recipient,
-                list,
-                reply,
-                detail,
-                ..
+                kind, is_dead_address, bounce_class, recipient, list, reply, detail, ..
             } = *found;
             let kind = kind.as_str();
             let detail = reply.map(|reply| reply.to_string()).unwrap_or_default() + &detail;
@@ -114,10 +107,7 @@ fn a_full_mailbox_is_not_a_dead_address() {
     );
     let full = bounce("ann@b.example", "failed", "5.2.2", "552 5.2.2 mailbox full");
     let full = judged(&return_path(), &full);
-    assert!(
-        full.starts_with("bounced dead=false Some(MailboxFull)"),
-        "{full}"
-    );
+    assert!(full.starts_with("bounced dead=false Some(MailboxFull)"), "{full}");
     let delayed = bounce("ann@b.example", "delayed", "4.4.1", "connection timed out");
     let delayed = judged(&return_path(), &delayed);
     assert_eq!(delayed, "nothing: the mail is still on its way");
@@ -128,22 +118,11 @@ fn a_late_bounce_has_a_reply_like_any_other() {
     for (status, said, expected) in [
         ("5.1.1", "550 5.1.1 no such user", "550 5.1.1 no such user"),
         ("5.2.2", "552 mailbox full", "552 5.2.2 mailbox full"),
-        (
-            "5.0.0",
-            "550-5.7.1 not 550-5.7.1 from 550 5.7.1 you",
-            "550 5.7.1 not from you",
-        ),
+        ("5.0.0", "550-5.7.1 not 550-5.7.1 from 550 5.7.1 you", "550 5.7.1 not from you"),
         ("5.1.1", "unknown user", "550 5.1.1 unknown user"),
-        (
-            "4.4.7",
-            "connection timed out",
-            "450 4.4.7 connection timed out",
-        ),
+        ("4.4.7", "connection timed out", "450 4.4.7 connection timed out"),
     ] {
-        let judged = judged(
-            &return_path(),
-            &bounce("ann@b.example", "failed", status, said),
-        );
+        let judged = judged(&return_path(), &bounce("ann@b.example", "failed", status, said));
         assert!(judged.ends_with(&format!("\") {expected}")), "{judged}");
     }
 }
@@ -153,11 +132,7 @@ fn a_report_about_another_recipient_counts_against_no_address() {
     for (status, said, class) in [
         ("5.1.1", "550 5.1.1 user unknown", "None"),
         ("5.2.2", "552 5.2.2 mailbox full", "None"),
-        (
-            "5.7.1",
-            "550 5.7.1 Message rejected as spam by Content Filtering",
-            "Some(Content)",
-        ),
+        ("5.7.1", "550 5.7.1 Message rejected as spam by Content Filtering", "Some(Content)"),
     ] {
         let other = bounce("bob@b.example", "failed", status, said);
         let judged = judged(&return_path(), &other);
@@ -182,10 +157,7 @@ fn a_complaint_counts_by_the_token_in_it() {
     for header in [marked.as_str(), returned.as_str()] {
         for to in [FBL, "abuse@bounces.example.com"] {
             let judged = judged(to, &complaint("abuse", header));
-            assert_eq!(
-                judged, "complained dead=false None None abuse",
-                "{to} {header}"
-            );
+            assert_eq!(judged, "complained dead=false None None abuse", "{to} {header}");
         }
     }
     let opt_out = judged(FBL, &complaint("opt-out", &marked));
@@ -214,10 +186,7 @@ fn unsubscribing_by_mail_applies_to_the_list_of_the_message() {
     let (token, _) = ours.split_once('-').unwrap();
     let (_, list) = other.split_once('-').unwrap();
     let changed = judged(to, &mail(format!("{token}-{list}")));
-    assert_eq!(
-        changed,
-        "unsubscribed dead=false None None asked for by mail"
-    );
+    assert_eq!(changed, "unsubscribed dead=false None None asked for by mail");
 }
 
 #[test]
@@ -228,10 +197,7 @@ fn a_link_is_found_however_the_mail_is_written() {
     for mail in [
         format!("Subject:\n =?utf-8?q?{a}?=\n =?utf-8?q?{b}?=\n =?utf-8?q?{c}?=\n\nstop\n"),
         format!("Subject: =?UTF-8?B?{base64}?=\n\n"),
-        format!(
-            "Subject: =?iso-8859-1?Q?AW:_{}?=\n\n",
-            link.replace('-', "=2D")
-        ),
+        format!("Subject: =?iso-8859-1?Q?AW:_{}?=\n\n", link.replace('-', "=2D")),
         format!("Subject: {a}\n {b}\n\t{c}\n\n"),
         format!("Subject: Re: [EXTERNAL] unsubscribe {a}\n {b}{c} please\n\n"),
         format!("Subject: {}\n\n", link.replace('-', "%2D")),
@@ -259,9 +225,7 @@ fn a_token_in_the_content_does_only_what_its_purpose_allows() {
             judged(FBL, &complaint("abuse", &field)),
             judged("unsubscribe@bounces.example.com", &format!("{field}\n\n")),
         ];
-        let results = judged
-            .each_ref()
-            .map(|line| line.split(' ').next().unwrap());
+        let results = judged.each_ref().map(|line| line.split(' ').next().unwrap());
         assert_eq!(results, expected, "{purpose:?}");
     }
 }
@@ -274,14 +238,8 @@ fn other_mail_is_no_report() {
     let pressed = judged_from("", "unsubscribe@bounces.shop.example", &unsubscribe);
     assert!(pressed.ends_with("on the web page"), "{pressed}");
     let letter = "From: ann@b.example\nSubject: Hello\n\nAre you there?\n";
-    assert_eq!(
-        judged("postmaster@bounces.example.com", letter),
-        "unread: for a person to read"
-    );
-    assert_eq!(
-        judged(&return_path(), letter),
-        "unread: this is not a report about a message"
-    );
+    assert_eq!(judged("postmaster@bounces.example.com", letter), "unread: for a person to read");
+    assert_eq!(judged(&return_path(), letter), "unread: this is not a report about a message");
     let away =
         "From: ann@b.example\nSubject: Away\nAuto-Submitted: auto-replied\n\nBack on Monday.\n";
     assert_eq!(judged(&return_path(), away), "nothing: an automatic reply");

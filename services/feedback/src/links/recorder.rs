@@ -113,13 +113,10 @@ impl Recorder {
         let recorder = Arc::clone(self);
         self.tasks.spawn("record an open or a click", async move {
             let recorded = timeout(RECORD_TIMEOUT, recorder.record(token, request, now)).await;
-            let outcome = recorded
-                .context("record in time")
-                .flatten()
-                .unwrap_or_else(|error| {
-                    tracing::debug!(error = format!("{error:#}"), "open or click not recorded");
-                    "lost"
-                });
+            let outcome = recorded.context("record in time").flatten().unwrap_or_else(|error| {
+                tracing::debug!(error = format!("{error:#}"), "open or click not recorded");
+                "lost"
+            });
             recorder.outcomes.add(1, &[kind, outcome]);
             recorder.release(token.job());
         });
@@ -175,10 +172,7 @@ impl Recorder {
         });
         let share = Share::of(kind, machine);
         let ttl = counter_ttl(self.max_age, elapsed(mail.due_at, at));
-        let count = self
-            .history
-            .count_engagement(job, share.counter, ttl)
-            .await?;
+        let count = self.history.count_engagement(job, share.counter, ttl).await?;
         if count > share.limit {
             return Ok("over_limit");
         }
@@ -208,10 +202,7 @@ impl Recorder {
         let Some(target) = &link.target else {
             return Ok(0);
         };
-        let (link, window) = (
-            MessageId::derived(&[target.as_bytes()]),
-            self.rules.window(),
-        );
+        let (link, window) = (MessageId::derived(&[target.as_bytes()]), self.rules.window());
         self.history.note_click(job, link.as_bytes(), at).await?;
         sleep(window).await;
         Ok(self.history.links_clicked(job, at, window).await?)
@@ -219,9 +210,8 @@ impl Recorder {
 
     /// Whether an event may name the recipient of `token` now.
     async fn may_name(&self, token: &Token, mail: &Mail) -> bool {
-        let is_allowed = self
-            .directory
-            .tenant(&mail.tenant, |tenant| tenant.tracking.is_individual);
+        let is_allowed =
+            self.directory.tenant(&mail.tenant, |tenant| tenant.tracking.is_individual);
         if !mail.is_individual || is_allowed != Some(true) {
             return false;
         }
@@ -247,11 +237,7 @@ impl Share {
             (_, None) => ("o", 6, 0),
             (_, Some(_)) => ("mo", 2, 6),
         };
-        Self {
-            counter,
-            limit,
-            numbered_after,
-        }
+        Self { counter, limit, numbered_after }
     }
 }
 
@@ -293,12 +279,7 @@ fn about_job(token: &Token, mail: &Mail, known: v1::Event) -> v1::Event {
 fn anonymous(event: v1::Event) -> v1::Event {
     let engagement = event.engagement.map(|engagement| v1::Engagement {
         // A query often has the id of its recipient.
-        url: engagement
-            .url
-            .split(['?', '#'])
-            .next()
-            .unwrap_or_default()
-            .to_owned(),
+        url: engagement.url.split(['?', '#']).next().unwrap_or_default().to_owned(),
         is_anonymous: true,
         user_agent: String::new(),
         ..engagement

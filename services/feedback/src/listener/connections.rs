@@ -74,17 +74,9 @@ impl Connections {
             open.make_room();
         }
         let (id, replaced) = (open.tick(), Shutdown::default());
-        let entry = Entry {
-            last_progress: id,
-            replaced: replaced.clone(),
-        };
+        let entry = Entry { last_progress: id, replaced: replaced.clone() };
         open.clients.entry(client).or_default().insert(id, entry);
-        let connection = Connection {
-            open: Arc::clone(&self.open),
-            client,
-            id,
-            replaced,
-        };
+        let connection = Connection { open: Arc::clone(&self.open), client, id, replaced };
         match is_full {
             true => Admission::Replacing(connection),
             false => Admission::Free(connection),
@@ -103,8 +95,7 @@ impl Open {
         let largest = self.clients.iter();
         let largest = largest.filter(|(_, own)| Some(own.len()) == most);
         let candidates = largest.flat_map(|(client, own)| {
-            own.iter()
-                .map(|(id, entry)| (entry.last_progress, *client, *id))
+            own.iter().map(|(id, entry)| (entry.last_progress, *client, *id))
         });
         let Some((_, client, id)) = candidates.min() else {
             return;
@@ -112,10 +103,7 @@ impl Open {
         if let Some(entry) = self.remove(client, id) {
             entry.replaced.request();
         }
-        if self
-            .warned_at
-            .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-        {
+        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             let hint = "block the client if it sends no reports, or raise feedback.max_connections";
             tracing::warn!(%client, connections = most, hint, "feedback port is full, closing connections of the client that has the most");

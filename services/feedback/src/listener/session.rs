@@ -30,13 +30,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Stores the message for all its recipients, and returns the text of the answer. Durable once this returns.
-    async fn receive(
-        &self,
-        Message {
-            mut envelope,
-            content,
-        }: Message,
-    ) -> anyhow::Result<String> {
+    async fn receive(&self, Message { mut envelope, content }: Message) -> anyhow::Result<String> {
         // Repair reports like submitted mail, because a refused report would be lost.
         let mut start = content[..content.len().min(MAX_KEPT_BYTES)].to_vec();
         start.retain(|byte| *byte != 0);
@@ -54,10 +48,7 @@ impl Session {
         // Spammers read addresses from DNS, too. Only what may be a report is kept for a person.
         if error != ReportError::NoReport {
             let unread_reason = format!("a DMARC report that was not counted: {error}");
-            let report = internal::Report {
-                unread_reason,
-                ..self.report(address, start)
-            };
+            let report = internal::Report { unread_reason, ..self.report(address, start) };
             let kept = self.inbox.reports.keep_unread(
                 &report.id,
                 Some(self.client),

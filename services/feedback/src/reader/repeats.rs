@@ -46,20 +46,13 @@ pub(crate) struct Repeats {
 
 impl Repeats {
     pub(crate) fn new(history: History, max_age: Duration) -> Self {
-        Self {
-            history,
-            max_age,
-            local: Mutex::default(),
-        }
+        Self { history, max_age, local: Mutex::default() }
     }
 
     /// Claims what was `found` for the report with this id and time.
     pub(crate) async fn claim(&self, found: &Finding, report: &str, at: Timestamp) -> Novelty {
         // A message has the same id each time it is sent, so add the time.
-        let (job, owner) = (
-            found.token.job(),
-            format!("{report}:{}", at.as_nanosecond()),
-        );
+        let (job, owner) = (found.token.job(), format!("{report}:{}", at.as_nanosecond()));
         let is_first = || self.take(job, found.kind.as_str(), &owner, self.max_age);
         let is_new = match found.kind {
             EventKind::Bounced => self.take(job, bounce(found), &owner, self.max_age).await,

@@ -50,15 +50,11 @@ impl SubmissionAgent {
             let _permit = memory;
             default_recipients(&mut request);
             let mut submission = tally.begin(&request);
-            let answer = acceptor
-                .accept(&tenant, request, origin, key, &mut submission)
-                .await;
+            let answer = acceptor.accept(&tenant, request, origin, key, &mut submission).await;
             tally.end(&submission, &tenant, &answer);
             answer
         };
-        let accepting = self
-            .tasks
-            .spawn("accept", telemetry::within(span, accepting));
+        let accepting = self.tasks.spawn("accept", telemetry::within(span, accepting));
         accepting.await.unwrap_or_else(|error| {
             tracing::error!(%error, "accept task failed, the message may be queued or not");
             let problem = "the message could not be processed, and may or may not be queued; repeat the call with the same \

@@ -37,12 +37,7 @@ impl Claims {
     fn of(directory: &Directory<DirectoryRecord>) -> Self {
         let mut claims = Self::default();
         for (_, record) in directory.list(&domain_prefix(None)) {
-            if let Some(domain) = record
-                .value
-                .as_ref()
-                .ok()
-                .and_then(|record| record.domain())
-            {
+            if let Some(domain) = record.value.as_ref().ok().and_then(|record| record.domain()) {
                 claims.add(domain);
             }
         }
@@ -53,11 +48,7 @@ impl Claims {
         if !domain.state.was_verified() {
             return;
         }
-        let claim = if domain.is_proven() {
-            Claim::Proven
-        } else {
-            Claim::Lapsed
-        };
+        let claim = if domain.is_proven() { Claim::Proven } else { Claim::Lapsed };
         let tenants = self.0.entry(domain.name.clone()).or_default();
         tenants.push((domain.tenant.clone(), claim));
     }
@@ -65,16 +56,8 @@ impl Claims {
     /// Whether another tenant has a stronger claim to `name` than `tenant`, by that domain or one above it.
     fn is_another_tenants(&self, tenant: &Tenant, name: &Domain) -> bool {
         let (mut own, mut others) = (None, None);
-        for (owner, claim) in name
-            .ancestors()
-            .filter_map(|name| self.0.get(&name))
-            .flatten()
-        {
-            let strongest = if owner == tenant {
-                &mut own
-            } else {
-                &mut others
-            };
+        for (owner, claim) in name.ancestors().filter_map(|name| self.0.get(&name)).flatten() {
+            let strongest = if owner == tenant { &mut own } else { &mut others };
             *strongest = Some(*claim).max(*strongest);
         }
         others > own
@@ -109,9 +92,7 @@ impl Alignment {
         };
         match must_be_verified || self.is_another_tenants(tenant, author) {
             true => Err(refused(&problem)),
-            false => Ok(Some(format!(
-                "receivers may refuse this message: {problem}"
-            ))),
+            false => Ok(Some(format!("receivers may refuse this message: {problem}"))),
         }
     }
 
@@ -193,10 +174,7 @@ impl Alignment {
 }
 
 fn refused(problem: &str) -> Refusal {
-    Refusal::new(
-        Reason::FromDomainUnverified,
-        format!("From field: {problem}"),
-    )
+    Refusal::new(Reason::FromDomainUnverified, format!("From field: {problem}"))
 }
 
 #[cfg(test)]
@@ -243,11 +221,7 @@ mod tests {
         ] {
             assert_eq!(allowed(&domains, "x.example"), parent, "{domains:?}");
             assert_eq!(allowed(&domains, "n.x.example"), subdomain, "{domains:?}");
-            assert_eq!(
-                allowed(&domains, "deep.n.x.example"),
-                subdomain,
-                "{domains:?}"
-            );
+            assert_eq!(allowed(&domains, "deep.n.x.example"), subdomain, "{domains:?}");
         }
     }
 }

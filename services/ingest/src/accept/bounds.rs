@@ -27,23 +27,13 @@ pub(crate) fn check_bounds(request: &SubmitRequest, config: &Config) -> Result<(
         }
     };
     let recipients = request.recipients.len();
-    check(
-        "recipients",
-        recipients,
-        config.max_recipients,
-        "split the call",
-    );
+    check("recipients", recipients, config.max_recipients, "split the call");
     check("tags", request.tags.len(), TAGS_LIMIT, "remove some");
     if let Some(Content::Parts(parts)) = &request.content {
         let (to, cc, few) = (parts.to.len(), parts.cc.len(), "show fewer addresses");
         check("parts.to", to, SHOWN_ADDRESSES_LIMIT, few);
         check("parts.cc", cc, SHOWN_ADDRESSES_LIMIT, few);
-        check(
-            "parts.headers",
-            parts.headers.len(),
-            HEADERS_LIMIT,
-            "remove some",
-        );
+        check("parts.headers", parts.headers.len(), HEADERS_LIMIT, "remove some");
         let attachments = parts.attachments.len();
         let remedy = "put them into one archive";
         check("parts.attachments", attachments, ATTACHMENTS_LIMIT, remedy);
@@ -110,10 +100,7 @@ mod tests {
             "parts.headers: ",
             "parts.attachments: has 2000000 entries, more than 1000",
         ] {
-            assert!(
-                refused.message().contains(expected),
-                "{expected}: {refused}"
-            );
+            assert!(refused.message().contains(expected), "{expected}: {refused}");
         }
     }
 }

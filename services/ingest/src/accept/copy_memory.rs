@@ -37,10 +37,7 @@ impl CopyMemory {
     }
 
     pub(crate) fn for_message(&self) -> Copies<'_> {
-        Copies {
-            memory: self,
-            wait_queue: Mutex::new(()),
-        }
+        Copies { memory: self, wait_queue: Mutex::new(()) }
     }
 
     fn semaphore(&self, stream: String) -> Arc<Semaphore> {
@@ -70,10 +67,8 @@ impl Copies<'_> {
         let kib = u32::try_from(bytes >> 10).unwrap_or(kib_per_stream);
         let _turn = self.wait_queue.lock().await;
         // Fails only if the semaphore were closed.
-        let acquiring = self
-            .memory
-            .semaphore(stream)
-            .acquire_many_owned(kib.clamp(1, kib_per_stream));
+        let acquiring =
+            self.memory.semaphore(stream).acquire_many_owned(kib.clamp(1, kib_per_stream));
         acquiring.await.ok()
     }
 }

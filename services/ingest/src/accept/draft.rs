@@ -100,21 +100,14 @@ impl Draft {
         check_bounds(&request, config)?;
         let mut violations = Violations::default();
         let idempotency = Idempotency::of(&request, key_day, &mut violations);
-        let id = idempotency
-            .as_ref()
-            .map_or_else(MessageId::fresh, |key| key.message_id(tenant));
+        let id = idempotency.as_ref().map_or_else(MessageId::fresh, |key| key.message_id(tenant));
         let mut class = class(request.class, &mut violations);
         let parts = match &request.content {
             Some(Content::Parts(parts)) => Some(parts),
             Some(Content::Raw(_)) | None => None,
         };
         let (recipients, requested) = recipients(&request.recipients, parts, &mut violations);
-        let mut labels = labels(
-            request.tags,
-            request.campaign,
-            request.list,
-            &mut violations,
-        );
+        let mut labels = labels(request.tags, request.campaign, request.list, &mut violations);
         let lifetime = lifetime(request.lifetime_seconds, config, &mut violations);
         let send_at = send_at(request.send_at, config, now, &mut violations);
         let pool = (!request.pool.is_empty()).then(|| request.pool.parse());
@@ -126,9 +119,7 @@ impl Draft {
             BulkMarks::of(&content.bytes).fill_in(request.class, &mut class, &mut labels);
         }
         if let (Some(content), Some(received)) = (&mut content, origin.received()) {
-            content
-                .bytes
-                .splice(..0, received.field(id, now).into_bytes());
+            content.bytes.splice(..0, received.field(id, now).into_bytes());
         }
         let sender = sender(&request.sender, origin, content.as_ref(), &mut violations);
         let without_bounce_mail = origin.smtp().map(|smtp| smtp.without_bounce_mail.clone());
@@ -212,10 +203,7 @@ impl Draft {
             suppression_reason: None,
             detail: String::new(),
             hop: None,
-            sender: self
-                .sender
-                .clone()
-                .filter(|_| self.wants_bounce_mail(recipient)),
+            sender: self.sender.clone().filter(|_| self.wants_bounce_mail(recipient)),
             traceparent: String::new(),
             from_domain: Some(self.author.clone()),
             message: Some(Arc::clone(&self.summary)),
@@ -229,9 +217,7 @@ impl Draft {
 
     /// Builds the job for one recipient. `content` is the stored content of this draft.
     pub(crate) fn job(&self, recipient: &Address, content: &StoredContent) -> Job {
-        let to = self
-            .individual_to
-            .then(|| self.requested.to_field(recipient));
+        let to = self.individual_to.then(|| self.requested.to_field(recipient));
         let recipient_header = Bytes::from(to.unwrap_or_default());
         Job {
             id: self.job_id(recipient),
@@ -283,9 +269,7 @@ fn sender(
     content: Option<&CheckedContent>,
     violations: &mut Violations,
 ) -> Option<Option<Address>> {
-    let is_unqualified = origin
-        .smtp()
-        .is_some_and(|smtp| smtp.has_unqualified_sender);
+    let is_unqualified = origin.smtp().is_some_and(|smtp| smtp.has_unqualified_sender);
     match text {
         _ if text.is_empty() || is_unqualified => Some(Some(content?.from.clone())),
         NULL_SENDER => Some(None),
@@ -328,27 +312,17 @@ fn labels(
             );
         }
     }
-    Labels {
-        tags: BTreeMap::from_iter(tags),
-        campaign,
-        list,
-    }
+    Labels { tags: BTreeMap::from_iter(tags), campaign, list }
 }
 
 fn lifetime(seconds: u32, config: &Config, violations: &mut Violations) -> Duration {
     let asked = Duration::from_secs(seconds.into());
     if asked > config.max_lifetime {
         let limit = config.max_lifetime.as_secs();
-        violations.add(
-            "lifetime_seconds",
-            format!("is {seconds}, more than this server's {limit}"),
-        );
+        violations
+            .add("lifetime_seconds", format!("is {seconds}, more than this server's {limit}"));
     }
-    if asked.is_zero() {
-        config.default_lifetime
-    } else {
-        asked
-    }
+    if asked.is_zero() { config.default_lifetime } else { asked }
 }
 
 /// When to send. `None`: at once.
@@ -381,10 +355,8 @@ fn content(
 ) -> Option<CheckedContent> {
     let (field, checked) = match content {
         None => {
-            violations.add(
-                "content",
-                "is missing; give either raw or parts (from, to, subject, text)",
-            );
+            violations
+                .add("content", "is missing; give either raw or parts (from, to, subject, text)");
             return None;
         }
         Some(Content::Raw(raw)) => {
@@ -400,10 +372,8 @@ fn content(
             ("raw", checked)
         }
         Some(Content::Parts(parts)) => {
-            let is_marked = parts
-                .headers
-                .iter()
-                .any(|field| field.name.eq_ignore_ascii_case("precedence"));
+            let is_marked =
+                parts.headers.iter().any(|field| field.name.eq_ignore_ascii_case("precedence"));
             let mut composed = compose(&parts, id, dated.time(), violations)?;
             if class == Some(Class::Bulk) && !is_marked {
                 // This prevents out-of-office replies (RFC 3834), and lets receivers distinguish

@@ -81,9 +81,7 @@ mod tests {
     #[test]
     fn automatic_replies_are_known_by_their_field() {
         let is = |header: &str| is_automatic_reply(format!("{header}\r\n\r\n").as_bytes());
-        assert!(is(
-            "Subject: away\r\nauto-submitted:\r\n Auto-Replied (vacation)"
-        ));
+        assert!(is("Subject: away\r\nauto-submitted:\r\n Auto-Replied (vacation)"));
         assert!(!is("Auto-Submitted: auto-generated"));
         assert!(!is("Subject: x\r\n\r\nAuto-Submitted: auto-replied"));
     }

@@ -17,16 +17,8 @@ use crate::content::raw::{fields, is, value, with_repaired_lines};
 pub(crate) const KEY_LIMIT: usize = 256;
 /// The header fields of a raw message that count for its fingerprint. Others, such as Date and
 /// Message-ID, may be generated again when a client retries.
-const STABLE_FIELDS: [&str; 8] = [
-    "From",
-    "Sender",
-    "Reply-To",
-    "To",
-    "Cc",
-    "Subject",
-    "Content-Type",
-    "Content-Disposition",
-];
+const STABLE_FIELDS: [&str; 8] =
+    ["From", "Sender", "Reply-To", "To", "Cc", "Subject", "Content-Type", "Content-Disposition"];
 
 /// A valid idempotency key and the request it was given for.
 #[derive(Debug, Clone)]
@@ -67,13 +59,7 @@ impl Idempotency {
             violations.add("idempotency_key", problem);
             return None;
         }
-        Some(Self {
-            text: text.clone(),
-            used: KeyUse {
-                fingerprint: fingerprint(request),
-                day,
-            },
-        })
+        Some(Self { text: text.clone(), used: KeyUse { fingerprint: fingerprint(request), day } })
     }
 
     /// The id of the message, the same on every call with this key and request.
@@ -132,9 +118,8 @@ fn starts_with(text: &[u8], start: &[u8]) -> bool {
 fn fingerprint(request: &SubmitRequest) -> [u8; 32] {
     let mut untagged = request.clone();
     if let Some(Content::Raw(content)) = &request.content {
-        untagged.content = Some(Content::Raw(Bytes::copy_from_slice(
-            &digest(content).to_be_bytes(),
-        )));
+        untagged.content =
+            Some(Content::Raw(Bytes::copy_from_slice(&digest(content).to_be_bytes())));
     }
     let mut tags: Vec<(String, String)> = untagged.tags.drain().collect();
     tags.sort();
@@ -184,17 +169,10 @@ mod tests {
             ("inner", "other"),
             ("<logo>", "<other>"),
             ("\n", "\r\n"),
-            (
-                "From: a@x.example\nTo: b@x.example",
-                "To: b@x.example\nFrom: a@x.example",
-            ),
+            ("From: a@x.example\nTo: b@x.example", "To: b@x.example\nFrom: a@x.example"),
         ] {
             let changed = MULTIPART.replace(old, new);
-            assert_eq!(
-                digest(MULTIPART.as_bytes()),
-                digest(changed.as_bytes()),
-                "{old}"
-            );
+            assert_eq!(digest(MULTIPART.as_bytes()), digest(changed.as_bytes()), "{old}");
         }
     }
 
@@ -213,11 +191,7 @@ mod tests {
             "a.txt",
         ] {
             let changed = MULTIPART.replace(old, "other");
-            assert_ne!(
-                digest(MULTIPART.as_bytes()),
-                digest(changed.as_bytes()),
-                "{old}"
-            );
+            assert_ne!(digest(MULTIPART.as_bytes()), digest(changed.as_bytes()), "{old}");
         }
         let without_parts = |text| format!("Content-Type: multipart/mixed; boundary=b\n\n{text}");
         let [one, two] = ["--1", "--2"].map(|text| digest(without_parts(text).as_bytes()));
@@ -226,10 +200,7 @@ mod tests {
 
     #[test]
     fn the_same_key_gives_new_ids_for_another_day_or_request() {
-        let (tenant, ann) = (
-            "acme".parse().unwrap(),
-            "ann@gmail.example".parse().unwrap(),
-        );
+        let (tenant, ann) = ("acme".parse().unwrap(), "ann@gmail.example".parse().unwrap());
         let ids = |subject, day| {
             let request = request(subject, [("x", "1"), ("y", "2")]);
             let key = Idempotency::of(&request, day, &mut Violations::default()).unwrap();
@@ -246,10 +217,7 @@ mod tests {
     fn a_key_must_be_short_visible_ascii() {
         for bad in ["a b", "a\r\nb", "ü", &"x".repeat(257)] {
             let mut violations = Violations::default();
-            let request = SubmitRequest {
-                idempotency_key: bad.into(),
-                ..SubmitRequest::default()
-            };
+            let request = SubmitRequest { idempotency_key: bad.into(), ..SubmitRequest::default() };
             assert!(Idempotency::of(&request, 0, &mut violations).is_none());
             assert!(violations.finish(Some(())).is_err(), "{bad:?}");
         }

@@ -65,9 +65,7 @@ impl ContentKeeper {
 
     /// Takes a copy of `content`, which is that of `draft` without tracked links, if its tenant wants that.
     pub(super) fn keep(&self, draft: &Draft, content: &Bytes) {
-        let is_wanted = self
-            .directory
-            .tenant(&draft.tenant, |tenant| tenant.keep_content);
+        let is_wanted = self.directory.tenant(&draft.tenant, |tenant| tenant.keep_content);
         if is_wanted != Some(true) {
             return;
         }
@@ -122,10 +120,7 @@ impl Pending {
                 last.bytes.extend(copy);
                 last.messages += 1;
             }
-            _ => batches.push(Batch {
-                bytes: copy,
-                messages: 1,
-            }),
+            _ => batches.push(Batch { bytes: copy, messages: 1 }),
         }
         true
     }

@@ -50,12 +50,7 @@ struct LaneLoad {
 impl LaneLoad {
     /// The load before the first report.
     fn new() -> Self {
-        Self {
-            reported: None,
-            added: 0.0,
-            rate: MIN_LONG_BACKLOG,
-            shares: HashMap::new(),
-        }
+        Self { reported: None, added: 0.0, rate: MIN_LONG_BACKLOG, shares: HashMap::new() }
     }
 
     /// Updates the estimates from a reported backlog. Ignores a stale one.
@@ -69,14 +64,8 @@ impl LaneLoad {
         let Some(before) = before else {
             return;
         };
-        let (jobs, left) = (
-            backlog.jobs as f64,
-            backlog.left.saturating_sub(before.left) as f64,
-        );
-        let seconds = backlog
-            .at
-            .saturating_duration_since(before.at)
-            .as_secs_f64();
+        let (jobs, left) = (backlog.jobs as f64, backlog.left.saturating_sub(before.left) as f64);
+        let seconds = backlog.at.saturating_duration_since(before.at).as_secs_f64();
         let rate = (left / seconds).min(MAX_RATE);
         if rate > self.rate || before.jobs as f64 >= MIN_LONG_BACKLOG {
             self.rate += (rate - self.rate) * (1.0 - 0.5_f64.powf(seconds / RATE_HALF_LIFE));
@@ -120,11 +109,7 @@ impl LaneLoad {
 
 impl LaneChooser {
     pub(crate) fn new(lanes: LaneMap, backlogs: Backlogs) -> Self {
-        Self {
-            lanes,
-            backlogs,
-            loads: Mutex::default(),
-        }
+        Self { lanes, backlogs, loads: Mutex::default() }
     }
 
     /// Chooses the lane for `job` and counts it there. Call it once for each job.
@@ -133,17 +118,11 @@ impl LaneChooser {
         let lane = self.lanes.lane(to, job.id);
         let backlog = self.backlogs.of(lane, job.class);
         let mut loads = self.lock();
-        let load = loads
-            .entry((lane.key().to_owned(), job.class))
-            .or_insert_with(LaneLoad::new);
+        let load = loads.entry((lane.key().to_owned(), job.class)).or_insert_with(LaneLoad::new);
         if let Some(backlog) = backlog {
             load.update(backlog);
         }
-        if load.admits(&job.tenant, to, Instant::now()) {
-            lane
-        } else {
-            self.overflow(job)
-        }
+        if load.admits(&job.tenant, to, Instant::now()) { lane } else { self.overflow(job) }
     }
 
     /// The regular lane of `job`, regardless of its backlog.
@@ -256,11 +235,7 @@ mod tests {
         /// A lane that was empty at the first poll.
         fn new() -> Self {
             let now = Instant::now();
-            let last = Backlog {
-                at: now,
-                jobs: 0,
-                left: 0,
-            };
+            let last = Backlog { at: now, jobs: 0, left: 0 };
             let mut load = LaneLoad::new();
             load.update(last);
             Self { load, last, now }

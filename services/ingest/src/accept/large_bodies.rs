@@ -62,10 +62,7 @@ impl Acceptor {
 
 /// Whether the job may be in the queue. Any other error can follow a try that timed out but stored the job.
 fn may_be_queued(published: &Published) -> bool {
-    let is_refused = matches!(
-        published.stored,
-        Err(QueueError::Full(_) | QueueError::TooLarge(_))
-    );
+    let is_refused = matches!(published.stored, Err(QueueError::Full(_) | QueueError::TooLarge(_)));
     !is_refused
 }
 

@@ -26,11 +26,7 @@ impl Links {
         for outcome in ["rewritten", "unchanged"] {
             messages.add(0, &[outcome]);
         }
-        Self {
-            base,
-            keys,
-            messages,
-        }
+        Self { base, keys, messages }
     }
 }
 
@@ -59,17 +55,10 @@ impl Acceptor {
             (self.rewriter(links, draft, settings), draft.content.clone());
         let mut rewrite = move || {
             let word = PLACEHOLDER.as_bytes();
-            rewrite_html(&content, word, |html, charset| {
-                rewriter.rewrite(html, charset)
-            })
+            rewrite_html(&content, word, |html, charset| rewriter.rewrite(html, charset))
         };
         let rewritten = match draft.content.len() >= LARGE_REQUEST {
-            true => self
-                .memory
-                .compute(&draft.tenant, rewrite)
-                .await
-                .ok()
-                .flatten(),
+            true => self.memory.compute(&draft.tenant, rewrite).await.ok().flatten(),
             false => rewrite(),
         };
         match rewritten.filter(|content| content.len() as u64 <= self.config.max_message_size.0) {
@@ -120,9 +109,8 @@ impl Acceptor {
         let (_, record) = covering_domain(&draft.tenant, &draft.author, get, |record| {
             record.is_verified_domain()
         })?;
-        let domain = record
-            .domain()
-            .filter(|domain| domain.is_proven() && domain.tracking_host_works)?;
+        let domain =
+            record.domain().filter(|domain| domain.is_proven() && domain.tracking_host_works)?;
         domain.tracking_host()
     }
 }

@@ -11,11 +11,7 @@ use super::draft::Draft;
 pub(super) fn check(directory: &Directory<DirectoryRecord>, draft: &Draft) -> Result<(), Refusal> {
     let (plan, _) = directory.source_plan().unwrap_or_default();
     let tenant = &draft.tenant;
-    if let Some(pool) = draft
-        .pool
-        .as_ref()
-        .filter(|pool| !plan.allows(tenant, pool))
-    {
+    if let Some(pool) = draft.pool.as_ref().filter(|pool| !plan.allows(tenant, pool)) {
         // The answer does not say whether the pool exists: its name may reveal another tenant.
         let problem = format!(
             "the tenant {tenant} may not use a pool named {pool}; remove the field, or ask the administrator to allow it"

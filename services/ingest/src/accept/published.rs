@@ -47,31 +47,18 @@ fn refused_by_all(published: &[Published]) -> Option<&QueueError> {
 
 /// The answer for one recipient.
 fn answer(published: Published, tenant: &Tenant) -> SubmittedRecipient {
-    let Published {
-        recipient,
-        job,
-        suppressed,
-        stored,
-    } = published;
+    let Published { recipient, job, suppressed, stored } = published;
     if let Some(found) = suppressed {
         return suppressed::refused(&recipient, found);
     }
     let recipient = recipient.to_string();
     let Err(error) = stored else {
         let job_id = job.to_string();
-        return SubmittedRecipient {
-            recipient,
-            job_id,
-            error: None,
-        };
+        return SubmittedRecipient { recipient, job_id, error: None };
     };
     tracing::warn!(%job, %tenant, %error, "recipient not accepted");
     let refusal = with_retry_hint(reason(&error), error.to_string());
-    SubmittedRecipient {
-        recipient,
-        job_id: String::new(),
-        error: Some(refusal.into()),
-    }
+    SubmittedRecipient { recipient, job_id: String::new(), error: Some(refusal.into()) }
 }
 
 /// The answer when nothing could be stored.

@@ -190,11 +190,7 @@ impl QuotaMeter {
             let usage = DailyUsage::of(&mut usages, charge);
             (usage.counted, std::mem::take(&mut usage.uncounted))
         };
-        let spending = Spending {
-            known,
-            uncounted,
-            ..charge.spending()
-        };
+        let spending = Spending { known, uncounted, ..charge.spending() };
         let answer = self.history.spend(&spending).await;
         let mut usages = self.usages();
         let usage = DailyUsage::of(&mut usages, charge);
@@ -221,11 +217,7 @@ impl DailyUsage {
     fn of<'a>(usages: &'a mut HashMap<Tenant, Self>, charge: &Charge) -> &'a mut Self {
         let usage = usages.entry(charge.tenant.clone()).or_default();
         if usage.day < charge.day {
-            *usage = Self {
-                day: charge.day,
-                busy_until: usage.busy_until,
-                ..Self::default()
-            };
+            *usage = Self { day: charge.day, busy_until: usage.busy_until, ..Self::default() };
         }
         usage
     }
@@ -239,9 +231,7 @@ impl DailyUsage {
             }
         }
         if let Some(cost) = cost(quotas, count, ingests) {
-            let busy_until = self
-                .busy_until
-                .map_or(now, |busy_until| busy_until.max(now));
+            let busy_until = self.busy_until.map_or(now, |busy_until| busy_until.max(now));
             let wait = (busy_until - now + cost.min(SECOND)).saturating_sub(SECOND);
             if !wait.is_zero() {
                 return Spent::TooFast(wait);
@@ -258,9 +248,7 @@ impl DailyUsage {
             self.uncounted = self.uncounted.saturating_sub(count);
         }
         let cost = cost(quotas, count, ingests).unwrap_or_default();
-        self.busy_until = self
-            .busy_until
-            .and_then(|busy_until| busy_until.checked_sub(cost));
+        self.busy_until = self.busy_until.and_then(|busy_until| busy_until.checked_sub(cost));
     }
 }
 
@@ -299,10 +287,7 @@ fn check_message(quotas: &Quotas, recipients: u64, size: u64) -> Result<(), Refu
 }
 
 fn too_fast(quotas: &Quotas, wait: Duration) -> Refusal {
-    let (limit, wait) = (
-        quotas.messages_per_second.unwrap_or_default(),
-        wait.max(MIN_RETRY_HINT),
-    );
+    let (limit, wait) = (quotas.messages_per_second.unwrap_or_default(), wait.max(MIN_RETRY_HINT));
     let problem = format!(
         "the tenant's quota messages_per_second of {limit} is used up, and nothing was queued; it is free again in {:.1} s",
         wait.as_secs_f64()
@@ -339,24 +324,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_redis_each_ingest_gets_a_share_of_the_remaining_quota() {
-        let quotas = Quotas {
-            messages_per_day: Some(20),
-            ..Quotas::default()
-        };
-        let mut usage = DailyUsage {
-            counted: 9,
-            ..DailyUsage::default()
-        };
+        let quotas = Quotas { messages_per_day: Some(20), ..Quotas::default() };
+        let mut usage = DailyUsage { counted: 9, ..DailyUsage::default() };
         let granted = granted(&mut usage, &quotas, &[3, 3, 2, 1], Instant::now());
         assert_eq!(granted, [true, false, true, false]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_message_with_many_recipients_delays_later_messages() {
-        let quotas = Quotas {
-            messages_per_second: Some(10),
-            ..Quotas::default()
-        };
+        let quotas = Quotas { messages_per_second: Some(10), ..Quotas::default() };
         let (mut usage, now) = (DailyUsage::default(), Instant::now());
         assert_eq!(granted(&mut usage, &quotas, &[5, 1], now), [true, false]);
         let (next, after) = (now + SECOND, now + 2 * SECOND);
@@ -394,11 +370,7 @@ mod tests {
 
     #[test]
     fn without_redis_yesterday_s_charge_is_not_refunded_today() {
-        let mut usage = DailyUsage {
-            day: 2,
-            uncounted: 5,
-            ..DailyUsage::default()
-        };
+        let mut usage = DailyUsage { day: 2, uncounted: 5, ..DailyUsage::default() };
         usage.take_back(&Quotas::default(), 1, 3, 1);
         assert_eq!(usage.uncounted, 5);
         usage.take_back(&Quotas::default(), 2, 3, 1);
@@ -416,20 +388,13 @@ mod tests {
         let now = "2026-12-22T23:00:00Z".parse().unwrap();
         let full = day_is_full(&quotas, 3, now).to_string();
         assert!(full.contains("messages_per_day of 20"), "{full}");
-        assert!(
-            full.contains("free again at 2026-12-23 00:00 UTC"),
-            "{full}"
-        );
+        assert!(full.contains("free again at 2026-12-23 00:00 UTC"), "{full}");
         let fast = too_fast(&quotas, SECOND).to_string();
         assert!(fast.contains("messages_per_second of 10"), "{fast}");
         assert!(fast.contains("free again in 1.0 s"), "{fast}");
         let refused = |recipients, size| check_message(&quotas, recipients, size).unwrap_err();
         assert!(refused(6, 1).to_string().contains("max_recipients of 5"));
-        assert!(
-            refused(1, 1025)
-                .to_string()
-                .contains("max_message_size of 1KiB")
-        );
+        assert!(refused(1, 1025).to_string().contains("max_message_size of 1KiB"));
         assert!(check_message(&quotas, 5, 1024).is_ok());
     }
 }

@@ -114,10 +114,7 @@ impl Readiness {
     /// Sets the state from the result of a check. Servers that did not answer change nothing.
     fn update(&self, checked: &Result<ClusterStatus, SetupError>) {
         let state = match checked {
-            Ok(ClusterStatus {
-                write_error: Some(error),
-                ..
-            }) => {
+            Ok(ClusterStatus { write_error: Some(error), .. }) => {
                 tracing::debug!(error, "no nats-server can write");
                 State::Unwritable
             }
@@ -289,10 +286,7 @@ mod tests {
     }
 
     fn unreachable() -> SetupError {
-        SetupError::Monitor {
-            monitor: "http://n3:8222".into(),
-            problem: "refused".into(),
-        }
+        SetupError::Monitor { monitor: "http://n3:8222".into(), problem: "refused".into() }
     }
 
     #[test]
@@ -308,9 +302,7 @@ mod tests {
 
     #[test]
     fn mail_is_refused_while_the_queue_is_unsafe_or_full() {
-        let lazy = SetupError::LazySync {
-            monitor: "http://n1:8222".into(),
-        };
+        let lazy = SetupError::LazySync { monitor: "http://n1:8222".into() };
         assert_eq!(refused_after(Err(lazy)), Some(Reason::QueueNotDurable));
         let unordered = SetupError::UnorderedDisks {
             monitor: "http://n1:8222".into(),
@@ -322,10 +314,7 @@ mod tests {
             version: "2.14.6".into(),
         };
         assert_eq!(refused_after(Err(partial)), Some(Reason::QueueNotDurable));
-        let full = ClusterStatus {
-            fullness: 0.81,
-            ..ClusterStatus::default()
-        };
+        let full = ClusterStatus { fullness: 0.81, ..ClusterStatus::default() };
         assert_eq!(refused_after(Ok(full)), Some(Reason::QueueFull));
         let broken = ClusterStatus {
             write_error: Some("no space left on device".into()),

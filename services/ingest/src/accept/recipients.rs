@@ -77,10 +77,7 @@ pub(crate) fn recipients(
 ) -> (Vec<Address>, RequestedRecipients) {
     if texts.is_empty() {
         let place = parts.map_or("", |_| ", here or in to, cc or bcc");
-        violations.add(
-            "recipients",
-            format!("is empty; give at least one address{place}"),
-        );
+        violations.add("recipients", format!("is empty; give at least one address{place}"));
     }
     if parts.is_some_and(|parts| !parts.bcc.is_empty()) {
         let problem = "cannot be combined with recipients; add its addresses to recipients";
@@ -180,14 +177,8 @@ mod tests {
     fn a_call_without_any_address_is_refused() {
         assert!(read(&[]).unwrap_err().contains("recipients: is empty"));
         let refused = read(&["bob", "eve@"]).unwrap_err();
-        assert!(
-            refused.contains("recipients[0]: \"bob\" has no '@'"),
-            "{refused}"
-        );
-        assert!(
-            refused.contains("recipients[1]: \"eve@\" the domain"),
-            "{refused}"
-        );
+        assert!(refused.contains("recipients[0]: \"bob\" has no '@'"), "{refused}");
+        assert!(refused.contains("recipients[1]: \"eve@\" the domain"), "{refused}");
     }
 
     /// A client cannot read more than 4 MiB, and would send everything again: see `check_batch`.

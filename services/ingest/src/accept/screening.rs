@@ -60,11 +60,7 @@ impl Acceptor {
                 (Some(found), earlier.has_suppressed)
             }
         };
-        Some(Skipped {
-            job: draft.job_id(to),
-            suppressed,
-            has_event,
-        })
+        Some(Skipped { job: draft.job_id(to), suppressed, has_event })
     }
 
     /// Reads the job's timeline, which outlasts the queue's deduplication window.

@@ -108,13 +108,8 @@ mod tests {
     fn a_flood_is_counted_and_hides_nothing_else() {
         let (mut budgets, now) = (Budgets::default(), Instant::now());
         let mut listed = |tenant: &str, kind, calls, now| {
-            let entry = AuditEntry {
-                tenant: tenant.into(),
-                ..AuditEntry::default()
-            };
-            (0..calls)
-                .filter_map(|_| budgets.admit(entry.clone(), kind, now))
-                .count()
+            let entry = AuditEntry { tenant: tenant.into(), ..AuditEntry::default() };
+            (0..calls).filter_map(|_| budgets.admit(entry.clone(), kind, now)).count()
         };
         assert_eq!(listed("acme", Kind::Refused, 1000, now), 100);
         assert_eq!(listed("acme", Kind::Frequent, 1, now), 1);
@@ -135,10 +130,8 @@ mod tests {
         while budgets.reserve(&stolen, now) {}
         assert!(budgets.reserve(&owner, now));
 
-        let call = |key_name: &str| AuditEntry {
-            key_name: key_name.into(),
-            ..AuditEntry::default()
-        };
+        let call =
+            |key_name: &str| AuditEntry { key_name: key_name.into(), ..AuditEntry::default() };
         while budgets.admit(call("stolen"), Kind::Frequent, now).is_some() {}
         assert!(budgets.admit(call("owner"), Kind::Frequent, now).is_none());
         assert_eq!(budgets.summaries(now)[0].request["other_keys"], "stolen");

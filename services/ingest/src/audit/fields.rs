@@ -79,10 +79,7 @@ fn text(field: &FieldDescriptor, value: &Value) -> String {
         }
         Value::String(text) => string(field.name(), text).unwrap_or_else(|| HIDDEN.to_owned()),
         Value::EnumNumber(number) => {
-            let known = field
-                .kind()
-                .as_enum()
-                .and_then(|values| values.get_value(*number));
+            let known = field.kind().as_enum().and_then(|values| values.get_value(*number));
             let name = known.as_ref().and_then(api::json::short_name);
             name.unwrap_or_else(|| number.to_string())
         }
@@ -113,9 +110,7 @@ fn string(name: &str, text: &str) -> Option<String> {
         return Some(origin.chars().take(MAX_CHARS).collect());
     }
     let printable = text.chars().filter(|letter| !letter.is_control());
-    SHOWN
-        .contains(&name)
-        .then(|| printable.take(MAX_CHARS).collect())
+    SHOWN.contains(&name).then(|| printable.take(MAX_CHARS).collect())
 }
 
 #[cfg(test)]
@@ -136,11 +131,7 @@ mod tests {
                 Kind::Message(inner) => Value::Message(filled(&inner, text)),
                 _ => continue,
             };
-            let value = if field.is_list() {
-                Value::List(vec![value])
-            } else {
-                value
-            };
+            let value = if field.is_list() { Value::List(vec![value]) } else { value };
             message.set_field(&field, value);
         }
         message
@@ -158,16 +149,7 @@ mod tests {
             }
         }
         assert!(shown.contains("tenant-text") && shown.contains("key:"));
-        for hidden in [
-            "@",
-            "password",
-            "secret",
-            "private_key",
-            "sha256",
-            "note",
-            "proxy",
-            "url",
-        ] {
+        for hidden in ["@", "password", "secret", "private_key", "sha256", "note", "proxy", "url"] {
             assert!(!shown.contains(hidden), "{hidden}");
         }
     }
@@ -190,17 +172,10 @@ mod tests {
                 _ if field.is_map() => "hidden",
                 _ => continue,
             };
-            verdicts
-                .entry(verdict)
-                .or_default()
-                .push(field.name().to_owned());
+            verdicts.entry(verdict).or_default().push(field.name().to_owned());
         }
         for (verdict, names) in verdicts {
-            lines.insert(format!(
-                "{verdict}: {} {}\n",
-                message.name(),
-                names.join(" ")
-            ));
+            lines.insert(format!("{verdict}: {} {}\n", message.name(), names.join(" ")));
         }
     }
 

@@ -41,12 +41,7 @@ impl Trail {
         let (recorder, recording) = queue.event_recorder(api::encode_batch);
         tasks.spawn("record the audit trail", recording);
         let (waiting, events) = mpsc::channel(MAX_WAITING);
-        let trail = Arc::new(Self {
-            keys,
-            clock,
-            budgets: Mutex::default(),
-            waiting,
-        });
+        let trail = Arc::new(Self { keys, clock, budgets: Mutex::default(), waiting });
         let passing = Arc::clone(&trail).pass_on(events, recorder, tasks.shutdown().clone());
         tasks.spawn("pass on the audit trail", passing);
         trail
@@ -76,10 +71,7 @@ impl Trail {
             && let Err(refused) = self.waiting.try_send(self.event(entry))
         {
             let entry = refused.into_inner().audit;
-            tracing::warn!(
-                ?entry,
-                "audit entry not stored, this line is its only record"
-            );
+            tracing::warn!(?entry, "audit entry not stored, this line is its only record");
         }
     }
 
@@ -89,11 +81,7 @@ impl Trail {
             kind: EventKind::Audit.into(),
             occurred_at: Some(api::timestamp_to_wire(self.clock.now())),
             // Tenants must not learn the names and addresses of administrators.
-            tenant: if entry.is_admin {
-                String::new()
-            } else {
-                entry.tenant.clone()
-            },
+            tenant: if entry.is_admin { String::new() } else { entry.tenant.clone() },
             audit: Some(entry),
             ..Event::default()
         }

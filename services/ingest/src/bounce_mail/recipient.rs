@@ -40,22 +40,12 @@ impl<'a> FailedRecipient<'a> {
         let agrees = |reason: &&Reason| Some(reason.class()) == event.bounce_class;
         let mut reasons = std::iter::once(&read).chain(Reason::ALL);
         let reason = reasons.find(agrees).copied();
-        Self {
-            event,
-            refusal,
-            reason: reason.unwrap_or(read),
-        }
+        Self { event, refusal, reason: reason.unwrap_or(read) }
     }
 
     /// The human-readable text: the address, an explanation, and the server's reply.
     pub(super) fn text(&self) -> String {
-        let Event {
-            recipient,
-            reply,
-            hop,
-            detail,
-            ..
-        } = self.event;
+        let Event { recipient, reply, hop, detail, .. } = self.event;
         let host = hop.as_ref().map(|hop| hop.mx_host.as_str());
         let host = host.filter(|host| !host.is_empty());
         let reported = match (reply, host) {
@@ -90,23 +80,16 @@ impl<'a> FailedRecipient<'a> {
             | EventKind::Complained
             | EventKind::Unsubscribed
             | EventKind::Opened
-            | EventKind::Clicked => Diagnosis {
-                reason: self.reason,
-                suppresses: self.event.is_dead_address,
+            | EventKind::Clicked => {
+                Diagnosis { reason: self.reason, suppresses: self.event.is_dead_address }
+                    .explanation()
             }
-            .explanation(),
         }
     }
 
     /// The machine-readable fields of RFC 3464 section 2.3.
     pub(super) fn fields(&self) -> String {
-        let Event {
-            recipient,
-            reply,
-            hop,
-            detail,
-            ..
-        } = self.event;
+        let Event { recipient, reply, hop, detail, .. } = self.event;
         let hop = hop.as_ref().filter(|hop| !hop.mx_host.is_empty());
         let host = hop.map(|hop| format!("Remote-MTA: dns; {}\r\n", plain(&hop.mx_host)));
         let diagnostic = match reply {

@@ -30,10 +30,7 @@ pub(super) fn write(
     let mut mail = header(last, to, from, &boundary).into_bytes();
     let mut parts = vec![
         SinglePart::plain(text(last, &recipients)),
-        verbatim(
-            "message/delivery-status",
-            status(last, &recipients).as_bytes(),
-        ),
+        verbatim("message/delivery-status", status(last, &recipients).as_bytes()),
     ];
     if !last.header.is_empty() {
         parts.push(verbatim("text/rfc822-headers", &last.header));
@@ -75,9 +72,7 @@ fn original(failure: &Failure, name: &str) -> Option<String> {
     let field = fields(&failure.header).find(|field| is(field, name))?;
     let value = std::str::from_utf8(value(field)).ok()?;
     let value = value.replace("\r\n", "").trim().to_owned();
-    (1..=MAX_QUOTED_BYTES)
-        .contains(&value.len())
-        .then_some(value)
+    (1..=MAX_QUOTED_BYTES).contains(&value.len()).then_some(value)
 }
 
 /// The human-readable part.
@@ -114,10 +109,8 @@ fn status(last: &Failure, recipients: &[FailedRecipient<'_>]) -> String {
 
 /// Builds a part with unchanged lines, or as quoted-printable if they are too long or not ASCII.
 fn verbatim(media_type: &str, lines: &[u8]) -> SinglePart {
-    let (seven_bit, quoted) = (
-        ContentTransferEncoding::SevenBit,
-        ContentTransferEncoding::QuotedPrintable,
-    );
+    let (seven_bit, quoted) =
+        (ContentTransferEncoding::SevenBit, ContentTransferEncoding::QuotedPrintable);
     let plain = || Body::dangerous_pre_encoded(lines.to_vec(), seven_bit);
     let mut each = lines.split(|byte| *byte == b'\n');
     let body = match lines.is_ascii() && each.all(|line| line.len() <= LINE_LIMIT) {

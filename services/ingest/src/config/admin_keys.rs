@@ -37,10 +37,7 @@ pub(super) fn check(raw: &RawConfig, api_keys: &ApiKeys, faults: &mut Faults) ->
             continue;
         };
         if api_keys.contains_key(&digest) {
-            faults.add(
-                &field,
-                "is also a tenant's key in ingest.api_keys; use a different key",
-            );
+            faults.add(&field, "is also a tenant's key in ingest.api_keys; use a different key");
         } else if keys.values().any(|other| *other == name) {
             faults.add(
                 &field,
@@ -67,10 +64,7 @@ mod tests {
         let check = |name: &str, key: &str| {
             let raw = RawConfig {
                 admin_key_sha256: Some(key_sha256("the first admin key")),
-                admin_keys: vec![RawAdminKey {
-                    name: name.into(),
-                    key_sha256: key_sha256(key),
-                }],
+                admin_keys: vec![RawAdminKey { name: name.into(), key_sha256: key_sha256(key) }],
                 ..RawConfig::default()
             };
             Config::try_from(raw).map_err(|error| error.to_string())

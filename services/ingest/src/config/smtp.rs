@@ -113,10 +113,7 @@ impl RawSmtp {
         let listener = |(index, raw): (usize, &RawListener)| {
             let key = format!("smtp.listeners[{index}].listen");
             let listen = faults.parse_socket(&key, &raw.listen, 587)?;
-            Some(Listener {
-                listen,
-                tls: raw.tls,
-            })
+            Some(Listener { listen, tls: raw.tls })
         };
         let listeners = self.listeners.iter().enumerate().filter_map(listener);
         let listeners = listeners.collect();

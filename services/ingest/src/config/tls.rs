@@ -32,10 +32,7 @@ impl RawTls {
         match (self.certificate.as_str(), self.key.as_str()) {
             ("", "") => None,
             ("", _) => {
-                faults.add(
-                    "tls.certificate",
-                    "is missing; set it together with ingest.tls.key",
-                );
+                faults.add("tls.certificate", "is missing; set it together with ingest.tls.key");
                 None
             }
             (_, "") => {
@@ -45,10 +42,7 @@ impl RawTls {
                 );
                 None
             }
-            (certificate, key) => Some(Tls {
-                certificate: certificate.into(),
-                key: key.into(),
-            }),
+            (certificate, key) => Some(Tls { certificate: certificate.into(), key: key.into() }),
         }
     }
 }

@@ -37,10 +37,7 @@ impl BulkMarks {
             id(LISTMONK_CAMPAIGN, u8::is_ascii_graphic)
                 .or_else(|| id(MAUTIC_EMAIL, u8::is_ascii_digit))
         };
-        Self {
-            is_bulk,
-            campaign: is_bulk.then(campaign).flatten(),
-        }
+        Self { is_bulk, campaign: is_bulk.then(campaign).flatten() }
     }
 
     /// Sets the class and the campaign, unless the sender has. `requested_class` is the value in the request.

@@ -250,10 +250,7 @@ mod tests {
             ("Tag: a=1", "X-Postrider-Tag: is not known"),
             ("Tags: a=1; b=2", "separate them by commas"),
             ("Tags: a=1, a=2", "two values for \"a\""),
-            (
-                "Class: bulk\r\nX-Postrider-Class: transactional",
-                "is there twice",
-            ),
+            ("Class: bulk\r\nX-Postrider-Class: transactional", "is there twice"),
         ] {
             let header = format!("X-Postrider-{field}\r\n");
             let refused = options(&header, &SubmitRequest::default()).unwrap_err();

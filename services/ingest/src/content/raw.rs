@@ -43,24 +43,11 @@ const SINGLE: [&str; 10] = [
 /// Fields that are removed: blind copies, and the fields that a final delivery adds (RFC 5321
 /// section 4.4), as in a message taken from a mailbox. Delivered-To stays, because it detects
 /// loops. Content-Length would be wrong after a repair.
-const REMOVED: [&str; 6] = [
-    "Bcc",
-    "Resent-Bcc",
-    "Return-Path",
-    "Envelope-To",
-    "Delivery-Date",
-    "Content-Length",
-];
+const REMOVED: [&str; 6] =
+    ["Bcc", "Resent-Bcc", "Return-Path", "Envelope-To", "Delivery-Date", "Content-Length"];
 /// Fields that are removed if they are empty.
-const NEVER_EMPTY: [&str; 7] = [
-    "From",
-    "Sender",
-    "Reply-To",
-    "To",
-    "Cc",
-    "In-Reply-To",
-    "References",
-];
+const NEVER_EMPTY: [&str; 7] =
+    ["From", "Sender", "Reply-To", "To", "Cc", "In-Reply-To", "References"];
 
 /// The time for the Date field of a message.
 #[derive(Debug, Clone, Copy)]
@@ -103,10 +90,7 @@ pub(crate) fn canonicalise(
     write_missing(&fields, &author, id, dated, &mut bytes);
     write_fields(&fields, &author, charset, &mut bytes);
     write_body(body, &mut bytes);
-    Ok(Canonical {
-        bytes: fit_lines(bytes),
-        from: author.address,
-    })
+    Ok(Canonical { bytes: fit_lines(bytes), from: author.address })
 }
 
 /// Repairs the header section and line ends of `raw`, without adding, removing or rewriting any field.
@@ -235,9 +219,7 @@ fn is_left_out(field: &[u8]) -> bool {
 
 /// Whether `value` has only whitespace and punctuation, such as `<>`.
 pub(crate) fn is_blank(value: &[u8]) -> bool {
-    value
-        .iter()
-        .all(|byte| byte.is_ascii_whitespace() || b"<>,;\"".contains(byte))
+    value.iter().all(|byte| byte.is_ascii_whitespace() || b"<>,;\"".contains(byte))
 }
 
 /// Whether `value` is like `<something>`. RFC 5322 also requires an `@`, but many programs omit it.
@@ -358,10 +340,7 @@ pub(crate) fn fuzz(input: &[u8]) {
     let from = String::from_utf8_lossy(value(from.unwrap_or_default()));
     assert_eq!(model::author(&from).ok().as_ref(), Some(&made.from));
     match again(&made.bytes) {
-        Ok(same) => assert!(
-            same.bytes == made.bytes && same.from == made.from,
-            "not canonical"
-        ),
+        Ok(same) => assert!(same.bytes == made.bytes && same.from == made.from, "not canonical"),
         Err(why) => panic!("the canonical message is refused: {why}"),
     }
 }

@@ -27,12 +27,7 @@ impl Received {
 
     /// Formats the field for the message `id`, which arrived at `time`.
     pub(crate) fn field(&self, id: MessageId, time: Timestamp) -> String {
-        let Self {
-            name,
-            address,
-            by,
-            with,
-        } = self;
+        let Self { name, address, by, with } = self;
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:[]".contains(c);
         let name = match !name.is_empty() && name.chars().all(is_plain) {
             true => name,

@@ -49,15 +49,9 @@ mod tests {
             summary(&content).subject
         };
         assert_eq!(subject("subject: Your\r\n order"), "Your order");
-        assert_eq!(
-            subject("Subject: =?utf-8?q?Gr=C3=BC?=\r\n =?utf-8?q?=C3=9Fe?="),
-            "Grüße"
-        );
+        assert_eq!(subject("Subject: =?utf-8?q?Gr=C3=BC?=\r\n =?utf-8?q?=C3=9Fe?="), "Grüße");
         assert_eq!(subject("Subject: a\x1b[2Jb"), "a [2Jb");
-        assert_eq!(
-            subject(&format!("Subject: {}", "€".repeat(2000))),
-            "€".repeat(85)
-        );
+        assert_eq!(subject(&format!("Subject: {}", "€".repeat(2000))), "€".repeat(85));
         assert_eq!(subject("To: ann@example.com"), "");
     }
 }

@@ -47,11 +47,8 @@ const MAIL_REMEDY: &str = "split the batch, send links instead of attachments, o
                            sixteenth of it)";
 const OTHER_REMEDY: &str = "send fewer or shorter values in one call";
 /// The metadata that services read. The rest is dropped to save memory.
-const KEPT_HEADERS: [HeaderName; 3] = [
-    header::CONTENT_TYPE,
-    header::TE,
-    HeaderName::from_static("traceparent"),
-];
+const KEPT_HEADERS: [HeaderName; 3] =
+    [header::CONTENT_TYPE, header::TE, HeaderName::from_static("traceparent")];
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
 /// Authenticates calls and limits their memory.
@@ -159,11 +156,7 @@ fn until(closed: KeyInvalidated, body: Body) -> Body {
 
 impl Admission {
     pub(crate) fn new(config: &Config, keys: Arc<Keys>, memory: Arc<Memory>) -> Self {
-        Self {
-            keys,
-            memory,
-            max_bytes: Memory::largest_call(config.memory),
-        }
+        Self { keys, memory, max_bytes: Memory::largest_call(config.memory) }
     }
 
     async fn admit(
@@ -207,13 +200,7 @@ impl Admission {
         if is_admin {
             request.extensions_mut().insert(Caller::Admin);
         }
-        let closed = || {
-            Some(
-                Arc::clone(&self.keys)
-                    .invalidated(verified.clone()?)
-                    .boxed(),
-            )
-        };
+        let closed = || Some(Arc::clone(&self.keys).invalidated(verified.clone()?).boxed());
         // Other calls only lose their input. Messages that were already read are still answered.
         let watch_closed = matches!(method, Method::Watch).then(closed).flatten();
         let input_closed = closed();
@@ -257,9 +244,7 @@ impl Admission {
         };
         if let Some(verified) = verified {
             parts.extensions.insert(verified.tenant().clone());
-            parts
-                .extensions
-                .insert(Caller::Tenant(verified.tenant().clone()));
+            parts.extensions.insert(Caller::Tenant(verified.tenant().clone()));
             parts.extensions.insert(verified);
         }
         let reader = BodyReader {

@@ -160,10 +160,7 @@ struct Connections {
 
 impl Connections {
     fn new(limit: usize) -> Self {
-        Self {
-            limit,
-            open: Mutex::default(),
-        }
+        Self { limit, open: Mutex::default() }
     }
 
     /// Admits connection `number`, and evicts another at the limit. `None`: no connection can be evicted.
@@ -259,9 +256,8 @@ pub(crate) async fn serve(
 /// The connection limit that fits in `memory` and leaves file descriptors for the rest of the process.
 fn max_connections(memory: usize) -> usize {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let files = files.map_or(usize::MAX, |files| {
-        usize::try_from(files / FILES_DIVISOR).unwrap_or(usize::MAX)
-    });
+    let files = files
+        .map_or(usize::MAX, |files| usize::try_from(files / FILES_DIVISOR).unwrap_or(usize::MAX));
     (memory / WINDOW_BYTES as usize).min(files).max(1)
 }
 
@@ -383,9 +379,6 @@ mod tests {
         let third = enter(&connections, 4, "globex");
         let _call = third.call();
         assert!(peers[0].end.is_requested(), "it had more than half");
-        assert!(
-            connections.enter(5).is_none(),
-            "each has its half, and uses it"
-        );
+        assert!(connections.enter(5).is_none(), "each has its half, and uses it");
     }
 }

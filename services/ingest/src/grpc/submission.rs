@@ -88,13 +88,7 @@ impl Submission for SubmissionService {
             .enumerate()
             .map(|(index, message)| {
                 let turn = order.turn(&message.idempotency_key);
-                accept(
-                    &agent,
-                    &tenant,
-                    unreadable.check(index, message),
-                    None,
-                    turn,
-                )
+                accept(&agent, &tenant, unreadable.check(index, message), None, turn)
             })
             .buffered(MAX_IN_PROGRESS)
             .collect()
@@ -149,10 +143,7 @@ fn stream_answers(
             let message = unreadable.check(index, message);
             async move {
                 let result = accept(&agent, &tenant, message, memory, turn).await;
-                Ok(SubmitStreamResponse {
-                    reference,
-                    result: Some(result),
-                })
+                Ok(SubmitStreamResponse { reference, result: Some(result) })
             }
         })
         .buffer_unordered(MAX_IN_PROGRESS)
@@ -169,10 +160,7 @@ fn final_status(
                 "the server is shutting down; send the unanswered messages to another server";
             status(Code::Unavailable, "SHUTTING_DOWN", problem)
         };
-        input_error
-            .get()
-            .cloned()
-            .or_else(|| shutdown.is_requested().then(shutting_down))
+        input_error.get().cloned().or_else(|| shutdown.is_requested().then(shutting_down))
     };
     stream::once(async move { reason() }).filter_map(|reason| future::ready(reason.map(Err)))
 }
@@ -218,9 +206,7 @@ async fn accept(
         Ok(accepted) => Outcome::Accepted(accepted),
         Err(refused) => Outcome::Refused(refused.into()),
     };
-    SubmitResult {
-        outcome: Some(outcome),
-    }
+    SubmitResult { outcome: Some(outcome) }
 }
 
 #[cfg(test)]

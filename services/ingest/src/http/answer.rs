@@ -45,9 +45,7 @@ pub(super) async fn to_json(endpoint: &Endpoint, answer: Response) -> Result<Res
     if endpoint.exchange != Exchange::Objects {
         // Without this, nginx holds a stream back until its buffer is full.
         let unbuffered = HeaderName::from_static("x-accel-buffering");
-        response
-            .headers_mut()
-            .insert(unbuffered, header::HeaderValue::from_static("no"));
+        response.headers_mut().insert(unbuffered, header::HeaderValue::from_static("no"));
     }
     Ok(response)
 }
@@ -55,9 +53,7 @@ pub(super) async fn to_json(endpoint: &Endpoint, answer: Response) -> Result<Res
 /// Fails if these headers or trailers have an error.
 fn check(headers: &HeaderMap) -> Result<(), Status> {
     let status = Status::from_header_map(headers);
-    status
-        .filter(|status| status.code() != Code::Ok)
-        .map_or(Ok(()), Err)
+    status.filter(|status| status.code() != Code::Ok).map_or(Ok(()), Err)
 }
 
 /// The messages of a gRPC answer.
@@ -90,9 +86,7 @@ impl Answers {
 
     async fn next_json(&mut self) -> Result<Option<Value>, Status> {
         let message = self.next().await?;
-        message
-            .map(|message| json_of(&self.descriptor, &message))
-            .transpose()
+        message.map(|message| json_of(&self.descriptor, &message)).transpose()
     }
 }
 
@@ -114,16 +108,10 @@ async fn object(mut answers: Answers) -> Result<Body, Status> {
     while let Some(message) = answers.next().await? {
         merged.unsplit(message);
     }
-    let Answers {
-        descriptor, body, ..
-    } = answers;
+    let Answers { descriptor, body, .. } = answers;
     if merged.len() <= SMALL_BYTES {
         let text = format!("{}\n", json_of(&descriptor, &merged)?);
-        return Ok(Bytes::from_owner(Charged {
-            text,
-            _until_sent: body,
-        })
-        .into());
+        return Ok(Bytes::from_owner(Charged { text, _until_sent: body }).into());
     }
     let pieces = pieces(&descriptor, merged.freeze())?.inspect(move |_| {
         let _until_sent = &body;
@@ -137,11 +125,7 @@ fn pieces(
     message: Bytes,
 ) -> Result<impl Iterator<Item = Result<String, Status>> + use<>, Status> {
     let list = descriptor.fields().find_map(|field| {
-        let item = field
-            .kind()
-            .as_message()
-            .filter(|item| is_plain(item))?
-            .clone();
+        let item = field.kind().as_message().filter(|item| is_plain(item))?.clone();
         field.is_list().then_some((field, item))
     });
     let number = list.as_ref().map(|(field, _)| field.number());
@@ -201,9 +185,7 @@ async fn lines(mut answers: Answers) -> Result<Body, Status> {
         }
     });
     let lines = stream::iter([first]).chain(others);
-    Ok(Body::from_stream(
-        lines.map(|line| Ok::<_, Status>(format!("{line}\n"))),
-    ))
+    Ok(Body::from_stream(lines.map(|line| Ok::<_, Status>(format!("{line}\n")))))
 }
 
 /// One server-sent event for each answer, with its cursor as the id. An error ends them with the event `error`.
@@ -214,9 +196,7 @@ fn events(answers: Answers) -> impl Stream<Item = Result<String, Status>> {
             Err(_quiet) => ":\n\n".to_owned(),
             Ok(Ok(answer)) => {
                 let answer = answer?;
-                let id = answer["cursor"]
-                    .as_str()
-                    .map(|cursor| format!("id: {cursor}\n"));
+                let id = answer["cursor"].as_str().map(|cursor| format!("id: {cursor}\n"));
                 format!("{}data: {answer}\n\n", id.unwrap_or_default())
             }
             Ok(Err(status)) => {

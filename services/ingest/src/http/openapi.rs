@@ -131,10 +131,7 @@ fn parameters(endpoint: &Endpoint, schemas: &mut Schemas) -> Vec<Value> {
         );
     }
     if endpoint.exchange == Exchange::Events {
-        header(
-            "Last-Event-ID",
-            "Continues after this event. Replaces `after_cursor` and `since`.",
-        );
+        header("Last-Event-ID", "Continues after this event. Replaces `after_cursor` and `since`.");
     }
     parameters
 }

@@ -24,13 +24,7 @@ pub(super) struct Problem {
 
 impl Problem {
     fn new(status: StatusCode, reason: &str, detail: String) -> Self {
-        Self {
-            status,
-            reason: reason.to_owned(),
-            detail,
-            errors: Vec::new(),
-            header: None,
-        }
+        Self { status, reason: reason.to_owned(), detail, errors: Vec::new(), header: None }
     }
 
     fn with_header(self, name: HeaderName, value: &str) -> Self {
@@ -53,11 +47,7 @@ impl Problem {
 
     pub(super) fn compressed() -> Self {
         let detail = "Content-Encoding: only gRPC calls can be compressed; send the JSON as it is";
-        Self::new(
-            StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "COMPRESSION_UNKNOWN",
-            detail.into(),
-        )
+        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "COMPRESSION_UNKNOWN", detail.into())
     }
 
     pub(super) fn json(&self) -> Value {
@@ -108,16 +98,10 @@ impl From<Status> for Problem {
         let reason = details.error_info().map_or("INTERNAL", |info| &info.reason);
         let code = http_status(status.code(), reason);
         let mut problem = Self::new(code, reason, status.message().to_owned());
-        for fault in details
-            .bad_request()
-            .iter()
-            .flat_map(|it| &it.field_violations)
-        {
+        for fault in details.bad_request().iter().flat_map(|it| &it.field_violations) {
             let field = fault.field.strip_prefix(PARTS).unwrap_or(&fault.field);
             problem.detail = problem.detail.replacen(&fault.field, field, 1);
-            problem
-                .errors
-                .push(json!({ "field": field, "detail": fault.description }));
+            problem.errors.push(json!({ "field": field, "detail": fault.description }));
         }
         match details.retry_info().and_then(|info| info.retry_delay) {
             Some(delay) => {
@@ -137,19 +121,14 @@ impl IntoResponse for Problem {
         let body = format!("{}\n", self.json());
         let mut response =
             (self.status, [(header::CONTENT_TYPE, CONTENT_TYPE)], body).into_response();
-        response
-            .headers_mut()
-            .extend(self.header.map(|header| *header));
+        response.headers_mut().extend(self.header.map(|header| *header));
         response
     }
 }
 
 /// Only errors that a retry can mend become 408, 429 or 5xx, because HTTP clients retry those by themselves.
 fn http_status(code: Code, reason: &str) -> StatusCode {
-    if matches!(
-        reason,
-        "CALL_TOO_LARGE" | "MESSAGE_TOO_LARGE" | "MESSAGE_OVER_QUOTA"
-    ) {
+    if matches!(reason, "CALL_TOO_LARGE" | "MESSAGE_TOO_LARGE" | "MESSAGE_OVER_QUOTA") {
         return StatusCode::PAYLOAD_TOO_LARGE;
     }
     match code {

@@ -20,11 +20,8 @@ use crate::grpc::admission::{Framing, JsonBody};
 use crate::grpc::submission::{BATCH_LIMIT, Unreadable};
 
 /// The headers that the call keeps.
-const FORWARDED: [HeaderName; 3] = [
-    header::AUTHORIZATION,
-    FORWARDED_FOR,
-    HeaderName::from_static("traceparent"),
-];
+const FORWARDED: [HeaderName; 3] =
+    [header::AUTHORIZATION, FORWARDED_FOR, HeaderName::from_static("traceparent")];
 const KEY_FIELD: &str = "idempotency_key";
 /// The maximum bytes of the query of a call with a body. Such a call is charged memory only for its body.
 const MAX_QUERY_BYTES: usize = 256;
@@ -61,18 +58,14 @@ pub(super) fn to_grpc(request: Request) -> Result<(&'static Endpoint, Request), 
             Exchange::Objects | Exchange::Events => Framing::Whole,
         },
         convert: Arc::new(move |body, index| {
-            head.message(&body, index)
-                .map_err(|error| head.refusal(error, index))
+            head.message(&body, index).map_err(|error| head.refusal(error, index))
         }),
     });
     let forwarded = FORWARDED.into_iter().filter_map(|name| {
         let value = parts.headers.remove(&name)?;
         Some((name, value))
     });
-    let content_type = (
-        header::CONTENT_TYPE,
-        HeaderValue::from_static("application/grpc"),
-    );
+    let content_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     parts.headers = forwarded.chain([content_type]).collect();
     parts.method = Method::POST;
     Ok((endpoint, Request::from_parts(parts, body)))
@@ -147,9 +140,7 @@ impl Head {
         for (name, text) in url::form_urlencoded::parse(query.as_bytes()) {
             let value = match request.get_field_by_name(&name) {
                 Some(field) if field.is_list() => {
-                    let list = object
-                        .entry(name)
-                        .or_insert_with(|| Value::Array(Vec::new()));
+                    let list = object.entry(name).or_insert_with(|| Value::Array(Vec::new()));
                     if let Value::Array(items) = list {
                         let is_enum = field.kind().as_enum().is_some();
                         items.extend(text.split(|c: char| is_enum && c == ',').map(Value::from));
@@ -176,19 +167,13 @@ impl Head {
     ) -> Result<(), JsonError> {
         // It is copied into each message, so its length is checked before the service does.
         if key.len() > KEY_LIMIT {
-            let (field, problem) = (
-                KEY_FIELD.to_owned(),
-                format!("must be at most {KEY_LIMIT} characters"),
-            );
+            let (field, problem) =
+                (KEY_FIELD.to_owned(), format!("must be at most {KEY_LIMIT} characters"));
             return Err(JsonError { field, problem });
         }
         let derive = |(index, message): (usize, &mut Value)| {
             if let Value::Object(message) = message {
-                let has = |name| {
-                    message
-                        .get(name)
-                        .is_some_and(|own| !own.is_null() && own != "")
-                };
+                let has = |name| message.get(name).is_some_and(|own| !own.is_null() && own != "");
                 if !has(KEY_FIELD) && !has("idempotencyKey") {
                     message.remove("idempotencyKey");
                     message.insert(KEY_FIELD.into(), format!("{key}/{index}").into());

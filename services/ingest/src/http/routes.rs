@@ -228,21 +228,14 @@ mod tests {
             let found = find(&endpoint.method, endpoint.path).ok();
             assert_eq!(found.map(|found| found.name), Some(name));
             for field in endpoint.path_fields() {
-                assert!(
-                    request.get_field_by_name(field).is_some(),
-                    "{name} has no {field}"
-                );
+                assert!(request.get_field_by_name(field).is_some(), "{name} has no {field}");
             }
             let is_object = |message: &prost_reflect::MessageDescriptor| {
                 message.package_name() != "google.protobuf"
             };
-            let has_object = request
-                .fields()
-                .any(|it| it.kind().as_message().is_some_and(is_object));
-            assert!(
-                endpoint.has_body() || !has_object,
-                "{name} needs a body: use POST"
-            );
+            let has_object =
+                request.fields().any(|it| it.kind().as_message().is_some_and(is_object));
+            assert!(endpoint.has_body() || !has_object, "{name} needs a body: use POST");
         }
     }
 }

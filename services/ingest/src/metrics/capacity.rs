@@ -123,12 +123,7 @@ pub(crate) async fn measure_capacity(
     history: History,
     directory: Directory<DirectoryRecord>,
 ) {
-    join3(
-        streams(&metrics, queue),
-        redis(&metrics, history),
-        domains(&metrics, directory),
-    )
-    .await;
+    join3(streams(&metrics, queue), redis(&metrics, history), domains(&metrics, directory)).await;
 }
 
 async fn streams(metrics: &Metrics, queue: Queue) {
@@ -148,18 +143,10 @@ async fn streams(metrics: &Metrics, queue: Queue) {
             Ok(usage) => {
                 let (streams, readers) = (usage.streams.iter(), usage.readers.iter());
                 size.set(streams.clone().map(|one| ([&*one.name], one.bytes as f64)));
-                share.set(
-                    streams
-                        .clone()
-                        .filter_map(|one| Some(([&*one.name], one.share?))),
-                );
+                share.set(streams.clone().filter_map(|one| Some(([&*one.name], one.share?))));
                 missing.set(streams.map(|one| ([&*one.name], one.missing_replicas as f64)));
                 retention.set([([], usage.oldest_event.as_secs_f64())]);
-                lag.set(
-                    readers
-                        .clone()
-                        .map(|one| ([&*one.name], one.lag.as_secs_f64())),
-                );
+                lag.set(readers.clone().map(|one| ([&*one.name], one.lag.as_secs_f64())));
                 losing.set(readers.map(|one| ([&*one.name], f64::from(one.is_losing))));
                 reported = report_losses(usage, &reported);
             }
@@ -204,15 +191,10 @@ async fn redis(metrics: &Metrics, history: History) {
 }
 
 async fn domains(metrics: &Metrics, directory: Directory<DirectoryRecord>) {
-    let (degraded, tenants) = (
-        metrics.gauge(&DEGRADED_DOMAINS),
-        Names::first(MAX_TENANT_LABELS),
-    );
+    let (degraded, tenants) = (metrics.gauge(&DEGRADED_DOMAINS), Names::first(MAX_TENANT_LABELS));
     loop {
         let records = directory.list(&domain_prefix(None));
-        let domains = records
-            .iter()
-            .filter_map(|(_, record)| record.value.as_ref().ok()?.domain());
+        let domains = records.iter().filter_map(|(_, record)| record.value.as_ref().ok()?.domain());
         let domains = domains.filter(|domain| domain.state == DomainState::Degraded);
         degraded.set(domains.map(|domain| ([tenants.label(domain.tenant.as_str())], 1.0)));
         drop(records);

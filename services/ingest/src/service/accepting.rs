@@ -78,10 +78,7 @@ pub(super) async fn agent(
         quotas,
         suppressions: deps.suppressions.clone(),
         traces: deps.traces.clone(),
-        links: deps
-            .links
-            .clone()
-            .map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
+        links: deps.links.clone().map(|(url, keys)| Links::new(url, keys, &deps.metrics)),
         directory,
     };
     Ok(SubmissionAgent {
@@ -99,10 +96,7 @@ pub(super) fn submission(
     largest_call: usize,
     tasks: &Tasks,
 ) -> SubmissionServer<SubmissionService> {
-    let service = SubmissionService {
-        agent,
-        shutdown: tasks.shutdown().clone(),
-    };
+    let service = SubmissionService { agent, shutdown: tasks.shutdown().clone() };
     SubmissionServer::new(service)
         .max_decoding_message_size(largest_call)
         .send_compressed(CompressionEncoding::Gzip)
@@ -118,11 +112,7 @@ pub(super) async fn bouncer(
 ) -> anyhow::Result<Bouncer> {
     let (webhooks, follow) = deps.queue.webhooks(api::read_webhook);
     tasks.keep("follow webhooks", follow);
-    tasks
-        .shutdown()
-        .token()
-        .run_until_cancelled(webhooks.loaded())
-        .await;
+    tasks.shutdown().token().run_until_cancelled(webhooks.loaded()).await;
     Ok(Bouncer {
         failures: deps.queue.failures(),
         history: deps.history.clone(),
@@ -144,10 +134,7 @@ pub(super) fn readiness(
     let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
     let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "measure capacity",
-        until.run_until_cancelled_owned(measuring),
-    );
+    tasks.spawn("measure capacity", until.run_until_cancelled_owned(measuring));
     let watch = readiness::watch(
         deps.queue.clone(),
         readiness.clone(),
@@ -172,14 +159,6 @@ pub(super) fn readiness(
 fn quotas(deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> QuotaMeter {
     let (ingests, count_ingests) = deps.queue.ingests();
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "count ingest services",
-        until.run_until_cancelled_owned(count_ingests),
-    );
-    QuotaMeter::new(
-        directory,
-        deps.history.clone(),
-        ingests,
-        Arc::clone(&deps.clock),
-    )
+    tasks.spawn("count ingest services", until.run_until_cancelled_owned(count_ingests));
+    QuotaMeter::new(directory, deps.history.clone(), ingests, Arc::clone(&deps.clock))
 }

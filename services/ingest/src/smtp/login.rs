@@ -61,10 +61,7 @@ impl Access {
 
     /// The tenant for which `address` may send without a password. The most specific network wins.
     pub(super) fn of_network(&self, address: IpAddr) -> Option<&Tenant> {
-        let there = self
-            .networks
-            .iter()
-            .filter(|(network, _)| network.contains(&address));
+        let there = self.networks.iter().filter(|(network, _)| network.contains(&address));
         let smallest = there.max_by_key(|(network, _)| network.prefix_len());
         smallest.map(|(_, tenant)| tenant)
     }

@@ -98,18 +98,9 @@ mod tests {
         addresses: &[u8],
     ) -> Result<Option<String>, ErrorKind> {
         let length = u16::try_from(addresses.len()).unwrap().to_be_bytes();
-        let header = [
-            &SIGNATURE[..],
-            &[command, family],
-            &length,
-            addresses,
-            b"EHLO",
-        ]
-        .concat();
+        let header = [&SIGNATURE[..], &[command, family], &length, addresses, b"EHLO"].concat();
         let mut stream = &header[..];
-        let behind = client_behind(&mut stream)
-            .await
-            .map_err(|error| error.kind())?;
+        let behind = client_behind(&mut stream).await.map_err(|error| error.kind())?;
         assert_eq!(stream, b"EHLO", "what follows is left for the session");
         Ok(behind.map(|address| address.to_string()))
     }
@@ -140,16 +131,10 @@ mod tests {
         let v4 = [192, 0, 2, 7, 10, 0, 0, 1, 0x30, 0x39, 0x02, 0x4b];
         assert_eq!(behind(0x21, 0x11, &v4).await, Ok(Some("192.0.2.7".into())));
         let v6 = [[0x20, 1, 0xd, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 9]; 3].concat();
-        assert_eq!(
-            behind(0x21, 0x21, &v6).await,
-            Ok(Some("2001:db8::9".into()))
-        );
+        assert_eq!(behind(0x21, 0x21, &v6).await, Ok(Some("2001:db8::9".into())));
         assert_eq!(behind(0x20, 0, &[]).await, Ok(None));
         for (command, family) in [(0x11, 0x11), (0x21, 0x12), (0x21, 0x31), (0x22, 0x11)] {
-            assert_eq!(
-                behind(command, family, &v4).await,
-                Err(ErrorKind::InvalidData)
-            );
+            assert_eq!(behind(command, family, &v4).await, Err(ErrorKind::InvalidData));
         }
         let mut smtp = &b"EHLO client.example.com\r\n"[..];
         assert!(client_behind(&mut smtp).await.is_err());

@@ -38,11 +38,8 @@ impl RefusalLog {
         let (client, reason, now) = (client_network(client), hasher.finish(), Instant::now());
         let mut window = self.0.lock();
         if window.end.is_none_or(|end| end <= now) {
-            *window = Window {
-                end: Some(now + WINDOW),
-                omitted: window.omitted,
-                ..Window::default()
-            };
+            *window =
+                Window { end: Some(now + WINDOW), omitted: window.omitted, ..Window::default() };
         }
         let logged = window.reasons.get(&client).map_or(&[][..], Vec::as_slice);
         let repeats = logged.iter().filter(|one| **one == reason).count();

@@ -157,10 +157,7 @@ impl Session {
             (true, true, true) => "UTF8SMTPSA",
         };
         Received {
-            name: self
-                .hello
-                .as_ref()
-                .map_or_else(String::new, |hello| hello.name().to_owned()),
+            name: self.hello.as_ref().map_or_else(String::new, |hello| hello.name().to_owned()),
             address: (!self.server.hides_client_address).then_some(self.client),
             by: self.by.clone(),
             with,

@@ -33,9 +33,7 @@ impl Open {
         let mut first = self.strangers.pop_first();
         if first.is_none() {
             let largest = self.clients.values_mut().max_by_key(|own| own.len())?;
-            first = (largest.len() > self.limit / 2)
-                .then(|| largest.pop_first())
-                .flatten();
+            first = (largest.len() > self.limit / 2).then(|| largest.pop_first()).flatten();
         }
         first.map(|(_, end)| end.request())
     }
@@ -70,11 +68,7 @@ impl Sessions {
         open.next += 1;
         open.count += 1;
         open.strangers.insert(number, end.clone());
-        Some(OpenSession {
-            open: Arc::clone(&self.0),
-            number,
-            tenant: None,
-        })
+        Some(OpenSession { open: Arc::clone(&self.0), number, tenant: None })
     }
 }
 

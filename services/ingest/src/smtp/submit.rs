@@ -72,9 +72,7 @@ fn answer(accepted: &SubmitResponse) -> Answer {
         answer.notes.push(format!("not for {}", refused.join("; ")));
     }
     let warnings = accepted.warnings.iter();
-    answer
-        .notes
-        .extend(warnings.map(|warning| format!("warning: {warning}")));
+    answer.notes.extend(warnings.map(|warning| format!("warning: {warning}")));
     answer
 }
 
@@ -89,32 +87,22 @@ mod tests {
         let recipient = |address: &str, problem: Option<&str>| SubmittedRecipient {
             recipient: address.into(),
             job_id: String::new(),
-            error: problem.map(|detail| SubmitError {
-                detail: detail.into(),
-                ..SubmitError::default()
-            }),
+            error: problem
+                .map(|detail| SubmitError { detail: detail.into(), ..SubmitError::default() }),
         };
         let response = |recipients: &[SubmittedRecipient]| SubmitResponse {
             message_id: "m1".into(),
             recipients: recipients.to_vec(),
             ..SubmitResponse::default()
         };
-        let (ann, bob) = (
-            recipient("ann@x.example", None),
-            recipient("bob@x.example", Some("is suppressed")),
-        );
+        let (ann, bob) =
+            (recipient("ann@x.example", None), recipient("bob@x.example", Some("is suppressed")));
         let said = |recipients: &[SubmittedRecipient]| {
             let answer = answer(&response(recipients));
-            (
-                answer.notes.join("\n"),
-                answer.act.reply().unwrap().to_string(),
-            )
+            (answer.notes.join("\n"), answer.act.reply().unwrap().to_string())
         };
         let queued = "250 2.0.0 Ok: queued as m1".to_owned();
-        assert_eq!(
-            said(std::slice::from_ref(&ann)),
-            (String::new(), queued.clone())
-        );
+        assert_eq!(said(std::slice::from_ref(&ann)), (String::new(), queued.clone()));
         let note = "not for bob@x.example: is suppressed".to_owned();
         assert_eq!(said(&[ann, bob.clone()]), (note.clone(), queued.clone()));
         assert_eq!(said(&[bob]), (note, queued));

@@ -85,10 +85,8 @@ pub(super) fn hidden_limits(
         if !(0.0..=1.0).contains(&raw.refused_at_random) {
             faults.add(&field("refused_at_random"), "must be from 0 to 1");
         }
-        let sender_domain = raw
-            .sender_domain
-            .as_ref()
-            .and_then(|name| faults.parse(&field("sender_domain"), name));
+        let sender_domain =
+            raw.sender_domain.as_ref().and_then(|name| faults.parse(&field("sender_domain"), name));
         let mut time =
             |name, text: Option<&String>| faults.check(&field(name), parse_nonzero_duration(text?));
         Some(HiddenLimit {

@@ -83,11 +83,7 @@ impl std::str::FromStr for Habit {
         let what = what.trim_start();
         let manner = manner(what).filter(|manner| fits(at, manner));
         let manner = manner.ok_or_else(|| HabitError::What(what.to_owned()))?;
-        Ok(Self {
-            at,
-            frequency,
-            manner,
-        })
+        Ok(Self { at, frequency, manner })
     }
 }
 
@@ -250,23 +246,14 @@ mod tests {
     #[test]
     fn a_habit_says_where_how_often_and_what() {
         assert_eq!(read("dot: cut"), "Stage(EndOfData) Always Cut(0)");
-        assert_eq!(
-            read("content each 10: cut 512"),
-            "Stage(Content) Each(10) Cut(512)"
-        );
-        assert_eq!(
-            read("ehlo first 3: drip 20ms"),
-            "Stage(Hello) First(3) Drip(20ms)"
-        );
+        assert_eq!(read("content each 10: cut 512"), "Stage(Content) Each(10) Cut(512)");
+        assert_eq!(read("ehlo first 3: drip 20ms"), "Stage(Hello) First(3) Drip(20ms)");
         assert_eq!(read("connect: hang"), "Connect Always Hang");
         let raw = "raw \\xff\\0\\r\\n".to_owned();
         let habit: Habit = format!("mail: {raw}").parse().unwrap();
         assert_eq!(habit.manner, Manner::Replace(vec![0xff, 0, b'\r', b'\n']));
         let habit: Habit = "mail: say 250-a\\r\\n250 b".parse().unwrap();
-        assert_eq!(
-            habit.manner,
-            Manner::Replace(b"250-a\r\n250 b\r\n".to_vec())
-        );
+        assert_eq!(habit.manner, Manner::Replace(b"250-a\r\n250 b\r\n".to_vec()));
     }
 
     #[test]
@@ -289,18 +276,9 @@ mod tests {
     fn a_recipients_name_can_ask_for_what_comes_behind_rcpt() {
         let asked = |name| asked_by(name).map(|(stage, manner)| format!("{stage:?} {manner:?}"));
         assert_eq!(asked("dot-cut").as_deref(), Some("EndOfData Cut(0)"));
-        assert_eq!(
-            asked("content-cut-1000").as_deref(),
-            Some("Content Cut(1000)")
-        );
-        assert_eq!(
-            asked("dot-drip-20").as_deref(),
-            Some("EndOfData Drip(20ms)")
-        );
-        assert_eq!(
-            asked_by("rcpt-451").unwrap().1,
-            Manner::Replace(b"451 said\r\n".to_vec())
-        );
+        assert_eq!(asked("content-cut-1000").as_deref(), Some("Content Cut(1000)"));
+        assert_eq!(asked("dot-drip-20").as_deref(), Some("EndOfData Drip(20ms)"));
+        assert_eq!(asked_by("rcpt-451").unwrap().1, Manner::Replace(b"451 said\r\n".to_vec()));
         for ordinary in [
             "mail-hang",
             "connect-cut",

@@ -180,10 +180,7 @@ pub struct RawDownWindow {
 
 impl Default for RawDownWindow {
     fn default() -> Self {
-        Self {
-            from: "0s".into(),
-            until: "10s".into(),
-        }
+        Self { from: "0s".into(), until: "10s".into() }
     }
 }
 
@@ -289,14 +286,10 @@ pub struct SessionLimits {
 impl SessionLimits {
     /// The LIMITS line for EHLO. `None` if there are no limits.
     pub(crate) fn line(&self) -> Option<String> {
-        let limits = [
-            ("MAILMAX", self.mail),
-            ("RCPTMAX", self.rcpt),
-            ("RCPTDOMAINMAX", self.rcpt_domain),
-        ];
-        let said = limits
-            .into_iter()
-            .filter_map(|(name, limit)| Some(format!(" {name}={}", limit?)));
+        let limits =
+            [("MAILMAX", self.mail), ("RCPTMAX", self.rcpt), ("RCPTDOMAINMAX", self.rcpt_domain)];
+        let said =
+            limits.into_iter().filter_map(|(name, limit)| Some(format!(" {name}={}", limit?)));
         let said: String = said.collect();
         (!said.is_empty()).then(|| format!("LIMITS{said}"))
     }
@@ -328,12 +321,7 @@ impl RawProvider {
         }
         let domains: Vec<Domain> = faults.parse_all(&field("domains"), &self.domains);
         let hosts: Vec<Domain> = faults.parse_all(&field("mx_hosts"), &self.mx_hosts);
-        let address = address(
-            faults,
-            &field("address"),
-            self.address.as_deref(),
-            default_address,
-        );
+        let address = address(faults, &field("address"), self.address.as_deref(), default_address);
         let conduct = self.conduct(faults, key);
         let down = down(faults, &field("down"), &self.down);
         let mx = match self.mx {
@@ -462,10 +450,7 @@ fn down(faults: &mut Faults, key: &str, raw: &[RawDownWindow]) -> Vec<DownWindow
             faults.add(&field("until"), "must be later than from");
         }
         if windows.last().is_some_and(|last| from < last.until) {
-            faults.add(
-                &field("from"),
-                "must not be earlier than the end of the window before",
-            );
+            faults.add(&field("from"), "must not be earlier than the end of the window before");
         }
         windows.push(DownWindow { from, until });
     }

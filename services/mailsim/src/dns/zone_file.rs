@@ -25,18 +25,14 @@ struct Read {
 impl ZoneFile {
     /// The file need not be there yet.
     pub(crate) fn new(path: &Path) -> Self {
-        Self {
-            path: path.to_owned(),
-            last: Mutex::default(),
-        }
+        Self { path: path.to_owned(), last: Mutex::default() }
     }
 
     /// The records of this type at `name`, in lower case; `None` where the file does not have the name.
     pub(crate) fn look_up(&self, name: &str, kind: RecordType) -> Option<Vec<RData>> {
         let mut last = self.last.lock();
-        let version = std::fs::metadata(&self.path)
-            .and_then(|file| Ok((file.modified()?, file.len())))
-            .ok();
+        let version =
+            std::fs::metadata(&self.path).and_then(|file| Ok((file.modified()?, file.len()))).ok();
         if version != last.version {
             match read(&self.path) {
                 Ok(records) => last.records = records,
@@ -49,27 +45,19 @@ impl ZoneFile {
             last.version = version;
         }
         let records = last.records.get(name)?.iter();
-        Some(
-            records
-                .filter(|data| data.record_type() == kind)
-                .cloned()
-                .collect(),
-        )
+        Some(records.filter(|data| data.record_type() == kind).cloned().collect())
     }
 }
 
 fn read(path: &Path) -> anyhow::Result<HashMap<String, Vec<RData>>> {
     let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
     let parser = Parser::new(text, None, Some(Name::root()));
-    let (_, sets) = parser
-        .parse()
-        .with_context(|| format!("read {} as a zone file", path.display()))?;
+    let (_, sets) =
+        parser.parse().with_context(|| format!("read {} as a zone file", path.display()))?;
     let mut records: HashMap<String, Vec<RData>> = HashMap::new();
     for (key, set) in sets {
         let name = key.name().to_string().to_ascii_lowercase();
-        let data = set
-            .records_without_rrsigs()
-            .map(|record| record.data.clone());
+        let data = set.records_without_rrsigs().map(|record| record.data.clone());
         let known = records.entry(name.trim_end_matches('.').to_owned());
         known.or_default().extend(data);
     }

@@ -25,10 +25,7 @@ pub(crate) enum Behaviour {
 impl Behaviour {
     /// Whether it sends a report after the message was accepted.
     pub(crate) fn sends_report(self) -> bool {
-        matches!(
-            self,
-            Self::LateBounce | Self::LateFull | Self::Complaint | Self::Vacation
-        )
+        matches!(self, Self::LateBounce | Self::LateFull | Self::Complaint | Self::Vacation)
     }
 
     /// The behaviour of `address`, by its local part up to a `+`.

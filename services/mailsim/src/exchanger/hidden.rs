@@ -66,12 +66,7 @@ impl HiddenCounts {
 
 impl Count {
     fn new(now: Instant) -> Self {
-        Self {
-            began: now,
-            opens_at: now,
-            paid_until: now,
-            accepted: VecDeque::new(),
-        }
+        Self { began: now, opens_at: now, paid_until: now, accepted: VecDeque::new() }
     }
 
     fn admits(&mut self, limit: &HiddenLimit, now: Instant) -> bool {
@@ -80,16 +75,13 @@ impl Count {
         }
         let began = self.began;
         let period = |at: Instant, length| (at - began).div_duration_f64(length) as u64;
-        let is_halved = limit
-            .halved_every
-            .is_some_and(|every| period(now, every) % 2 == 1);
+        let is_halved = limit.halved_every.is_some_and(|every| period(now, every) % 2 == 1);
         let messages = limit.messages / if is_halved { 2 } else { 1 };
         let has_left = |at: &Instant| match limit.window {
             HiddenWindow::Fixed => period(*at, limit.per) < period(now, limit.per),
             HiddenWindow::Bucket | HiddenWindow::Sliding => now - *at >= limit.per,
         };
-        self.accepted
-            .drain(..self.accepted.partition_point(has_left));
+        self.accepted.drain(..self.accepted.partition_point(has_left));
         let paid = self.paid_until.max(now) + limit.per / messages;
         let is_admitted = match limit.window {
             HiddenWindow::Bucket => paid <= now + limit.per,
@@ -134,9 +126,7 @@ mod tests {
             };
             let (began, mut count) = (Instant::now(), Count::new(Instant::now()));
             let admitted = [(0, 1), (9, 50), (10, 50), (19, 50)].map(|(at, attempts)| {
-                (0..attempts)
-                    .filter(|_| count.admits(&limit, began + seconds(at)))
-                    .count()
+                (0..attempts).filter(|_| count.admits(&limit, began + seconds(at))).count()
             });
             assert_eq!(admitted, expected, "{limit:?}");
         }

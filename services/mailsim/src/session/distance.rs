@@ -103,10 +103,7 @@ mod tests {
         };
         tokio::join!(asking, answering);
         let took = began.elapsed();
-        assert!(
-            (RTT..RTT + Duration::from_millis(10)).contains(&took),
-            "{took:?}"
-        );
+        assert!((RTT..RTT + Duration::from_millis(10)).contains(&took), "{took:?}");
     }
 
     #[tokio::test(start_paused = true)]

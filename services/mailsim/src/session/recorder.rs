@@ -20,9 +20,7 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     pub(crate) fn new(directory: &Path, provider: &str, session: Uuid) -> Self {
-        Self {
-            stem: directory.join(format!("{provider}-{session}")),
-        }
+        Self { stem: directory.join(format!("{provider}-{session}")) }
     }
 
     /// Records what is read from `stream` from here on.

@@ -15,50 +15,19 @@ const COMMAND_INDENT: usize = 20;
 
 /// The commands in the order of `postrider --help`.
 const GROUPS: &[(&str, &[&str])] = &[
-    (
-        "Send messages",
-        &[
-            "send", "status", "content", "events", "webhook", "tracking", "cancel",
-        ],
-    ),
+    ("Send messages", &["send", "status", "content", "events", "webhook", "tracking", "cancel"]),
     ("Look at past mail", &["log", "stats", "usage"]),
-    (
-        "Watch and control the queue",
-        &["top", "why", "suspend", "resume", "retry", "limit", "tls"],
-    ),
-    (
-        "Protect the reputation",
-        &["reputation", "guard", "blocklist"],
-    ),
-    (
-        "Manage senders and recipients",
-        &["domain", "suppression", "tenant", "key", "apply"],
-    ),
+    ("Watch and control the queue", &["top", "why", "suspend", "resume", "retry", "limit", "tls"]),
+    ("Protect the reputation", &["reputation", "guard", "blocklist"]),
+    ("Manage senders and recipients", &["domain", "suppression", "tenant", "key", "apply"]),
     ("Protect data", &["erase", "audit", "whoami"]),
-    (
-        "Choose where mail leaves from",
-        &["relay", "source", "pool"],
-    ),
-    (
-        "Set up",
-        &["init", "doctor", "config-reference", "completions"],
-    ),
+    ("Choose where mail leaves from", &["relay", "source", "pool"]),
+    ("Set up", &["init", "doctor", "config-reference", "completions"]),
     (
         "Run services",
-        &[
-            "all",
-            "ingest",
-            "delivery",
-            "feedback",
-            "events-service",
-            "console",
-            "egress",
-        ],
+        &["all", "ingest", "delivery", "feedback", "events-service", "console", "egress"],
     ),
-    (
-        "Test and troubleshoot",
-        &["demo", "load", "verify", "mailsim", "classify", "unread"],
-    ),
+    ("Test and troubleshoot", &["demo", "load", "verify", "mailsim", "classify", "unread"]),
 ];
 
 /// Examples, separated by empty lines. A command's help shows those that begin with its name.
@@ -160,9 +129,7 @@ mod tests {
             _ => vec![part],
         });
         let words = words.filter(|word| *word != "\\");
-        words
-            .take_while(|word| !["<", ">"].contains(word))
-            .collect()
+        words.take_while(|word| !["<", ">"].contains(word)).collect()
     }
 
     #[test]

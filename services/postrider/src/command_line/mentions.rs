@@ -7,9 +7,7 @@ use clap::{Command, CommandFactory as _, value_parser};
 
 use super::Cli;
 
-const FOLDERS: [&str; 7] = [
-    "crates", "deploy", "docs", "helm", "proto", "services", "xtask",
-];
+const FOLDERS: [&str; 7] = ["crates", "deploy", "docs", "helm", "proto", "services", "xtask"];
 const EXTENSIONS: [&str; 8] = ["html", "md", "proto", "rs", "toml", "tpl", "txt", "yaml"];
 /// Tests may name wrong commands, and old decisions former ones.
 const SKIPPED: [&str; 4] = ["tests", "tests.rs", "mentions.rs", "adr/history"];
@@ -143,10 +141,6 @@ fn wrong_commands_are_found() {
         ("See `postrider source`, or postrider top.", false),
     ] {
         let mut problems = commands(text, true).into_iter();
-        assert_eq!(
-            problems.any(|words| problem(&words).is_some()),
-            is_wrong,
-            "{text}"
-        );
+        assert_eq!(problems.any(|words| problem(&words).is_some()), is_wrong, "{text}");
     }
 }

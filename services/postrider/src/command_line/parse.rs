@@ -53,10 +53,7 @@ fn asks_for_json(args: &[OsString]) -> bool {
 }
 
 /// Treats an empty variable as unset. Scripts and container definitions often write one in place of none.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "clap reads these variables itself"
-)]
+#[allow(clippy::disallowed_methods, reason = "clap reads these variables itself")]
 fn ignore_empty_variables(command: Command) -> Command {
     let command = command.mut_args(|flag| match flag.get_env().and_then(std::env::var_os) {
         Some(value) if value.is_empty() => flag.env(None),
@@ -77,12 +74,10 @@ fn json_by_default(command: Command) -> Command {
 fn prints_json(command: &Command, matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some(("classify", _)) => true,
-        Some((name, matches)) => command
-            .find_subcommand(name)
-            .is_some_and(|command| prints_json(command, matches)),
-        None => command
-            .get_arguments()
-            .any(|flag| flag.get_id() == "output"),
+        Some((name, matches)) => {
+            command.find_subcommand(name).is_some_and(|command| prints_json(command, matches))
+        }
+        None => command.get_arguments().any(|flag| flag.get_id() == "output"),
     }
 }
 

@@ -119,13 +119,9 @@ impl TryFrom<RawDomains> for Domains {
             Duration::from_secs(60)..=Duration::from_secs(30 * 86_400),
             "must be from 1min to 30d; DNS servers may refuse more frequent checks",
         );
-        let publishing =
-            spf_include
-                .zip(return_path_host)
-                .map(|(spf_include, return_path_host)| Publishing {
-                    spf_include,
-                    return_path_host,
-                });
+        let publishing = spf_include
+            .zip(return_path_host)
+            .map(|(spf_include, return_path_host)| Publishing { spf_include, return_path_host });
         faults.finish(check_interval.map(|check_interval| Self {
             publishing,
             check_interval,
@@ -144,10 +140,7 @@ fn host(faults: &mut Faults, key: &str, text: &str) -> Option<String> {
     };
     let is_full = name.contains('.') && name.split('.').all(is_label);
     if !name.is_empty() && !is_full {
-        faults.add(
-            key,
-            format!("{text:?} is not a full host name such as mail.example.com"),
-        );
+        faults.add(key, format!("{text:?} is not a full host name such as mail.example.com"));
     }
     (!name.is_empty()).then_some(name)
 }

@@ -18,9 +18,7 @@ pub struct RawHealthPort {
 
 impl Default for RawHealthPort {
     fn default() -> Self {
-        Self {
-            listen: "127.0.0.1:7925".into(),
-        }
+        Self { listen: "127.0.0.1:7925".into() }
     }
 }
 

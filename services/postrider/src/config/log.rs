@@ -21,10 +21,7 @@ pub struct RawLog {
 
 impl Default for RawLog {
     fn default() -> Self {
-        Self {
-            format: "auto".into(),
-            filter: "info,hickory_server=warn".into(),
-        }
+        Self { format: "auto".into(), filter: "info,hickory_server=warn".into() }
     }
 }
 
@@ -55,9 +52,6 @@ impl TryFrom<RawLog> for Log {
             }
         };
         faults.check("filter", telemetry::check_filter(&raw.filter));
-        faults.finish(format.map(|format| Self {
-            format,
-            filter: raw.filter,
-        }))
+        faults.finish(format.map(|format| Self { format, filter: raw.filter }))
     }
 }

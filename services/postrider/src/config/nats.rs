@@ -145,20 +145,14 @@ impl Nats {
 
     /// The settings for a process whose messages live at most `max_lifetime`.
     pub fn settings(&self, max_lifetime: Duration) -> Settings {
-        Settings {
-            body_age: max_lifetime,
-            ..self.0.clone()
-        }
+        Settings { body_age: max_lifetime, ..self.0.clone() }
     }
 }
 
 /// Validates the servers and monitors.
 fn check_addresses(faults: &mut Faults, raw: &RawNats) {
     if raw.servers.is_empty() {
-        faults.add(
-            "servers",
-            "is empty; list at least one server as nats://host:port",
-        );
+        faults.add("servers", "is empty; list at least one server as nats://host:port");
     }
     for (index, checked) in queue::check_servers(&raw.servers).into_iter().enumerate() {
         faults.check(&format!("servers[{index}]"), checked);

@@ -49,16 +49,9 @@ pub(super) fn check(faults: &mut Faults, raw: &[RawOwnLanes]) -> Vec<OwnLanes> {
         }
         let domains = check_domains(faults, &key("domains"), &raw.domains, &mut known);
         if !(1..=MAX_LANES_PER_PROVIDER).contains(&raw.lanes) {
-            faults.add(
-                &key("lanes"),
-                format!("must be from 1 to {MAX_LANES_PER_PROVIDER}"),
-            );
+            faults.add(&key("lanes"), format!("must be from 1 to {MAX_LANES_PER_PROVIDER}"));
         }
-        checked.extend(name.map(|name| OwnLanes {
-            name,
-            domains,
-            lanes: raw.lanes,
-        }));
+        checked.extend(name.map(|name| OwnLanes { name, domains, lanes: raw.lanes }));
     }
     let together: u64 = raw.iter().map(|raw| u64::from(raw.lanes)).sum();
     if together > u64::from(MAX_TOTAL_LANES) {
@@ -76,10 +69,7 @@ fn check_domains(
     known: &mut HashSet<Domain>,
 ) -> Vec<Domain> {
     if raw.is_empty() {
-        faults.add(
-            key,
-            "is empty; list the domains whose mail goes through these lanes",
-        );
+        faults.add(key, "is empty; list the domains whose mail goes through these lanes");
     }
     let mut domains = Vec::new();
     for (index, raw) in raw.iter().enumerate() {
@@ -113,10 +103,7 @@ mod tests {
 
     /// The errors of this configuration, one per line.
     fn faults(own_lanes: &[RawOwnLanes]) -> Vec<String> {
-        let raw = RawNats {
-            own_lanes: own_lanes.to_vec(),
-            ..RawNats::default()
-        };
+        let raw = RawNats { own_lanes: own_lanes.to_vec(), ..RawNats::default() };
         let refused = Nats::try_from(raw).unwrap_err().to_string();
         refused.lines().map(String::from).collect()
     }
@@ -124,16 +111,11 @@ mod tests {
     #[test]
     fn a_table_names_domains_and_has_one_lane_where_it_does_not_say() {
         let text = "name = \"gmail\"\ndomains = [\"Gmail.com\", \"googlemail.com\"]\n";
-        let raw = RawNats {
-            own_lanes: vec![toml::from_str(text).unwrap()],
-            ..RawNats::default()
-        };
+        let raw = RawNats { own_lanes: vec![toml::from_str(text).unwrap()], ..RawNats::default() };
         let settings = Nats::try_from(raw).unwrap().settings(Default::default());
         let gmail = OwnLanes {
             name: "gmail".parse().unwrap(),
-            domains: ["gmail.com", "googlemail.com"]
-                .map(|name| name.parse().unwrap())
-                .into(),
+            domains: ["gmail.com", "googlemail.com"].map(|name| name.parse().unwrap()).into(),
             lanes: 1,
         };
         assert_eq!(settings.own_lanes, [gmail]);
@@ -170,9 +152,6 @@ mod tests {
         let many: Vec<RawOwnLanes> = (0..5)
             .map(|number| own(&format!("p{number}"), &[&format!("p{number}.example")], 13))
             .collect();
-        assert_eq!(
-            faults(&many),
-            ["nats.own_lanes: have 65 lanes in total; the maximum is 64"]
-        );
+        assert_eq!(faults(&many), ["nats.own_lanes: have 65 lanes in total; the maximum is 64"]);
     }
 }

@@ -64,10 +64,6 @@ impl TryFrom<RawRedis> for Redis {
         if raw.cell.is_empty() || !raw.cell.chars().all(name) {
             faults.add("cell", "must be made of a-z, 0-9 and '-'");
         }
-        faults.finish(retention.map(|retention| Self {
-            url: raw.url,
-            cell: raw.cell,
-            retention,
-        }))
+        faults.finish(retention.map(|retention| Self { url: raw.url, cell: raw.cell, retention }))
     }
 }

@@ -79,20 +79,11 @@ fn write_keys(
         let default = property.get("default").or_else(|| defaults?.get(name));
         let items = target.get("items").map(|items| resolve(schema, items));
         let inner = items.filter(|items| items.get("properties").is_some());
-        let key = if inner.is_some() {
-            format!("{prefix}{name}[]")
-        } else {
-            format!("{prefix}{name}")
-        };
-        let shown = default
-            .filter(|value| !value.is_object())
-            .map(|value| format!(" Default: `{value}`."));
-        let _ = writeln!(
-            out,
-            "- `{key}`: {}{}",
-            text(property, target),
-            shown.unwrap_or_default()
-        );
+        let key =
+            if inner.is_some() { format!("{prefix}{name}[]") } else { format!("{prefix}{name}") };
+        let shown =
+            default.filter(|value| !value.is_object()).map(|value| format!(" Default: `{value}`."));
+        let _ = writeln!(out, "- `{key}`: {}{}", text(property, target), shown.unwrap_or_default());
         match inner {
             Some(items) => write_keys(out, schema, items, &format!("{key}."), None),
             None => write_keys(out, schema, target, &format!("{key}."), default),
@@ -101,29 +92,19 @@ fn write_keys(
 }
 
 fn properties(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value
-        .get("properties")
-        .and_then(Value::as_object)
-        .into_iter()
-        .flat_map(Map::iter)
+    value.get("properties").and_then(Value::as_object).into_iter().flat_map(Map::iter)
 }
 
 /// Follows a `$ref`. Returns any other value unchanged.
 fn resolve<'a>(schema: &'a Value, value: &'a Value) -> &'a Value {
-    let pointer = value
-        .get("$ref")
-        .and_then(Value::as_str)
-        .and_then(|reference| reference.strip_prefix('#'));
-    pointer
-        .and_then(|pointer| schema.pointer(pointer))
-        .unwrap_or(value)
+    let pointer =
+        value.get("$ref").and_then(Value::as_str).and_then(|reference| reference.strip_prefix('#'));
+    pointer.and_then(|pointer| schema.pointer(pointer)).unwrap_or(value)
 }
 
 fn text(property: &Value, target: &Value) -> String {
-    let described = property
-        .get("description")
-        .or_else(|| target.get("description"))
-        .and_then(Value::as_str);
+    let described =
+        property.get("description").or_else(|| target.get("description")).and_then(Value::as_str);
     described.unwrap_or_default().replace('\n', " ")
 }
 

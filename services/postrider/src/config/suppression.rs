@@ -24,10 +24,7 @@ pub struct RawSuppression {
 
 impl Default for RawSuppression {
     fn default() -> Self {
-        Self {
-            soft_bounces: 5,
-            soft_bounce_window: "30d".into(),
-        }
+        Self { soft_bounces: 5, soft_bounce_window: "30d".into() }
     }
 }
 
@@ -49,9 +46,11 @@ impl TryFrom<RawSuppression> for Rules {
             let right = format!("must be from 0 (never suppress) to {MAX_SOFT_BOUNCES}");
             faults.add("soft_bounces", right);
         }
-        faults.finish(window.map(|soft_bounce_window| Self {
-            soft_bounces: raw.soft_bounces,
-            soft_bounce_window,
-        }))
+        faults.finish(
+            window.map(|soft_bounce_window| Self {
+                soft_bounces: raw.soft_bounces,
+                soft_bounce_window,
+            }),
+        )
     }
 }

@@ -55,9 +55,7 @@ impl TryFrom<RawTelemetry> for Telemetry {
     type Error = ConfigError;
 
     fn try_from(raw: RawTelemetry) -> Result<Self, ConfigError> {
-        Self::check(raw, &|name| {
-            environment(name).filter(|value| !value.is_empty())
-        })
+        Self::check(raw, &|name| environment(name).filter(|value| !value.is_empty()))
     }
 }
 
@@ -128,9 +126,7 @@ impl Telemetry {
 fn standard(variables: Variables<'_>, signal: Signal, setting: &str) -> Option<(String, String)> {
     let own = format!("{}_", signal.name().to_uppercase());
     let names = [own.as_str(), ""].map(|signal| format!("OTEL_EXPORTER_OTLP_{signal}{setting}"));
-    names
-        .into_iter()
-        .find_map(|name| variables(&name).map(|value| (name, value)))
+    names.into_iter().find_map(|name| variables(&name).map(|value| (name, value)))
 }
 
 /// Gives each signal the `configured` protocol, or else that of its variable. The error says which value is wrong.
@@ -142,9 +138,7 @@ fn with_protocols(
     let parse = |name: &str| match name {
         "" | "grpc" => Ok(Protocol::Grpc),
         "http/protobuf" => Ok(Protocol::Http),
-        other => Err(format!(
-            "{other:?} is not one of \"grpc\" and \"http/protobuf\""
-        )),
+        other => Err(format!("{other:?} is not one of \"grpc\" and \"http/protobuf\"")),
     };
     let protocol = parse(configured)?;
     let choose = |signal| match standard(variables, signal, "PROTOCOL") {
@@ -171,12 +165,7 @@ mod tests {
             ..RawTelemetry::default()
         };
         let faults = Telemetry::try_from(raw).unwrap_err().to_string();
-        for key in [
-            "otlp_endpoint",
-            "otlp_protocol",
-            "otlp_signals[1]",
-            "traced_share",
-        ] {
+        for key in ["otlp_endpoint", "otlp_protocol", "otlp_signals[1]", "traced_share"] {
             assert!(faults.contains(&format!("telemetry.{key}: ")), "{faults}");
         }
     }
@@ -184,10 +173,7 @@ mod tests {
     #[test]
     fn the_standard_variables_choose_signals_and_protocols() {
         let signals = |configured: &str, set: &[(&str, &str)]| {
-            let raw = RawTelemetry {
-                otlp_protocol: configured.into(),
-                ..RawTelemetry::default()
-            };
+            let raw = RawTelemetry { otlp_protocol: configured.into(), ..RawTelemetry::default() };
             let variables = |name: &str| {
                 let name = name.strip_prefix("OTEL_EXPORTER_OTLP_")?;
                 let found = set.iter().find(|(set, _)| *set == name);
@@ -197,10 +183,7 @@ mod tests {
         };
         let (endpoint, http) = (("ENDPOINT", "http://c"), ("PROTOCOL", "http/protobuf"));
         let both = |metrics, traces| [(Signal::Metrics, metrics), (Signal::Traces, traces)];
-        let (grpc, mixed) = (
-            Protocol::Grpc,
-            [endpoint, http, ("TRACES_PROTOCOL", "grpc")],
-        );
+        let (grpc, mixed) = (Protocol::Grpc, [endpoint, http, ("TRACES_PROTOCOL", "grpc")]);
         assert_eq!(signals("", &[endpoint]).unwrap(), both(grpc, grpc));
         assert_eq!(signals("", &mixed).unwrap(), both(Protocol::Http, grpc));
         assert_eq!(signals("grpc", &mixed).unwrap(), both(grpc, grpc));
@@ -208,10 +191,7 @@ mod tests {
         assert_eq!(only_traces.unwrap(), [(Signal::Traces, Protocol::Http)]);
         let json = ("PROTOCOL", "http/json");
         let refused = signals("", &[endpoint, json]).unwrap_err().to_string();
-        assert!(
-            refused.contains("in OTEL_EXPORTER_OTLP_PROTOCOL"),
-            "{refused}"
-        );
+        assert!(refused.contains("in OTEL_EXPORTER_OTLP_PROTOCOL"), "{refused}");
         assert_eq!(signals("", &[json]).unwrap(), [], "nothing is sent");
     }
 }

@@ -32,11 +32,7 @@ pub(crate) fn lines(records: &Records) -> Vec<(&'static str, Row)> {
         let line = lines.entry(domain).or_default();
         line.accepted += usize::from(record.is_accepted);
         line.deferred += usize::from(!record.deferrals.is_empty());
-        match record
-            .ending
-            .as_ref()
-            .map(|ending| (ending.kind, ending.took_ms))
-        {
+        match record.ending.as_ref().map(|ending| (ending.kind, ending.took_ms)) {
             None => line.waiting += 1,
             Some((EventKind::Delivered, took)) => {
                 line.delivered += 1;
@@ -47,10 +43,7 @@ pub(crate) fn lines(records: &Records) -> Vec<(&'static str, Row)> {
         }
     }
     let mut line = |domain| (domain, lines.remove(domain).unwrap_or_default());
-    PROVIDERS
-        .iter()
-        .map(|provider| line(provider.domain))
-        .collect()
+    PROVIDERS.iter().map(|provider| line(provider.domain)).collect()
 }
 
 /// The bounces and complaints that arrived after delivery.
@@ -82,11 +75,7 @@ pub(crate) fn returned(records: &Records) -> Returned {
         let is_expected =
             |kind: &i32| expected.is_some_and(|expected| *kind == i32::from(expected));
         returned.missing += usize::from(expected.is_some_and(|expected| !has(expected)));
-        returned.unexpected += record
-            .reported
-            .iter()
-            .filter(|kind| !is_expected(kind))
-            .count();
+        returned.unexpected += record.reported.iter().filter(|kind| !is_expected(kind)).count();
     }
     returned
 }
@@ -96,37 +85,20 @@ pub(crate) fn balance(records: Records, expected: usize, ledger: &Path) -> anyho
     let (lines, accepted) = (lines(&records), records.accepted_count());
     let returned = returned(&records);
     let dmarc = DmarcCounts::read(ledger)?;
-    let Reconciliation {
-        waiting,
-        duplicates,
-        mut faults,
-        ..
-    } = records.reconcile(ledger)?;
+    let Reconciliation { waiting, duplicates, mut faults, .. } = records.reconcile(ledger)?;
     faults.count += waiting.count;
     let unended = waiting.examples.into_iter();
-    faults
-        .examples
-        .extend(unended.map(|job| format!("has no outcome: {job}")));
+    faults.examples.extend(unended.map(|job| format!("has no outcome: {job}")));
     if accepted != expected {
         faults.add(format!("{accepted} of {expected} messages were accepted"));
     }
     if returned.missing + returned.unexpected > 0 {
-        let Returned {
-            missing,
-            unexpected,
-            ..
-        } = returned;
+        let Returned { missing, unexpected, .. } = returned;
         faults.add(format!(
             "of the events for bounces and complaints, {missing} are missing and {unexpected} are unexpected"
         ));
     }
-    Ok(Balance {
-        lines,
-        returned,
-        dmarc,
-        duplicates,
-        faults,
-    })
+    Ok(Balance { lines, returned, dmarc, duplicates, faults })
 }
 
 /// How many of the received messages passed DMARC.
@@ -150,9 +122,7 @@ impl DmarcCounts {
 
     /// The pass rate, rounded down so that 100 means all.
     fn percent(&self) -> usize {
-        (100 * self.passed)
-            .checked_div(self.received)
-            .unwrap_or_default()
+        (100 * self.passed).checked_div(self.received).unwrap_or_default()
     }
 }
 
@@ -175,15 +145,7 @@ impl Balance {
 
 impl fmt::Display for Balance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let titles = [
-            "provider",
-            "accepted",
-            "delivered",
-            "deferred",
-            "bounced",
-            "p50",
-            "p99",
-        ];
+        let titles = ["provider", "accepted", "delivered", "deferred", "bounced", "p50", "p99"];
         writeln!(
             f,
             "\n{:<18}{:>9}{:>10}{:>9}{:>8}{:>9}{:>9}",
@@ -225,30 +187,14 @@ impl fmt::Display for Balance {
         for fault in &self.faults.examples {
             writeln!(f, "  {fault}")?;
         }
-        writeln!(
-            f,
-            "The records do NOT match: {} fault(s).",
-            self.faults.count
-        )
+        writeln!(f, "The records do NOT match: {} fault(s).", self.faults.count)
     }
 }
 
 fn write_line(f: &mut fmt::Formatter<'_>, name: &str, line: &Row) -> fmt::Result {
-    let Row {
-        accepted,
-        delivered,
-        deferred,
-        bounced,
-        ..
-    } = line;
-    let (p50, p99) = (
-        percentile(&line.took_ms, 50.0),
-        percentile(&line.took_ms, 99.0),
-    );
-    writeln!(
-        f,
-        "{name:<18}{accepted:>9}{delivered:>10}{deferred:>9}{bounced:>8}{p50:>9}{p99:>9}"
-    )
+    let Row { accepted, delivered, deferred, bounced, .. } = line;
+    let (p50, p99) = (percentile(&line.took_ms, 50.0), percentile(&line.took_ms, 99.0));
+    writeln!(f, "{name:<18}{accepted:>9}{delivered:>10}{deferred:>9}{bounced:>8}{p50:>9}{p99:>9}")
 }
 
 /// The upper bound of the latency histogram.

@@ -50,10 +50,7 @@ impl Progress {
     pub(crate) fn show(&mut self, records: &Records) {
         if self.is_terminal {
             self.draw(records);
-        } else if self
-            .last_line
-            .is_none_or(|last| last.elapsed() >= LINE_INTERVAL)
-        {
+        } else if self.last_line.is_none_or(|last| last.elapsed() >= LINE_INTERVAL) {
             self.last_line = Some(Instant::now());
             print_stderr(self.summary(records));
         }
@@ -67,11 +64,8 @@ impl Progress {
 
     fn summary(&self, records: &Records) -> String {
         let seconds = self.began.elapsed().as_secs_f64();
-        let (submitted, ended, expected) = (
-            records.accepted_count(),
-            records.ended_count(),
-            self.expected,
-        );
+        let (submitted, ended, expected) =
+            (records.accepted_count(), records.ended_count(), self.expected);
         format!("{seconds:>6.1} s  accepted {submitted:>5}  ended {ended:>5}  of {expected}")
     }
 
@@ -84,10 +78,7 @@ impl Progress {
         let mut lines = vec![self.summary(records)];
         for ((domain, line), provider) in balance::lines(records).into_iter().zip(&PROVIDERS) {
             let share = |part: usize| {
-                (part * BAR_WIDTH)
-                    .checked_div(line.accepted.max(1))
-                    .unwrap_or(0)
-                    .min(BAR_WIDTH)
+                (part * BAR_WIDTH).checked_div(line.accepted.max(1)).unwrap_or(0).min(BAR_WIDTH)
             };
             let (good, bad) = (share(line.delivered), share(line.bounced + line.other));
             let rest = BAR_WIDTH.saturating_sub(good + bad);

@@ -62,10 +62,7 @@ impl Records {
         }
         if api::ends_job(&event) && record.ending.is_none() {
             self.ended += 1;
-            record.ending = Some(Ending {
-                took_ms: took_ms(&event),
-                kind,
-            });
+            record.ending = Some(Ending { took_ms: took_ms(&event), kind });
         }
         Ok(())
     }
@@ -96,9 +93,7 @@ impl Records {
 /// Milliseconds from acceptance to the event.
 fn took_ms(event: &Event) -> u64 {
     let millis = |time: &Option<prost_types::Timestamp>| {
-        time.as_ref()
-            .and_then(api::timestamp_from_wire)
-            .map_or(0, |time| time.as_millisecond())
+        time.as_ref().and_then(api::timestamp_from_wire).map_or(0, |time| time.as_millisecond())
     };
     u64::try_from(millis(&event.occurred_at) - millis(&event.accepted_at)).unwrap_or(0)
 }

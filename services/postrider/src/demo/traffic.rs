@@ -32,9 +32,7 @@ pub(crate) async fn submit(
     count: usize,
     accepted: Sender<anyhow::Result<AcceptedJob>>,
 ) {
-    let calls = order(count)
-        .into_iter()
-        .map(|number| submit_one(&clients[sender(number)], number));
+    let calls = order(count).into_iter().map(|number| submit_one(&clients[sender(number)], number));
     let mut calls = stream::iter(calls.collect::<Vec<_>>()).buffer_unordered(IN_FLIGHT);
     while let Some(job) = calls.next().await {
         if accepted.send(job).await.is_err() {
@@ -51,17 +49,10 @@ fn order(count: usize) -> Vec<usize> {
 }
 
 async fn submit_one(client: &ApiClient, number: usize) -> anyhow::Result<AcceptedJob> {
-    let response = client
-        .submission()
-        .submit(request(number))
-        .await
-        .context("submit")?
-        .into_inner();
-    let recipient = response
-        .recipients
-        .into_iter()
-        .next()
-        .context("the answer names no recipient")?;
+    let response =
+        client.submission().submit(request(number)).await.context("submit")?.into_inner();
+    let recipient =
+        response.recipients.into_iter().next().context("the answer names no recipient")?;
     Ok(AcceptedJob {
         message_id: response.message_id,
         job_id: recipient.job_id,
@@ -110,10 +101,7 @@ fn newsletter(number: usize, recipient: String) -> SubmitRequest {
             from: "Globex News <news@globex.example>".into(),
             subject: "What happened this week – and what is coming".into(),
             text: story.repeat(20),
-            html: format!(
-                "<h1>This week</h1><p>{}</p><p>Issue {number}</p>",
-                story.repeat(30)
-            ),
+            html: format!("<h1>This week</h1><p>{}</p><p>Issue {number}</p>", story.repeat(30)),
             ..MessageParts::default()
         },
     )

@@ -26,36 +26,12 @@ pub(crate) struct DemoProvider {
 
 /// Shares add up to 100.
 pub(crate) const PROVIDERS: [DemoProvider; 6] = [
-    DemoProvider {
-        domain: "gmail.example",
-        percent: 45,
-        behaviour: "accepts",
-    },
-    DemoProvider {
-        domain: "yahoo.example",
-        percent: 15,
-        behaviour: "limits the rate",
-    },
-    DemoProvider {
-        domain: "outlook.example",
-        percent: 15,
-        behaviour: "greylists",
-    },
-    DemoProvider {
-        domain: "slow.example",
-        percent: 5,
-        behaviour: "answers slowly",
-    },
-    DemoProvider {
-        domain: "rejects.example",
-        percent: 10,
-        behaviour: "rejects",
-    },
-    DemoProvider {
-        domain: "down.example",
-        percent: 10,
-        behaviour: "is down for 20 s",
-    },
+    DemoProvider { domain: "gmail.example", percent: 45, behaviour: "accepts" },
+    DemoProvider { domain: "yahoo.example", percent: 15, behaviour: "limits the rate" },
+    DemoProvider { domain: "outlook.example", percent: 15, behaviour: "greylists" },
+    DemoProvider { domain: "slow.example", percent: 5, behaviour: "answers slowly" },
+    DemoProvider { domain: "rejects.example", percent: 10, behaviour: "rejects" },
+    DemoProvider { domain: "down.example", percent: 10, behaviour: "is down for 20 s" },
 ];
 
 /// One in this many messages to the first provider bounces later, and another causes a complaint.
@@ -87,31 +63,13 @@ pub(crate) fn world() -> RawConfig {
     config.delivery.limits.start_rate = START_RATE.into();
     config.delivery.ehlo_name = "mail.postrider.example".into();
     config.mailsim.providers = vec![
+        RawProvider { unauthenticated_bulk: UnauthenticatedBulk::Refuse, ..provider("gmail") },
+        RawProvider { rate_limit: Some(HIDDEN_RATE.into()), ..provider("yahoo") },
+        RawProvider { greylist: Some("3s".into()), ..provider("outlook") },
+        RawProvider { latency: "50ms".into(), ..provider("slow") },
+        RawProvider { policy: Policy::Reject, ..provider("rejects") },
         RawProvider {
-            unauthenticated_bulk: UnauthenticatedBulk::Refuse,
-            ..provider("gmail")
-        },
-        RawProvider {
-            rate_limit: Some(HIDDEN_RATE.into()),
-            ..provider("yahoo")
-        },
-        RawProvider {
-            greylist: Some("3s".into()),
-            ..provider("outlook")
-        },
-        RawProvider {
-            latency: "50ms".into(),
-            ..provider("slow")
-        },
-        RawProvider {
-            policy: Policy::Reject,
-            ..provider("rejects")
-        },
-        RawProvider {
-            down: vec![RawDownWindow {
-                from: "0s".into(),
-                until: "20s".into(),
-            }],
+            down: vec![RawDownWindow { from: "0s".into(), until: "20s".into() }],
             ..provider("down")
         },
     ];

@@ -19,22 +19,13 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let delivery = Probe::prepare(&config.delivery, &clock, &deps::host_name()).map(drop);
     let secret = config.domains.sealer().map(drop);
     let ingest = ingest::check_certificate(&config.ingest);
-    let read = [
-        ("ingest", ingest),
-        ("delivery", delivery),
-        ("domains", secret),
-    ];
+    let read = [("ingest", ingest), ("delivery", delivery), ("domains", secret)];
     let mut findings: Vec<Finding> = read
         .into_iter()
         .filter_map(|(about, read)| {
             let error = read.err()?;
             let remedy = "Correct the key or the file that is named here.";
-            Some(Finding::new(
-                about,
-                Grade::Bad,
-                format!("{error:#}"),
-                remedy,
-            ))
+            Some(Finding::new(about, Grade::Bad, format!("{error:#}"), remedy))
         })
         .collect();
     let own = config.ingest.tls.iter().map(|tls| &tls.certificate);
@@ -42,10 +33,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let now = SystemClock.now().as_second();
     findings.extend(certificates.flat_map(|file| expiry(file, now)));
     if findings.is_empty() {
-        findings.push(Finding::fine(
-            "files",
-            "all files that the configuration names can be read",
-        ));
+        findings.push(Finding::fine("files", "all files that the configuration names can be read"));
     }
     findings
 }

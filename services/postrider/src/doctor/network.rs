@@ -41,11 +41,7 @@ pub(super) async fn check(config: &Config, to: &Domain) -> Vec<Finding> {
         tokio::time::timeout(CHECK_TIMEOUT, reverse),
     );
     let reverse = reverse.unwrap_or_else(|_| Some(dns_is_silent()));
-    [dns, dnssec, port]
-        .into_iter()
-        .chain(reverse)
-        .chain(providers)
-        .collect()
+    [dns, dnssec, port].into_iter().chain(reverse).chain(providers).collect()
 }
 
 async fn within<T>(
@@ -127,12 +123,7 @@ async fn providers(probe: &Probe) -> Vec<Finding> {
 
 fn dns_is_silent() -> Finding {
     let remedy = "Set delivery.dns_servers to resolvers that answer.";
-    Finding::new(
-        "reverse dns",
-        Grade::Doubtful,
-        "DNS does not answer",
-        remedy,
-    )
+    Finding::new("reverse dns", Grade::Doubtful, "DNS does not answer", remedy)
 }
 
 /// Checks that the source address resolves to our EHLO name, and that name back to the address.

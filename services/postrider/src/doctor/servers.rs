@@ -71,15 +71,12 @@ fn conditions(config: &Config, queue: &Queue, condition: &ClusterStatus) -> Vec<
             "Set nats.sync = \"require-always\", and sync_interval: always in every nats-server.",
         ),
         (false, Some(error)) => Finding::new("nats sync", Grade::Doubtful, error, ""),
-        (false, None) => Finding::fine(
-            "nats sync",
-            "every server syncs to disk before it acknowledges",
-        ),
+        (false, None) => {
+            Finding::fine("nats sync", "every server syncs to disk before it acknowledges")
+        }
     };
-    let percent = format!(
-        "{:.0} % of the fullest server's storage is used",
-        condition.fullness * 100.0
-    );
+    let percent =
+        format!("{:.0} % of the fullest server's storage is used", condition.fullness * 100.0);
     let remedy = "Raise max_file_store if the disk has more space, or see with `postrider top` which mail waits.";
     let grade = match condition.fullness {
         used if used >= FULL => Grade::Bad,
@@ -98,10 +95,7 @@ fn conditions(config: &Config, queue: &Queue, condition: &ClusterStatus) -> Vec<
     };
     let budget = queue.check_budget(condition).err();
     let budget = budget.map(|error| Finding::new("nats limits", Grade::Bad, error, ""));
-    [Some(sync), Some(room), budget]
-        .into_iter()
-        .flatten()
-        .collect()
+    [Some(sync), Some(room), budget].into_iter().flatten().collect()
 }
 
 fn replicas(status: Result<ReplicaStatus, impl ToString>) -> Finding {
@@ -126,10 +120,9 @@ fn replicas(status: Result<ReplicaStatus, impl ToString>) -> Finding {
             "each stream has one replica, so mail is lost if the server's disk fails",
             "In production, run three nats-servers and set nats.replicas = 3.",
         ),
-        Ok(replicas) => Finding::fine(
-            "nats replicas",
-            format!("{}, all current", replicas.desired),
-        ),
+        Ok(replicas) => {
+            Finding::fine("nats replicas", format!("{}, all current", replicas.desired))
+        }
         Err(error) => Finding::new("nats replicas", Grade::Bad, error, ""),
     }
 }
@@ -145,12 +138,7 @@ async fn clock(queue: &Queue) -> Finding {
             format!("{} s away from the nats-server's", off.as_secs()),
             "Check NTP on this machine and on the nats-server.",
         ),
-        Err(error) => Finding::new(
-            "clock",
-            Grade::Doubtful,
-            format!("not compared: {error}"),
-            "",
-        ),
+        Err(error) => Finding::new("clock", Grade::Doubtful, format!("not compared: {error}"), ""),
     }
 }
 
@@ -163,10 +151,9 @@ pub(super) async fn redis(config: &Config) -> Vec<Finding> {
         return vec![Finding::new("redis", Grade::Bad, format!("{error:#}"), "")];
     }
     let durability = match persistence {
-        Persistence::Kept => Finding::fine(
-            "redis",
-            "reachable, does not evict keys, has an append-only file",
-        ),
+        Persistence::Kept => {
+            Finding::fine("redis", "reachable, does not evict keys, has an append-only file")
+        }
         Persistence::Loading => Finding::new(
             "redis",
             Grade::Doubtful,
@@ -251,9 +238,7 @@ mod tests {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let key = made.signing_key.serialize_der().try_into().unwrap();
         let tls = rustls::ServerConfig::builder().with_no_client_auth();
-        let tls = tls
-            .with_single_cert(vec![made.cert.der().clone()], key)
-            .unwrap();
+        let tls = tls.with_single_cert(vec![made.cert.der().clone()], key).unwrap();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {

@@ -113,19 +113,11 @@ async fn events(config: &Config, queue: &Queue) -> Option<Finding> {
         .any(|(_, record)| record.value.is_ok_and(|webhook| webhook.is_enabled()));
     let (grade, problem) = match (is_needed, &config.message_log) {
         (true, _) => (Grade::Bad, "not running, so no webhook is sent"),
-        (false, Some(_)) => (
-            Grade::Doubtful,
-            "not running, so the message log is not written",
-        ),
+        (false, Some(_)) => (Grade::Doubtful, "not running, so the message log is not written"),
         (false, None) => return None,
     };
     Some(match queue.has_webhook_sender().await.ok()? {
         true => Finding::fine("events", "running"),
-        false => Finding::new(
-            "events",
-            grade,
-            problem,
-            "Start `postrider events-service`.",
-        ),
+        false => Finding::new("events", grade, problem, "Start `postrider events-service`."),
     })
 }

@@ -84,11 +84,8 @@ fn finding(source: &SourceRecord, checked: Result<(), String>) -> Finding {
     };
     match checked {
         Ok(()) => Finding::fine(about, format!("{}: {works}", source.name)),
-        Err(problem) => Finding::new(
-            about,
-            Grade::Bad,
-            format!("{}: {problem}", source.name),
-            remedy,
-        ),
+        Err(problem) => {
+            Finding::new(about, Grade::Bad, format!("{}: {problem}", source.name), remedy)
+        }
     }
 }

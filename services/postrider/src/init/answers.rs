@@ -94,12 +94,7 @@ impl Answers {
             None => {
                 let default = outgoing_address().filter(|ip| is_public(*ip));
                 let default = default.map(|ip| ip.to_string());
-                ask(
-                    "Public IPv4 address of this machine",
-                    default,
-                    input,
-                    output,
-                )?
+                ask("Public IPv4 address of this machine", default, input, output)?
             }
         };
         // Whoever gives every answer as a flag expects no question.
@@ -110,21 +105,11 @@ impl Answers {
                 ask::<RelayAnswer>(question, Some("none".to_owned()), input, output)?.0
             }
         };
-        Ok(Self {
-            domain,
-            hostname,
-            ip,
-            relay,
-        })
+        Ok(Self { domain, hostname, ip, relay })
     }
 
     fn check(&self) -> anyhow::Result<()> {
-        let Self {
-            domain,
-            hostname,
-            ip,
-            ..
-        } = self;
+        let Self { domain, hostname, ip, .. } = self;
         // A name can have only one SPF record, and these two names need others.
         ensure!(
             hostname != domain && hostname.as_str() != self.return_path(),
@@ -202,10 +187,7 @@ mod tests {
         let mut output = Vec::new();
         let asked = Answers::ask(&args("--domain a.example"), &mut &b""[..], &mut output);
         assert!(asked.unwrap_err().is::<Refusal>());
-        assert_eq!(
-            output,
-            b"Public host name of this machine [mail.a.example]: "
-        );
+        assert_eq!(output, b"Public host name of this machine [mail.a.example]: ");
     }
 
     #[test]
@@ -216,11 +198,9 @@ mod tests {
 
     #[test]
     fn a_host_name_whose_spf_record_would_clash_is_refused() {
-        for (hostname, is_valid) in [
-            ("a.example", false),
-            ("bounces.a.example", false),
-            ("mail.b.example", true),
-        ] {
+        for (hostname, is_valid) in
+            [("a.example", false), ("bounces.a.example", false), ("mail.b.example", true)]
+        {
             let flags = format!("--domain a.example --ip 192.0.2.1 --hostname {hostname}");
             let checked = Answers::from_flags(&args(&flags)).unwrap().check();
             assert_eq!(checked.is_ok(), is_valid, "{hostname}");

@@ -23,10 +23,7 @@ impl Database {
             return Ok(Self::Missing(None));
         }
         if let Some(file) = &args.postgres_url_file {
-            let missing = format!(
-                "--postgres-url-file: {} is missing or empty",
-                file.display()
-            );
+            let missing = format!("--postgres-url-file: {} is missing or empty", file.display());
             let url = files::read(file)?.ok_or(Refusal(missing))?;
             return Ok(Self::Existing(url));
         }

@@ -31,12 +31,7 @@ pub(super) struct File {
 impl File {
     /// A file that should contain `text`.
     pub(super) fn new(path: PathBuf, access: Access, text: &str) -> anyhow::Result<Self> {
-        Ok(Self {
-            existing: read(&path)?,
-            text: text.trim().to_owned(),
-            path,
-            access,
-        })
+        Ok(Self { existing: read(&path)?, text: text.trim().to_owned(), path, access })
     }
 
     /// A file that keeps its content. It gets `initial` only if it has none.
@@ -64,8 +59,7 @@ impl File {
             (false, true) => "replaced",
             (false, false) => return Ok("kept"),
         };
-        self.write_atomically()
-            .with_context(|| format!("write {}", self.path.display()))?;
+        self.write_atomically().with_context(|| format!("write {}", self.path.display()))?;
         Ok(action)
     }
 
@@ -81,9 +75,7 @@ impl File {
             }
             _ => return None,
         };
-        Some(format!(
-            "{problem} read {path}; run: {chown}sudo chmod 600 {path}"
-        ))
+        Some(format!("{problem} read {path}; run: {chown}sudo chmod 600 {path}"))
     }
 
     /// The file appears complete and with its final owner, or not at all.
@@ -108,9 +100,7 @@ impl File {
 /// Refuses a plan that would replace the content of a file.
 pub(super) fn refuse_changes(files: &[File]) -> anyhow::Result<()> {
     let changed = files.iter().filter(|file| file.differs());
-    let changed: String = changed
-        .map(|file| format!("  {}\n", file.path.display()))
-        .collect();
+    let changed: String = changed.map(|file| format!("  {}\n", file.path.display())).collect();
     ensure!(
         changed.is_empty(),
         Refusal(format!(

@@ -6,12 +6,7 @@ use super::machine::Machine;
 use super::plan::{ADMIN_KEY, API_KEY, CONFIG, SECRET};
 
 pub(super) fn text(answers: &Answers, machine: &Machine, files: &[File]) -> String {
-    let Answers {
-        domain,
-        hostname,
-        ip,
-        relay,
-    } = answers;
+    let Answers { domain, hostname, ip, relay } = answers;
     let relay = relay.as_ref().map(|relay| {
         let admin_key = machine.config_file(ADMIN_KEY);
         format!(
@@ -67,6 +62,5 @@ fn records(answers: &Answers) -> String {
         ("TXT", &path, format!("v=spf1 include:{host} -all")),
     ];
     let width = host.len().max(path.len());
-    rows.map(|(kind, name, value)| format!("{kind:<4}  {name:<width$}  {value}\n"))
-        .concat()
+    rows.map(|(kind, name, value)| format!("{kind:<4}  {name:<width$}  {value}\n")).concat()
 }

@@ -55,11 +55,9 @@ pub(super) fn files(
     let config = configuration(answers, ports, machine, &nats, &secrets)?;
     let service = Access::Service(machine.uid);
     let mut files = secrets.into_files();
-    for (name, text) in [
-        (NATS_CONFIG, nats.configuration()),
-        (REDIS_CONFIG, redis),
-        (CONFIG, config),
-    ] {
+    for (name, text) in
+        [(NATS_CONFIG, nats.configuration()), (REDIS_CONFIG, redis), (CONFIG, config)]
+    {
         files.push(File::new(machine.config_file(name), service, &text)?);
     }
     for (name, text) in units::all(machine, storage) {
@@ -170,10 +168,7 @@ fn configuration(
         tls_key = secrets.tls_key.path.display(),
         smtp_listen = ports.smtp_listen,
         feedback_listen = ports.feedback_listen,
-        source_address = machine
-            .source_address
-            .map(|ip| ip.to_string())
-            .unwrap_or_default(),
+        source_address = machine.source_address.map(|ip| ip.to_string()).unwrap_or_default(),
     );
     let raw: RawConfig = toml::from_str(&text).context("read the new configuration")?;
     Config::try_from(raw)

@@ -94,10 +94,7 @@ impl Child {
             .process_group(0)
             .spawn()
             .with_context(|| format!("start {name}"))?;
-        Ok(Self {
-            name: name.to_owned(),
-            process,
-        })
+        Ok(Self { name: name.to_owned(), process })
     }
 
     /// The name that it was started with.
@@ -123,10 +120,7 @@ impl Child {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let pid = self
-            .process
-            .id()
-            .and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
+        let pid = self.process.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
         let pid = pid.with_context(|| format!("{} has ended", self.name))?;
         kill_process(pid, signal).with_context(|| format!("signal {}", self.name))
     }
@@ -138,10 +132,7 @@ impl Child {
 
     /// Like [`Self::kill`], but keeps the handle for a restart.
     pub(crate) async fn end(&mut self) -> anyhow::Result<()> {
-        self.process
-            .kill()
-            .await
-            .with_context(|| format!("kill {}", self.name))
+        self.process.kill().await.with_context(|| format!("kill {}", self.name))
     }
 
     /// Sends SIGTERM and waits for the exit. Sends SIGKILL after `timeout`.
@@ -159,10 +150,7 @@ impl Child {
             Ok(status) => status.with_context(|| format!("wait for {}", self.name)),
             Err(_) => {
                 tracing::warn!(name = self.name, "process did not exit in time, killing it");
-                self.process
-                    .kill()
-                    .await
-                    .with_context(|| format!("kill {}", self.name))?;
+                self.process.kill().await.with_context(|| format!("kill {}", self.name))?;
                 self.process.wait().await.context("read the exit status")
             }
         }

@@ -16,8 +16,7 @@ const MIN_STORAGE: u64 = 64 << 20;
 pub(crate) fn private(dir: &Path) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
     set_mode(dir, 0o700)?;
-    dir.canonicalize()
-        .with_context(|| format!("find {}", dir.display()))
+    dir.canonicalize().with_context(|| format!("find {}", dir.display()))
 }
 
 /// Lets only the owner read and write `file`, if it exists.
@@ -108,11 +107,9 @@ mod tests {
 
     #[test]
     fn the_log_gets_an_eighth_of_the_disk() {
-        for (disk, log, wal) in [
-            (100 << 20, "16MiB", 32),
-            (8 << 30, "1GiB", 256),
-            (800 << 30, "100GiB", 1024),
-        ] {
+        for (disk, log, wal) in
+            [(100 << 20, "16MiB", 32), (8 << 30, "1GiB", 256), (800 << 30, "100GiB", 1024)]
+        {
             let max_file = ByteSize(disk / 4 * 3);
             assert_eq!(log_bytes(max_file).to_string(), log);
             assert_eq!(wal_setting(max_file), format!("max_wal_size={wal}MB"));

@@ -65,9 +65,7 @@ impl Embedded {
         config.nats.point_at(&nats.url, &nats.monitor);
         // For `postrider unread`, and for the tools of NATS.
         secrets::write(&dir.join("nats-url"), &nats.url)?;
-        config
-            .nats
-            .fit(|ready, events| disk::fit(ready, events, nats.max_file()));
+        config.nats.fit(|ready, events| disk::fit(ready, events, nats.max_file()));
         config.redis.url = redis.url.clone();
         let secret = dir.join("secret");
         secrets::key_in(&secret)?;
@@ -76,15 +74,7 @@ impl Embedded {
         let api_key = add_api_key(dir, config, &mut access)?;
         add_admin_key(dir, config, &mut access)?;
         add_smtp(dir, config, &mut access)?;
-        Ok(Self {
-            nats,
-            redis,
-            postgres,
-            dir: dir.to_owned(),
-            api_key,
-            access,
-            _lock: lock,
-        })
+        Ok(Self { nats, redis, postgres, dir: dir.to_owned(), api_key, access, _lock: lock })
     }
 
     /// Prints [`Self::access`].
@@ -179,10 +169,7 @@ async fn start_postgres(
     };
     let server = starting.await.unwrap_or_else(|error| {
         let error = format!("{error:#}");
-        tracing::warn!(
-            error,
-            "postgres not started, running without the message log"
-        );
+        tracing::warn!(error, "postgres not started, running without the message log");
         None
     });
     let data = dir.join(postgres::DATA);
@@ -257,18 +244,11 @@ fn add_smtp(dir: &Path, config: &mut Config, access: &mut String) -> anyhow::Res
         let listen = listen.context("find a port for SMTP")?;
         let tls = ListenerTls::Starttls;
         listeners.push(Listener { listen, tls });
-        writeln!(
-            access,
-            "  SMTP         {listen}, STARTTLS; user: the tenant, password: its key"
-        )?;
+        writeln!(access, "  SMTP         {listen}, STARTTLS; user: the tenant, password: its key")?;
     }
     if config.ingest.tls.is_none() {
         let tls = own_certificate(dir)?;
-        writeln!(
-            access,
-            "  Certificate  {} (self-signed)",
-            tls.certificate.display()
-        )?;
+        writeln!(access, "  Certificate  {} (self-signed)", tls.certificate.display())?;
         config.ingest.tls = Some(tls);
     }
     Ok(())
@@ -302,10 +282,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let before = lock(dir.path()).await.unwrap();
         let refused = lock(dir.path()).await.unwrap_err().to_string();
-        assert!(
-            refused.contains("another postrider is still running"),
-            "{refused}"
-        );
+        assert!(refused.contains("another postrider is still running"), "{refused}");
         let drained = async {
             tokio::time::sleep(LOCK_TIMEOUT / 2).await;
             drop(before);

@@ -141,11 +141,8 @@ impl NatsServer {
 
     async fn start_as(setup: Setup) -> anyhow::Result<Self> {
         let (child, ports) = launch(&setup, "127.0.0.1:-1", "127.0.0.1:-1").await?;
-        let first = |list: Vec<String>| {
-            list.into_iter()
-                .next()
-                .context("nats-server reported no port")
-        };
+        let first =
+            |list: Vec<String>| list.into_iter().next().context("nats-server reported no port");
         Ok(Self {
             url: setup.with_login(&first(ports.nats)?)?,
             monitor: first(ports.monitoring)?,
@@ -229,10 +226,7 @@ impl NatsServer {
     /// Stops the server cleanly.
     pub async fn stop(self) {
         if let Err(error) = self.child.stop(STOP_TIMEOUT).await {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "nats-server not stopped cleanly"
-            );
+            tracing::warn!(error = format!("{error:#}"), "nats-server not stopped cleanly");
         }
     }
 
@@ -256,11 +250,8 @@ async fn launch(setup: &Setup, listen: &str, http: &str) -> anyhow::Result<(Chil
     remove_ports_files(dir)?;
     let config = dir.join("nats.conf");
     let text = setup.configuration(listen, http);
-    std::fs::write(
-        &config,
-        format!("{text}ports_file_dir: \"{}\"\n", dir.display()),
-    )
-    .context("write the configuration of nats-server")?;
+    std::fs::write(&config, format!("{text}ports_file_dir: \"{}\"\n", dir.display()))
+        .context("write the configuration of nats-server")?;
     let mut command = Command::new(programs::nats_server(Search::Checkout)?);
     let log = dir.join(LOG);
     let mut child = Child::start_alone("nats-server", command.arg("-c").arg(&config), &log).await?;
@@ -336,10 +327,8 @@ impl Setup {
         let Some((number, routes)) = &self.cluster else {
             return String::new();
         };
-        let others: Vec<String> = routes
-            .iter()
-            .map(|route| format!("\"nats://{route}\""))
-            .collect();
+        let others: Vec<String> =
+            routes.iter().map(|route| format!("\"nats://{route}\"")).collect();
         format!(
             "cluster {{ name: postrider, listen: \"{}\", routes: [{}] }}\n",
             routes[*number],
@@ -369,10 +358,7 @@ async fn wait_for_ports(dir: &Path, child: &mut Child) -> anyhow::Result<Ports> 
 fn remove_ports_files(dir: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(dir).context("list the directory of nats-server")? {
         let path = entry.context("list the directory of nats-server")?.path();
-        if path
-            .extension()
-            .is_some_and(|extension| extension == "ports")
-        {
+        if path.extension().is_some_and(|extension| extension == "ports") {
             std::fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
         }
     }

@@ -60,11 +60,7 @@ impl Playground {
         config.ingest.sample_domain = SAMPLE_DOMAIN.parse().ok();
         config.mailsim.add_catch_all();
         // The receiver of a first webhook runs on this machine.
-        config
-            .events
-            .webhooks
-            .allowed_networks
-            .extend(model::parse_network("127.0.0.0/8"));
+        config.events.webhooks.allowed_networks.extend(model::parse_network("127.0.0.0/8"));
         let zone_file = embedded.dir().join("senders.zone");
         let zone_file = config.mailsim.zone_file.get_or_insert(zone_file);
         Ok(Self {
@@ -80,10 +76,7 @@ impl Playground {
     /// port, if it is open.
     pub(crate) async fn open(self, api: SocketAddr, health: Option<SocketAddr>) {
         if let Err(error) = self.prepare_tenant(api).await {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "tracking and kept content not turned on"
-            );
+            tracing::warn!(error = format!("{error:#}"), "tracking and kept content not turned on");
         }
         if let Err(error) = self.add_sample_domain(api).await {
             tracing::warn!(
@@ -98,8 +91,7 @@ impl Playground {
     pub(crate) fn invite_to(&mut self, console: &console::Console) {
         if let Some(key) = super::secrets::read(&self.dir.join("admin-key")) {
             let link = console.login_link(&key);
-            self.access
-                .insert_str(0, &format!("  Console      {link}\n"));
+            self.access.insert_str(0, &format!("  Console      {link}\n"));
         }
     }
 
@@ -124,10 +116,7 @@ impl Playground {
         }
         track_everything(&client).await?;
         if self.has_log {
-            let request = SetKeepContentRequest {
-                tenant: String::new(),
-                keep_content: true,
-            };
+            let request = SetKeepContentRequest { tenant: String::new(), keep_content: true };
             client.contents().set_keep_content(request).await?;
         }
         Ok(())
@@ -138,9 +127,7 @@ impl Playground {
         let health =
             health.map(|health| format!("  Health       http://{health}/readyz and /metrics\n"));
         let program = std::env::current_exe().unwrap_or_default();
-        let path = program
-            .parent()
-            .map(|dir| format!("  export PATH={}:$PATH\n", dir.display()));
+        let path = program.parent().map(|dir| format!("  export PATH={}:$PATH\n", dir.display()));
         let server =
             (api.port() != API_PORT).then(|| format!("  export POSTRIDER_SERVER=http://{api}\n"));
         let key = match self.api_key {
@@ -174,11 +161,7 @@ async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
         mode: TrackingMode::Individual.into(),
         exempt_hosts: Vec::new(),
     });
-    let request = SetTrackingRequest {
-        tenant: String::new(),
-        settings,
-        revision: 0,
-    };
+    let request = SetTrackingRequest { tenant: String::new(), settings, revision: 0 };
     client.tracking().set_tracking(request).await.map(drop)
 }
 

@@ -34,13 +34,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'
 
 /// The options of `initdb`. Byte order makes indexes fast and independent of the C library's version, and C.UTF-8 lets
 /// a search ignore the case of all letters. Whoever can reach the socket is trusted.
-pub(crate) const CREATION: [&str; 5] = [
-    "--username=postrider",
-    "--auth=trust",
-    "--encoding=UTF8",
-    "--locale=C",
-    "--lc-ctype=C.UTF-8",
-];
+pub(crate) const CREATION: [&str; 5] =
+    ["--username=postrider", "--auth=trust", "--encoding=UTF8", "--locale=C", "--lc-ctype=C.UTF-8"];
 
 /// The settings of every server.
 pub(crate) const SETTINGS: [&str; 4] = [
@@ -77,11 +72,7 @@ impl PostgresServer {
         if !installation.data().exists() {
             installation.create(options).await?;
         }
-        Ok(Self {
-            child: installation.launch().await?,
-            installation,
-            url,
-        })
+        Ok(Self { child: installation.launch().await?, installation, url })
     }
 
     /// Restarts the server after it has exited, with the same data and socket.
@@ -164,11 +155,7 @@ impl Installation {
         let programs = programs::postgres(version_of(&dir.join(DATA)), Search::Checkout)?;
         let dir = disk::private(dir)?;
         let account = Account::choose(&dir, &dir.join(DATA), &programs)?;
-        Ok(Self {
-            dir,
-            programs,
-            account,
-        })
+        Ok(Self { dir, programs, account })
     }
 
     fn data(&self) -> PathBuf {

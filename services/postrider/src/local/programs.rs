@@ -120,10 +120,7 @@ fn postgres_version(path: &Path) -> Option<u32> {
 fn candidates(name: &str, variable: &str, search: Search) -> Vec<PathBuf> {
     let named = runtime::environment(variable).map(PathBuf::from);
     let path = runtime::environment("PATH").unwrap_or_default();
-    let folders = search
-        .directories()
-        .into_iter()
-        .chain(std::env::split_paths(&path));
+    let folders = search.directories().into_iter().chain(std::env::split_paths(&path));
     named
         .into_iter()
         .chain(folders.map(|folder| folder.join(name)))

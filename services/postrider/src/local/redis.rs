@@ -51,11 +51,7 @@ impl RedisServer {
     /// Starts a server with its data and its socket in `dir`.
     pub async fn start(dir: &Path) -> anyhow::Result<Self> {
         let dir = disk::private(dir)?;
-        Ok(Self {
-            url: url(&dir)?,
-            child: launch(&dir).await?,
-            dir,
-        })
+        Ok(Self { url: url(&dir)?, child: launch(&dir).await?, dir })
     }
 
     /// Restarts the server after it has exited, with the same data and socket.
@@ -82,10 +78,7 @@ impl RedisServer {
     /// Stops the server cleanly.
     pub async fn stop(self) {
         if let Err(error) = self.child.stop(STOP_TIMEOUT).await {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "redis-server not stopped cleanly"
-            );
+            tracing::warn!(error = format!("{error:#}"), "redis-server not stopped cleanly");
         }
     }
 
@@ -109,15 +102,9 @@ pub(crate) fn url(dir: &Path) -> anyhow::Result<String> {
 /// The configuration file of a server with its data and its socket in `dir`.
 pub(crate) fn configuration(dir: &Path, password: &str) -> String {
     let (socket, dir) = (socket(dir).display().to_string(), dir.display().to_string());
-    let own = [
-        ("dir", &*dir),
-        ("unixsocket", &*socket),
-        ("requirepass", password),
-    ];
+    let own = [("dir", &*dir), ("unixsocket", &*socket), ("requirepass", password)];
     let settings = own.into_iter().chain(SETTINGS);
-    settings
-        .map(|(name, value)| format!("{name} \"{value}\"\n"))
-        .collect()
+    settings.map(|(name, value)| format!("{name} \"{value}\"\n")).collect()
 }
 
 fn socket(dir: &Path) -> PathBuf {
@@ -132,11 +119,7 @@ async fn launch(dir: &Path) -> anyhow::Result<Child> {
         child = spawn(dir).await?;
     }
     let log = dir.join(LOG);
-    ensure!(
-        is_ready(dir, &mut child).await,
-        "redis-server did not start; see {}",
-        log.display()
-    );
+    ensure!(is_ready(dir, &mut child).await, "redis-server did not start; see {}", log.display());
     Ok(child)
 }
 
@@ -180,10 +163,7 @@ async fn repair(dir: &Path) -> anyhow::Result<()> {
 async fn is_ready(dir: &Path, child: &mut Child) -> bool {
     let deadline = tokio::time::Instant::now() + START_TIMEOUT;
     while !child.has_ended() && tokio::time::Instant::now() < deadline {
-        if ping(&socket(dir))
-            .await
-            .is_ok_and(|answer| answer == "+PONG\r\n")
-        {
+        if ping(&socket(dir)).await.is_ok_and(|answer| answer == "+PONG\r\n") {
             return true;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -15,17 +15,11 @@ pub(crate) const RETURN_PATH_HOST: &str = "bounces.postrider.example";
 
 /// Adds a domain for the tenant of `client`, publishes its records in the zone file `dns`, and verifies them.
 pub(crate) async fn add_domain(client: &ApiClient, name: &str, dns: &Path) -> anyhow::Result<()> {
-    let request = AddDomainRequest {
-        name: name.to_owned(),
-        ..AddDomainRequest::default()
-    };
+    let request = AddDomainRequest { name: name.to_owned(), ..AddDomainRequest::default() };
     let added = client.admin().add_domain(request).await;
     let domain = added.with_context(|| format!("add {name}"))?.into_inner();
     publish(&zone(&domain), dns).with_context(|| format!("publish the records of {name}"))?;
-    let request = VerifyDomainRequest {
-        name: name.to_owned(),
-        ..VerifyDomainRequest::default()
-    };
+    let request = VerifyDomainRequest { name: name.to_owned(), ..VerifyDomainRequest::default() };
     let verified = client.admin().verify_domain(request).await;
     let verified = verified.with_context(|| format!("verify {name}"))?;
     let domain = verified.into_inner();
@@ -41,11 +35,7 @@ pub(crate) async fn add_domain(client: &ApiClient, name: &str, dns: &Path) -> an
 fn publish(records: &str, file: &Path) -> std::io::Result<()> {
     let known = std::fs::read_to_string(file).unwrap_or_default();
     let is_new = |line: &&str| !known.lines().any(|known| known == *line);
-    let new: String = records
-        .lines()
-        .filter(is_new)
-        .map(|line| format!("{line}\n"))
-        .collect();
+    let new: String = records.lines().filter(is_new).map(|line| format!("{line}\n")).collect();
     let mut zone = File::options().append(true).create(true).open(file)?;
     zone.write_all(new.as_bytes())
 }

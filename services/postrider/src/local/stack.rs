@@ -53,11 +53,7 @@ pub struct Service<'a> {
 impl<'a> Service<'a> {
     /// A service without overrides.
     pub fn new(name: &'a str, verb: &'a str) -> Self {
-        Self {
-            name,
-            verb,
-            environment: &[],
-        }
+        Self { name, verb, environment: &[] }
     }
 }
 
@@ -88,12 +84,7 @@ impl Stack {
 
     /// Like [`Self::start`], with running nats-servers. In a cluster, each stream has a replica on every server.
     pub async fn start_on(nats: Vec<NatsServer>, options: StackOptions) -> anyhow::Result<Self> {
-        let StackOptions {
-            program,
-            dir,
-            tenants,
-            mut config,
-        } = options;
+        let StackOptions { program, dir, tenants, mut config } = options;
         let redis = RedisServer::start(&dir.join("redis")).await?;
         let keys: Vec<String> = tenants.iter().map(|_| random_key()).collect();
         config.nats.servers = nats.iter().map(|server| server.url.clone()).collect();
@@ -107,11 +98,8 @@ impl Stack {
         let (&[ingest, dns, mx, feedback], smtp) =
             ports.split_first_chunk().context("assign the ports")?;
         config.ingest.listen = ingest.to_string();
-        config.ingest.api_keys = tenants
-            .into_iter()
-            .zip(&keys)
-            .map(|(tenant, key)| api_key(tenant, key))
-            .collect();
+        config.ingest.api_keys =
+            tenants.into_iter().zip(&keys).map(|(tenant, key)| api_key(tenant, key)).collect();
         prepare_clients(&mut config, smtp, &dir)?;
         config.feedback.listen = feedback.to_string();
         config.mailsim.returns_port = feedback.port();
@@ -169,14 +157,12 @@ impl Stack {
     /// Starts an ingest service and waits until it answers.
     pub async fn start_ingest(&mut self) -> anyhow::Result<()> {
         let address = self.config.ingest.listen.parse();
-        self.start_listening("ingest", address.context("read ingest.listen")?)
-            .await
+        self.start_listening("ingest", address.context("read ingest.listen")?).await
     }
 
     /// Starts a feedback service and waits until it listens.
     pub async fn start_feedback(&mut self) -> anyhow::Result<()> {
-        self.start_listening("feedback", self.feedback_address()?)
-            .await
+        self.start_listening("feedback", self.feedback_address()?).await
     }
 
     async fn start_listening(&mut self, verb: &str, address: SocketAddr) -> anyhow::Result<()> {
@@ -212,13 +198,8 @@ impl Stack {
 
     /// Takes a service out of the stack, to be killed or stopped by the caller.
     pub fn take(&mut self, name: &str) -> anyhow::Result<Child> {
-        let found = self
-            .services
-            .iter()
-            .position(|service| service.name() == name);
-        Ok(self
-            .services
-            .remove(found.with_context(|| format!("no service {name} runs"))?))
+        let found = self.services.iter().position(|service| service.name() == name);
+        Ok(self.services.remove(found.with_context(|| format!("no service {name} runs"))?))
     }
 
     /// Adds a domain that tenant number `tenant` sends from, and publishes its records in the simulator's DNS.
@@ -302,9 +283,7 @@ impl Stack {
 
     /// The first service that has ended unexpectedly.
     pub fn first_ended(&mut self) -> Option<&str> {
-        self.services
-            .iter_mut()
-            .find_map(|service| service.has_ended().then_some(service.name()))
+        self.services.iter_mut().find_map(|service| service.has_ended().then_some(service.name()))
     }
 
     /// Stops the services, then the simulator, then the servers.
@@ -324,11 +303,7 @@ impl Stack {
         for server in self.nats {
             server.stop().await;
         }
-        if unclean.is_empty() {
-            Ok(())
-        } else {
-            bail!("{}", unclean.join(", "))
-        }
+        if unclean.is_empty() { Ok(()) } else { bail!("{}", unclean.join(", ")) }
     }
 }
 
@@ -338,26 +313,14 @@ fn write(config: &RawConfig, file: &Path) -> anyhow::Result<()> {
 }
 
 fn spawn(program: &Path, dir: &Path, service: &Service<'_>) -> anyhow::Result<Child> {
-    let Service {
-        name,
-        verb,
-        environment,
-    } = service;
+    let Service { name, verb, environment } = service;
     let mut command = Command::new(program);
-    command
-        .arg("--config")
-        .arg(dir.join(CONFIG_FILE))
-        .arg(verb)
-        .envs(environment.iter().copied());
+    command.arg("--config").arg(dir.join(CONFIG_FILE)).arg(verb).envs(environment.iter().copied());
     Child::start(name, &mut command, &dir.join(format!("{name}.log")))
 }
 
 fn api_key(tenant: String, key: &str) -> RawApiKey {
-    RawApiKey {
-        tenant,
-        key: None,
-        key_sha256: Some(key_sha256(key)),
-    }
+    RawApiKey { tenant, key: None, key_sha256: Some(key_sha256(key)) }
 }
 
 /// A port of loopback that is free for TCP and UDP at this moment.
@@ -388,10 +351,7 @@ pub fn free_ports(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
             taken.push((address, tcp, udp, exchanger));
         }
     }
-    ensure!(
-        taken.len() == count,
-        "too few ports of loopback are free for both TCP and UDP"
-    );
+    ensure!(taken.len() == count, "too few ports of loopback are free for both TCP and UDP");
     Ok(taken.iter().map(|(address, ..)| *address).collect())
 }
 
@@ -428,11 +388,7 @@ fn prepare_domains(config: &mut RawConfig, secret: &Path) -> anyhow::Result<()> 
 async fn wait_for(process: &mut Child, address: SocketAddr) -> anyhow::Result<()> {
     let deadline = tokio::time::Instant::now() + START_TIMEOUT;
     while TcpStream::connect(address).await.is_err() {
-        ensure!(
-            !process.has_ended(),
-            "{} ended before it was ready",
-            process.name()
-        );
+        ensure!(!process.has_ended(), "{} ended before it was ready", process.name());
         if tokio::time::Instant::now() > deadline {
             bail!("{} does not listen on {address}", process.name());
         }

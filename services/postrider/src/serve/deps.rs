@@ -37,9 +37,7 @@ pub(crate) async fn queue(
     let settings = config.nats.settings(config.ingest.longest_stay());
     let mut queue = with_retries(shutdown, || Queue::connect(settings.clone())).await?;
     let condition = with_retries(shutdown, || queue.check()).await?;
-    queue
-        .check_budget(&condition)
-        .context("prepare the queue")?;
+    queue.check_budget(&condition).context("prepare the queue")?;
     if let Some(error) = condition.unreachable {
         tracing::warn!(%error, "sync_interval not checked on every nats-server");
     }
@@ -54,10 +52,7 @@ pub(crate) async fn queue(
     let process = format!("{} (pid {})", host_name(), std::process::id());
     let comparing = queue.peers().compare(process, shared);
     let until = tasks.shutdown().token();
-    tasks.spawn(
-        "compare settings",
-        until.run_until_cancelled_owned(comparing),
-    );
+    tasks.spawn("compare settings", until.run_until_cancelled_owned(comparing));
     Ok(queue)
 }
 
@@ -195,11 +190,7 @@ pub(crate) async fn api(
         history: history.clone(),
         has_log: config.message_log.is_some(),
         clock: Arc::new(SystemClock),
-        links: config
-            .feedback
-            .tracking_url
-            .clone()
-            .zip(link_keys(config, &[])?),
+        links: config.feedback.tracking_url.clone().zip(link_keys(config, &[])?),
         suppressions: suppressions.clone(),
         health: observed.health.of("ingest"),
         metrics: observed.metrics.clone(),
@@ -211,10 +202,7 @@ pub(crate) async fn api(
         log: message_log(config),
         clock: Arc::new(SystemClock),
         domains: domains(config)?,
-        suppressions: SuppressionDeps {
-            known: suppressions.clone(),
-            rules: config.suppression,
-        },
+        suppressions: SuppressionDeps { known: suppressions.clone(), rules: config.suppression },
         webhook_addresses: config.events.webhooks.dialable(),
         has_unsubscribe_page: config.feedback.unsubscribe_url.is_some(),
         longest_stay: config.ingest.longest_stay(),
@@ -359,8 +347,5 @@ pub(crate) fn process_name() -> String {
 
 /// This machine's name.
 pub(crate) fn host_name() -> String {
-    rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned()
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

@@ -98,13 +98,8 @@ pub(crate) async fn start(
             return Err(error).with_context(|| format!("listen on health.listen {address}"));
         }
     };
-    let address = listener
-        .local_addr()
-        .context("read the health port's address")?;
-    tasks.spawn(
-        "health port",
-        serve(listener, address, observed, tasks.clone()),
-    );
+    let address = listener.local_addr().context("read the health port's address")?;
+    tasks.spawn("health port", serve(listener, address, observed, tasks.clone()));
     Ok(Some(address))
 }
 
@@ -205,10 +200,7 @@ mod tests {
         ingest.not_ready("no nats-server is connected");
         let (status, text) = get("/readyz", &observed).await;
         assert_eq!(status, 503);
-        assert_eq!(
-            text,
-            "delivery: ready\ningest: not ready, no nats-server is connected\n"
-        );
+        assert_eq!(text, "delivery: ready\ningest: not ready, no nats-server is connected\n");
         assert_eq!(get("/livez", &observed).await.0, 200);
         assert_eq!(get("/config", &observed).await.0, 404);
         ingest.ready();
@@ -220,9 +212,7 @@ mod tests {
     async fn a_port_that_another_process_has_is_taken_once_it_is_free() {
         let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = other.local_addr().unwrap();
-        let config = HealthPort {
-            listen: Some(address),
-        };
+        let config = HealthPort { listen: Some(address) };
         let tasks = Tasks::new(runtime::Shutdown::default());
         let started = start(&config, observed(), &tasks).await.unwrap();
         assert_eq!(started, None);

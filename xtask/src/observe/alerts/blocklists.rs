@@ -48,10 +48,7 @@ pub(super) fn domain_is_listed() -> Alert {
             "Find out how the tenant got its recipients. If in doubt, stop its mail: `postrider suspend --tenant NAME`.",
             "Have the domain's owner ask for removal. `postrider blocklist check` then asks the lists again.",
         ],
-        faults: vec![vec![(
-            series(&LISTED_DOMAINS, "tenant=\"acme\",list=\"dbl\""),
-            "1x150",
-        )]],
+        faults: vec![vec![(series(&LISTED_DOMAINS, "tenant=\"acme\",list=\"dbl\""), "1x150")]],
     }
 }
 

@@ -13,9 +13,7 @@ pub(super) fn events_are_lost() -> Alert {
         name: "PostriderEventsLost",
         query: format!(
             "{} > 0",
-            of(&READER_LOSING)
-                .over("30m")
-                .max_of("max_over_time", &["reader"])
+            of(&READER_LOSING).over("30m").max_of("max_over_time", &["reader"])
         ),
         after: "0m",
         severity: Severity::Critical,
@@ -30,10 +28,7 @@ pub(super) fn events_are_lost() -> Alert {
         act: &[
             "Raise `nats.event_bytes` to gain time, and repair the reader. The lost events cannot be restored.",
         ],
-        faults: vec![vec![(
-            series(&READER_LOSING, "reader=\"suppressions\""),
-            "0x110 1 0x40",
-        )]],
+        faults: vec![vec![(series(&READER_LOSING, "reader=\"suppressions\""), "0x110 1 0x40")]],
     }
 }
 
@@ -42,9 +37,7 @@ pub(super) fn stream_fills() -> Alert {
         name: "PostriderStreamFills",
         query: format!(
             "{} > 0.8",
-            of(&STREAM_USAGE)
-                .except("stream", ROLLING_STREAMS)
-                .max(&["stream"])
+            of(&STREAM_USAGE).except("stream", ROLLING_STREAMS).max(&["stream"])
         ),
         after: "5m",
         severity: Severity::Warning,
@@ -60,10 +53,7 @@ pub(super) fn stream_fills() -> Alert {
             "Start or add the processes that read the stream.",
             "Raise `nats.ready_bytes` for streams of mail, or `nats.event_bytes` for the others.",
         ],
-        faults: vec![vec![(
-            series(&STREAM_USAGE, "stream=\"B-default-h0\""),
-            "0.9x150",
-        )]],
+        faults: vec![vec![(series(&STREAM_USAGE, "stream=\"B-default-h0\""), "0.9x150")]],
     }
 }
 
@@ -106,20 +96,14 @@ pub(super) fn reader_lags() -> Alert {
             "Start the service that the reader belongs to, or repair what its log names. It then catches up by itself.",
             "If you no longer run that service, remove its reader: `nats consumer rm EVENTS READER`.",
         ],
-        faults: vec![vec![(
-            series(&READER_LAG, "reader=\"timelines\""),
-            "0+60x150",
-        )]],
+        faults: vec![vec![(series(&READER_LAG, "reader=\"timelines\""), "0+60x150")]],
     }
 }
 
 pub(super) fn certificate_expires() -> Alert {
     Alert {
         name: "PostriderCertificateExpires",
-        query: format!(
-            "{} < 14 * 86400",
-            of(&CERTIFICATE_VALIDITY).min(&["instance"])
-        ),
+        query: format!("{} < 14 * 86400", of(&CERTIFICATE_VALIDITY).min(&["instance"])),
         after: "15m",
         severity: Severity::Warning,
         summary: "The TLS certificate of {{ $labels.instance }} expires within 14 days, or has expired",
@@ -131,10 +115,7 @@ pub(super) fn certificate_expires() -> Alert {
         act: &[
             "Renew the files in `ingest.tls`. Ingest reads them again within seconds, without a restart.",
         ],
-        faults: vec![vec![(
-            series(&CERTIFICATE_VALIDITY, "instance=\"a\""),
-            "864000-60x150",
-        )]],
+        faults: vec![vec![(series(&CERTIFICATE_VALIDITY, "instance=\"a\""), "864000-60x150")]],
     }
 }
 
@@ -153,9 +134,6 @@ pub(super) fn domain_is_degraded() -> Alert {
         act: &[
             "Have the domain's owner correct the records, and verify it again. Remove a domain that is no longer used.",
         ],
-        faults: vec![vec![(
-            series(&DEGRADED_DOMAINS, "tenant=\"acme\""),
-            "1x150",
-        )]],
+        faults: vec![vec![(series(&DEGRADED_DOMAINS, "tenant=\"acme\""), "1x150")]],
     }
 }

@@ -72,14 +72,8 @@ pub(super) fn log_is_full() -> Alert {
             "Keep less: `postrider tenant content TENANT off`, or a shorter `message_log.retention`.",
         ],
         faults: vec![
-            vec![
-                (series(&LOG_SIZE, one), "99x150"),
-                (series(&LOG_LIMIT, one), "100x150"),
-            ],
-            vec![(
-                series(&LOG_REMOVED, "instance=\"a\",store=\"content\""),
-                "0+1000x150",
-            )],
+            vec![(series(&LOG_SIZE, one), "99x150"), (series(&LOG_LIMIT, one), "100x150")],
+            vec![(series(&LOG_REMOVED, "instance=\"a\",store=\"content\""), "0+1000x150")],
         ],
     }
 }

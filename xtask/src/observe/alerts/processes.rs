@@ -93,10 +93,7 @@ pub(super) fn no_feedback() -> Alert {
             "Start the process, or repair what `/readyz` names.",
             "If you removed the service on purpose, silence the alert for a day. Then it ends.",
         ],
-        faults: vec![
-            readiness("feedback", "0x150"),
-            readiness("feedback", "1x100"),
-        ],
+        faults: vec![readiness("feedback", "0x150"), readiness("feedback", "1x100")],
     }
 }
 
@@ -172,13 +169,8 @@ pub(super) fn process_is_down() -> Alert {
 pub(super) fn process_restarts() -> Alert {
     let restarts = of(&UPTIME).over("30m").max_of("resets", &["instance"]);
     // Other programs have a metric of this name, too.
-    let ours = of(&READY)
-        .over("30m")
-        .max_of("last_over_time", &["instance"]);
-    let uptime = (
-        series(&UPTIME, "instance=\"a\""),
-        "0+60x100 0+60x4 0+60x4 0+60x4 0+60x4",
-    );
+    let ours = of(&READY).over("30m").max_of("last_over_time", &["instance"]);
+    let uptime = (series(&UPTIME, "instance=\"a\""), "0+60x100 0+60x4 0+60x4 0+60x4 0+60x4");
     Alert {
         name: "PostriderRestarts",
         query: format!("{restarts} > 2 and {ours}"),

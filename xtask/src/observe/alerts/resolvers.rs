@@ -26,9 +26,6 @@ pub(super) fn resolver_breaks_dane() -> Alert {
              `delivery.dns_servers`. Workers notice a repair by themselves. `postrider retry` then sends the mail that waits.",
             "To do without DANE, set `delivery.tls.dane = \"off\"`.",
         ],
-        faults: vec![vec![(
-            series(&DNSSEC_MISSING, "need=\"TLSA answers\""),
-            "0x5 1x150",
-        )]],
+        faults: vec![vec![(series(&DNSSEC_MISSING, "need=\"TLSA answers\""), "0x5 1x150")]],
     }
 }

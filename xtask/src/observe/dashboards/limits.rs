@@ -8,11 +8,7 @@ use crate::observe::query::shown;
 
 pub(super) fn panels() -> [Panel; 4] {
     // All workers report the same values.
-    let of = |metric| {
-        shown(metric)
-            .only("provider", "$provider")
-            .max(&["provider", "source"])
-    };
+    let of = |metric| shown(metric).only("provider", "$provider").max(&["provider", "source"]);
     let name = "{{provider}} from {{source}}";
     [
         Panel::lines(

@@ -42,9 +42,7 @@ pub(super) fn overview() -> Dashboard {
 fn overview_now() -> Vec<Panel> {
     let (recipients, outcomes) = (shown(&RECIPIENTS).over("3m"), shown(&OUTCOMES).over("3m"));
     let deferred = outcomes.clone().only("outcome", "deferred");
-    let urgent = shown(&WAITING_OLDEST)
-        .only("class", "transactional")
-        .except("reason", ON_REQUEST);
+    let urgent = shown(&WAITING_OLDEST).only("class", "transactional").except("reason", ON_REQUEST);
     vec![
         Panel::number(
             "Accepted now",
@@ -81,10 +79,8 @@ fn overview_now() -> Vec<Panel> {
 
 /// The number of waiting jobs. Its label `count` says whether it is exact.
 fn all_waiting() -> String {
-    let (all, estimated) = (
-        waiting(&shown(&WAITING), &[]),
-        waiting(&shown(&WAITING_ESTIMATED), &[]),
-    );
+    let (all, estimated) =
+        (waiting(&shown(&WAITING), &[]), waiting(&shown(&WAITING_ESTIMATED), &[]));
     let labelled =
         |query: &str, count| format!(r#"label_replace({query}, "count", "{count}", "", "")"#);
     let estimate = labelled(&format!("{all} and {estimated} > 0"), "estimated");
@@ -96,20 +92,10 @@ fn overview_health() -> Vec<Panel> {
     let bounded = shown(&STREAM_USAGE).except("stream", ROLLING_STREAMS);
     let gauge = |title, unit, query, about| Panel::number(title, unit, query, about).link("queue");
     vec![
-        Panel::number(
-            "Ingests ready",
-            COUNT,
-            ready("ingest"),
-            "Processes that can accept mail.",
-        )
-        .thresholds(RED_AT_ZERO),
-        Panel::number(
-            "Workers ready",
-            COUNT,
-            ready("delivery"),
-            "Processes that can send mail.",
-        )
-        .thresholds(RED_AT_ZERO),
+        Panel::number("Ingests ready", COUNT, ready("ingest"), "Processes that can accept mail.")
+            .thresholds(RED_AT_ZERO),
+        Panel::number("Workers ready", COUNT, ready("delivery"), "Processes that can send mail.")
+            .thresholds(RED_AT_ZERO),
         gauge(
             "NATS storage",
             SHARE,
@@ -154,15 +140,9 @@ fn overview_waiting() -> Vec<Panel> {
             WAITING_MAIL,
         )
         .link("providers"),
-        Panel::lines(
-            "Why attempts fail",
-            PER_SECOND,
-            failures,
-            "{{reason}}",
-            FAILURES,
-        )
-        .link("providers")
-        .traces(FAILED_ATTEMPTS),
+        Panel::lines("Why attempts fail", PER_SECOND, failures, "{{reason}}", FAILURES)
+            .link("providers")
+            .traces(FAILED_ATTEMPTS),
     ]
 }
 
@@ -201,10 +181,7 @@ fn overview_lines() -> Vec<Panel> {
             "Recipients per second. The gap between the lines is mail that waits or was \
                  not delivered.",
         )
-        .and(
-            outcome_rate(&shown(&OUTCOMES), "delivered", &[]),
-            "delivered",
-        )
+        .and(outcome_rate(&shown(&OUTCOMES), "delivered", &[]), "delivered")
         .link("tenants"),
         Panel::lines(
             "Outcomes",

@@ -21,10 +21,7 @@ pub(super) fn queue() -> Dashboard {
         title: "Queue and brokers",
         about: "Does mail pile up, and is there room for it?",
         variables: vec![],
-        panels: [mail(), room(), processes()]
-            .into_iter()
-            .flatten()
-            .collect(),
+        panels: [mail(), room(), processes()].into_iter().flatten().collect(),
     }
 }
 

@@ -8,18 +8,12 @@ use super::Panel;
 impl Panel {
     /// Links to `dashboard`, with the same time, data source and installation.
     pub(crate) fn link(self, dashboard: &'static str) -> Self {
-        Self {
-            link: Some(dashboard),
-            ..self
-        }
+        Self { link: Some(dashboard), ..self }
     }
 
     /// Links to the traces that the TraceQL `query` finds in the chosen time.
     pub(crate) fn traces(self, query: &'static str) -> Self {
-        Self {
-            traces: Some(query),
-            ..self
-        }
+        Self { traces: Some(query), ..self }
     }
 
     pub(crate) fn links_to_traces(&self) -> bool {
@@ -31,9 +25,7 @@ impl Panel {
             let kept = "${__url_time_range}&${datasource:queryparam}&${job:queryparam}";
             json!({"title": format!("More on {name}"), "url": format!("/d/postrider-{name}?{kept}")})
         });
-        let traces = self
-            .traces
-            .map(|query| json!({"title": "Traces", "url": explore(query)}));
+        let traces = self.traces.map(|query| json!({"title": "Traces", "url": explore(query)}));
         dashboard.into_iter().chain(traces).collect()
     }
 }
@@ -50,8 +42,5 @@ fn explore(query: &str) -> String {
     for name in ["traces", "__from", "__to"] {
         panes = panes.replace(&format!("%24%7B{name}%7D"), &format!("${{{name}}}"));
     }
-    format!(
-        "/explore?schemaVersion=1&panes={}",
-        panes.replace('+', "%20")
-    )
+    format!("/explore?schemaVersion=1&panes={}", panes.replace('+', "%20"))
 }

@@ -9,14 +9,8 @@ const WAITING: &str = "Waiting";
 const OLDEST: &str = "Oldest";
 /// Reasons that are no fault, and those that need an operator. All others are limits, in orange.
 const PLAIN: [&str; 2] = ["queued", "scheduled"];
-const RED: [&str; 6] = [
-    "no_worker",
-    "circuit_breaker",
-    "no_connection",
-    "silent_server",
-    "provider",
-    "source",
-];
+const RED: [&str; 6] =
+    ["no_worker", "circuit_breaker", "no_connection", "silent_server", "provider", "source"];
 
 impl Panel {
     /// A table of the number of `jobs` and the age of the `oldest`, at the end of the chosen time.
@@ -27,10 +21,7 @@ impl Panel {
         about: &'static str,
     ) -> Self {
         let table = Self::lines(title, "locale", jobs, WAITING, about).and(oldest, OLDEST);
-        Self {
-            form: Form::Table,
-            ..table
-        }
+        Self { form: Form::Table, ..table }
     }
 }
 
@@ -54,13 +45,10 @@ pub(super) fn transformations() -> Value {
 }
 
 pub(super) fn overrides() -> Value {
-    let colours = PLAIN
-        .map(|reason| (reason, "text"))
-        .into_iter()
-        .chain(RED.map(|reason| (reason, "red")));
-    let colours: Value = colours
-        .map(|(reason, colour)| (reason, json!({"color": colour})))
-        .collect();
+    let colours =
+        PLAIN.map(|reason| (reason, "text")).into_iter().chain(RED.map(|reason| (reason, "red")));
+    let colours: Value =
+        colours.map(|(reason, colour)| (reason, json!({"color": colour}))).collect();
     json!([
         {"matcher": {"id": "byName", "options": OLDEST}, "properties": [{"id": "unit", "value": "s"}]},
         {"matcher": {"id": "byName", "options": "Reason"}, "properties": [

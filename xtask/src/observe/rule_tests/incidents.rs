@@ -74,11 +74,7 @@ fn of_providers() -> Vec<Incident> {
     });
     let bounced = series(&TENANT_OUTCOMES, "tenant=\"acme\",outcome=\"bounced\"");
     vec![
-        (
-            "provider-rate-limit",
-            vec![defers("google")],
-            &["ProviderDefers"],
-        ),
+        ("provider-rate-limit", vec![defers("google")], &["ProviderDefers"]),
         (
             "refused-connections",
             [refuses("google"), vec![stuck("circuit_breaker")]].concat(),
@@ -103,11 +99,7 @@ fn of_providers() -> Vec<Incident> {
             ],
             &["MailIsStuck"],
         ),
-        (
-            "half-bounces",
-            vec![(bounced, "0x60 0+98x90")],
-            &["Bounces"],
-        ),
+        ("half-bounces", vec![(bounced, "0x60 0+98x90")], &["Bounces"]),
     ]
 }
 
@@ -118,26 +110,11 @@ fn of_servers() -> Vec<Incident> {
         (series(&READER_LAG, "reader=\"timelines\""), AGES),
     ];
     let nats_is_down = ["ingest", "delivery", "feedback"].map(|service| ready(service, FAILS));
-    let store_is_full = vec![
-        (series(&QUEUE_USAGE, ""), "0.2x60 0.8x90"),
-        ready("ingest", FAILS),
-    ];
+    let store_is_full = vec![(series(&QUEUE_USAGE, ""), "0.2x60 0.8x90"), ready("ingest", FAILS)];
     vec![
-        (
-            "redis-down",
-            redis_is_down,
-            &["LimitsNotShared", "ReaderLags"],
-        ),
-        (
-            "nats-down",
-            nats_is_down.into(),
-            &["NoIngest", "NoWorker", "NoFeedback"],
-        ),
-        (
-            "redis-full",
-            vec![(series(&REDIS_USAGE, ""), "0.5x60 1x90")],
-            &["RedisFills"],
-        ),
+        ("redis-down", redis_is_down, &["LimitsNotShared", "ReaderLags"]),
+        ("nats-down", nats_is_down.into(), &["NoIngest", "NoWorker", "NoFeedback"]),
+        ("redis-full", vec![(series(&REDIS_USAGE, ""), "0.5x60 1x90")], &["RedisFills"]),
         ("store-full", store_is_full, &["StorageFills", "NoIngest"]),
         (
             "certificate",

@@ -51,15 +51,8 @@ impl<G> Sample<G> {
     ) -> Result<Self, QueueError> {
         // An even number, because scheduled batches alternate with their indexes.
         let pairs = (PAGE_BYTES * state.messages / state.bytes.max(1) / 2).clamp(1, 32);
-        let page_size = PageSize {
-            messages: 2 * pairs as usize,
-            bytes: MAX_PAGE_BYTES,
-        };
-        let end = Stratum {
-            from: state.last_sequence + 1,
-            remaining: 0,
-            page: Vec::new(),
-        };
+        let page_size = PageSize { messages: 2 * pairs as usize, bytes: MAX_PAGE_BYTES };
+        let end = Stratum { from: state.last_sequence + 1, remaining: 0, page: Vec::new() };
         let (mut strata, mut next) = (vec![end], (0, state.first_sequence));
         for _ in 0..PAGES {
             let (position, from) = next;

@@ -19,10 +19,7 @@ const MAX_MESSAGES: u64 = 80_000;
 /// A stream with more bytes is sampled.
 const MAX_BYTES: u64 = 256 << 20;
 /// Small, because submissions use the same connection.
-const PAGE_SIZE: PageSize = PageSize {
-    messages: 500,
-    bytes: 1 << 20,
-};
+const PAGE_SIZE: PageSize = PageSize { messages: 500, bytes: 1 << 20 };
 
 /// What is known about the jobs of a stream.
 #[derive(Debug)]

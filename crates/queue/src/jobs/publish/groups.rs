@@ -13,9 +13,7 @@ pub(crate) struct Groups<T>(HashMap<(Lane, Class), Group<T>>);
 
 impl<T: Item> Groups<T> {
     pub(crate) fn of(lanes: &LaneMap, limits: BatchLimits) -> Self {
-        let streams = lanes
-            .lanes()
-            .flat_map(|lane| Class::ALL.map(|class| (lane.clone(), class)));
+        let streams = lanes.lanes().flat_map(|lane| Class::ALL.map(|class| (lane.clone(), class)));
         Self(streams.map(|stream| (stream, Group::new(limits))).collect())
     }
 

@@ -58,9 +58,7 @@ impl Publisher {
         });
         republishing
             .try_buffer_unordered(CONCURRENCY)
-            .try_fold(0, |sum, republished| {
-                std::future::ready(Ok(sum + republished))
-            })
+            .try_fold(0, |sum, republished| std::future::ready(Ok(sum + republished)))
             .await
     }
 
@@ -75,15 +73,9 @@ impl Publisher {
         if let Some(at) = at {
             headers.insert(NATS_SCHEDULE, format!("@at {at}"));
         }
-        headers.insert(
-            NATS_EXPECTED_LAST_SUBJECT_SEQUENCE,
-            HeaderValue::from(schedule.sequence),
-        );
-        let replacement = Entry {
-            subject: schedule.subject.to_string(),
-            headers,
-            payload: schedule.payload,
-        };
+        headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, HeaderValue::from(schedule.sequence));
+        let replacement =
+            Entry { subject: schedule.subject.to_string(), headers, payload: schedule.payload };
         match self.publish_once(replacement).await {
             Ok(_) => Ok(1),
             Err(QueueError::Superseded) => Ok(0),

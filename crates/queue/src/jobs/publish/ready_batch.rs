@@ -58,28 +58,19 @@ impl Publisher {
     ) -> Vec<Committed> {
         let batches = group_by_domain(&jobs);
         if let Some(average) = self.jobs_per_message.get(&lane.stream(class, Stage::Ready)) {
-            batches
-                .iter()
-                .for_each(|positions| average.record(positions.len()));
+            batches.iter().for_each(|positions| average.record(positions.len()));
         }
-        let messages: Vec<Entry> = batches
-            .iter()
-            .map(|positions| pack(&jobs, positions))
-            .collect();
+        let messages: Vec<Entry> = batches.iter().map(|positions| pack(&jobs, positions)).collect();
         // A few messages are published separately and concurrently.
         let chunk_size = match messages.len() {
             few if few < commit::MIN_BATCH => 1,
             many => many,
         };
-        let storing = messages
-            .chunks(chunk_size)
-            .map(|batch| self.store_batch(batch));
+        let storing = messages.chunks(chunk_size).map(|batch| self.store_batch(batch));
         let stored = join_all(storing).await.into_iter().flatten();
         let mut outcomes = vec![Committed::Unknown; jobs.len()];
         for (positions, outcome) in batches.iter().zip(stored) {
-            positions
-                .iter()
-                .for_each(|position| outcomes[*position] = outcome);
+            positions.iter().for_each(|position| outcomes[*position] = outcome);
         }
         outcomes
     }
@@ -187,20 +178,14 @@ mod tests {
         let mut jobs = ["a", "b", "a", "a", "b", "c"].map(|to| job(to, 10));
         assert_eq!(group_by_domain(&jobs), [vec![0, 2, 3], vec![1, 4], vec![5]]);
         jobs[2].batching = Batching::Single;
-        assert_eq!(
-            group_by_domain(&jobs),
-            [vec![0, 3], vec![1, 4], vec![2], vec![5]]
-        );
+        assert_eq!(group_by_domain(&jobs), [vec![0, 3], vec![1, 4], vec![2], vec![5]]);
     }
 
     #[test]
     fn a_message_is_bounded_by_jobs_and_bytes() {
         let sizes = |bytes: &[usize]| {
             let jobs: Vec<ReadyJob> = bytes.iter().map(|bytes| job("a", *bytes)).collect();
-            group_by_domain(&jobs)
-                .iter()
-                .map(Vec::len)
-                .collect::<Vec<_>>()
+            group_by_domain(&jobs).iter().map(Vec::len).collect::<Vec<_>>()
         };
         assert_eq!(sizes(&[10; 150]), [64, 64, 22]);
         assert_eq!(sizes(&[200 << 10; 5]), [2, 2, 1]);

@@ -22,11 +22,8 @@ use crate::nats::group::{BatchLimits, Item};
 use crate::{Lane, Pulled, QueueError};
 
 /// Under load, a commit waits briefly for more jobs, because a deferral is not urgent.
-pub(crate) const BATCH_LIMITS: BatchLimits = BatchLimits {
-    items: 256,
-    bytes: 1 << 20,
-    linger: Duration::from_millis(50),
-};
+pub(crate) const BATCH_LIMITS: BatchLimits =
+    BatchLimits { items: 256, bytes: 1 << 20, linger: Duration::from_millis(50) };
 /// The maximum number of jobs in a batch.
 const MAX_JOBS: usize = 64;
 /// The size limit of a batch. A single job may exceed it.
@@ -42,10 +39,7 @@ pub(crate) const HEADER: &str = "Postrider-Scheduled-Batch";
 /// The size of an encoded job id.
 const ID_BYTES: usize = 16;
 /// How many batch indexes one request reads.
-const INDEX_PAGE: PageSize = PageSize {
-    messages: 500,
-    bytes: 8 << 20,
-};
+const INDEX_PAGE: PageSize = PageSize { messages: 500, bytes: 8 << 20 };
 
 /// Whether a job may share its message with others (ADR 18).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,9 +100,7 @@ pub(crate) fn group_by_schedule(jobs: &[WaitingJob], now: Timestamp) -> Vec<Vec<
 }
 
 fn spread(now: Timestamp, at: Timestamp) -> Duration {
-    between(now, at)
-        .mul_f64(SPREAD)
-        .clamp(SHORTEST_SPREAD, LONGEST_SPREAD)
+    between(now, at).mul_f64(SPREAD).clamp(SHORTEST_SPREAD, LONGEST_SPREAD)
 }
 
 fn between(from: Timestamp, to: Timestamp) -> Duration {
@@ -132,9 +124,7 @@ pub(crate) fn decode(mut payload: Bytes) -> Result<Vec<(JobId, Bytes)>, QueueErr
     let mut jobs = Vec::new();
     while payload.has_remaining() {
         let mut id = [0; ID_BYTES];
-        let length = payload
-            .try_copy_to_slice(&mut id)
-            .and_then(|()| payload.try_get_u32());
+        let length = payload.try_copy_to_slice(&mut id).and_then(|()| payload.try_get_u32());
         match length.map(|length| length as usize) {
             Ok(length) if length <= payload.len() => {
                 jobs.push((JobId::from_bytes(id), payload.split_to(length)));
@@ -322,12 +312,7 @@ mod tests {
 
     #[test]
     fn jobs_that_are_due_at_about_the_same_time_share_a_batch() {
-        let jobs = [
-            job(10_240, 1),
-            job(60_000, 1),
-            job(10_000, 1),
-            job(61_001, 1),
-        ];
+        let jobs = [job(10_240, 1), job(60_000, 1), job(10_000, 1), job(61_001, 1)];
         assert_eq!(
             group_by_schedule(&jobs, Timestamp::UNIX_EPOCH),
             [vec![2, 0], vec![1], vec![3]],

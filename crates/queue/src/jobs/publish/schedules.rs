@@ -43,13 +43,7 @@ impl Publisher {
             false => batching,
         };
         let lane = self.lanes.lane(to, job);
-        let job = WaitingJob {
-            id: job,
-            to: to.clone(),
-            at,
-            payload,
-            batching,
-        };
+        let job = WaitingJob { id: job, to: to.clone(), at, payload, batching };
         self.store_waiting(lane, class, job).await
     }
 
@@ -96,8 +90,7 @@ impl Publisher {
             .collect();
         let stored = match entries.last() {
             Some(index) if has_batches => {
-                self.store_batches(lane, class, &entries, &index.subject)
-                    .await
+                self.store_batches(lane, class, &entries, &index.subject).await
             }
             Some(_) | None => self.store_singles(&entries).await,
         };
@@ -109,11 +102,7 @@ impl Publisher {
     async fn store_singles(&self, entries: &[Entry]) -> Committed {
         let outcomes = commit::store(&self.jetstream, entries).await;
         let is_stored = |outcome: &Committed| *outcome == Committed::Stored;
-        if outcomes.iter().all(is_stored) {
-            Committed::Stored
-        } else {
-            Committed::RetryAlone
-        }
+        if outcomes.iter().all(is_stored) { Committed::Stored } else { Committed::RetryAlone }
     }
 
     /// Stores `entries`, which end with the batch index on the subject `index`.
@@ -155,15 +144,8 @@ impl Publisher {
     /// Sends a message that nats-server always refuses, so it is harmless even if it arrives late.
     async fn write_barrier(&self, subject: &str) -> Result<(), QueueError> {
         let mut headers = HeaderMap::new();
-        headers.insert(
-            NATS_EXPECTED_LAST_SEQUENCE,
-            HeaderValue::from(IMPOSSIBLE_SEQUENCE),
-        );
-        let barrier = Entry {
-            subject: subject.to_owned(),
-            headers,
-            payload: Bytes::new(),
-        };
+        headers.insert(NATS_EXPECTED_LAST_SEQUENCE, HeaderValue::from(IMPOSSIBLE_SEQUENCE));
+        let barrier = Entry { subject: subject.to_owned(), headers, payload: Bytes::new() };
         loop {
             match self.publish_once(barrier.clone()).await {
                 Ok(_)
@@ -201,19 +183,12 @@ impl Publisher {
             return Ok(vec![]);
         }
         // Without the index, the jobs no longer count as waiting.
-        match self
-            .purge(&batch.lane, batch.class, &batch.index_subject)
-            .await
-        {
+        match self.purge(&batch.lane, batch.class, &batch.index_subject).await {
             // The index is already gone, so a worker may have unpacked the batch before.
             Ok(0) => Ok(batch.into_redelivered()),
             Ok(_) => Ok(batch.into_jobs()),
             Err(error) => {
-                batch
-                    .message
-                    .lease
-                    .give_back_after(UNPACK_RETRY_DELAY)
-                    .await;
+                batch.message.lease.give_back_after(UNPACK_RETRY_DELAY).await;
                 Err(error)
             }
         }
@@ -237,10 +212,7 @@ impl Publisher {
         class: Class,
     ) -> Result<Stream<()>, QueueError> {
         let name = lane.stream(class, Stage::Deferred);
-        self.jetstream
-            .get_stream_no_info(name)
-            .await
-            .map_err(QueueError::from_request)
+        self.jetstream.get_stream_no_info(name).await.map_err(QueueError::from_request)
     }
 }
 
@@ -268,16 +240,8 @@ fn batch_schedule(lane: &Lane, class: Class, jobs: &[&WaitingJob]) -> Vec<Entry>
     let (payload, index) = scheduled_batch::encode(jobs.iter().map(|job| (job.id, &job.payload)));
     let mut headers = schedule_headers(at, lane.due_subject(class, to));
     headers.insert(scheduled_batch::HEADER, index_subject.as_str());
-    let schedule = Entry {
-        subject: lane.schedule_subject(class, to, id),
-        headers,
-        payload,
-    };
-    let index = Entry {
-        subject: index_subject,
-        headers: HeaderMap::new(),
-        payload: index,
-    };
+    let schedule = Entry { subject: lane.schedule_subject(class, to, id), headers, payload };
+    let index = Entry { subject: index_subject, headers: HeaderMap::new(), payload: index };
     vec![schedule, index]
 }
 

@@ -90,13 +90,7 @@ impl Publisher {
 
     fn locations<'a>(&'a self, class: Class, to: &'a Domain, job: JobId) -> Vec<JobLocation<'a>> {
         let lanes = self.lanes.candidate_lanes(to, job).into_iter();
-        let locations = lanes.map(|lane| JobLocation {
-            publisher: self,
-            lane,
-            class,
-            to,
-            job,
-        });
+        let locations = lanes.map(|lane| JobLocation { publisher: self, lane, class, to, job });
         locations.collect()
     }
 }
@@ -113,10 +107,9 @@ struct JobLocation<'a> {
 impl JobLocation<'_> {
     async fn pending(&self) -> Result<Option<PendingSchedule>, QueueError> {
         match self.last(&self.schedule_subject(self.job)).await? {
-            Some(own) => Ok(Some(PendingSchedule {
-                due_at: due_at(&own.headers),
-                payload: own.payload,
-            })),
+            Some(own) => {
+                Ok(Some(PendingSchedule { due_at: due_at(&own.headers), payload: own.payload }))
+            }
             None => self.pending_in_batch().await,
         }
     }
@@ -138,12 +131,8 @@ impl JobLocation<'_> {
             return Ok(None);
         };
         let (jetstream, indexes) = (&self.publisher.jetstream, self.lane.indexes(self.class));
-        let found = index_cache
-            .find(jetstream, &stream, &indexes, self.job, since)
-            .await?;
-        let id = found
-            .as_deref()
-            .and_then(|index| index.rsplit_once('.')?.1.parse().ok());
+        let found = index_cache.find(jetstream, &stream, &indexes, self.job, since).await?;
+        let id = found.as_deref().and_then(|index| index.rsplit_once('.')?.1.parse().ok());
         match id {
             Some(id) => self.stored_batch(id).await,
             None => Ok(None),
@@ -190,15 +179,8 @@ impl JobLocation<'_> {
         payload: Bytes,
     ) -> Result<(), QueueError> {
         let mut headers = schedule_headers(at, self.lane.due_subject(self.class, self.to));
-        headers.insert(
-            NATS_EXPECTED_LAST_SUBJECT_SEQUENCE,
-            HeaderValue::from(sequence),
-        );
-        let due = Entry {
-            subject: self.schedule_subject(self.job),
-            headers,
-            payload,
-        };
+        headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, HeaderValue::from(sequence));
+        let due = Entry { subject: self.schedule_subject(self.job), headers, payload };
         match self.publisher.publish_once(due).await {
             Ok(_) | Err(QueueError::Superseded) => Ok(()),
             Err(error) => Err(error),
@@ -217,15 +199,8 @@ impl JobLocation<'_> {
             let (payload, _) =
                 scheduled_batch::encode(batch.jobs.iter().map(|(id, job)| (*id, job)));
             let mut headers = batch.headers;
-            headers.insert(
-                NATS_EXPECTED_LAST_SUBJECT_SEQUENCE,
-                HeaderValue::from(batch.sequence),
-            );
-            let rest = Entry {
-                subject,
-                headers,
-                payload,
-            };
+            headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, HeaderValue::from(batch.sequence));
+            let rest = Entry { subject, headers, payload };
             match self.publisher.publish_once(rest).await {
                 Ok(_) => return Ok(()),
                 Err(QueueError::Superseded) => {}

@@ -59,9 +59,7 @@ pub(crate) struct PulledStream {
 
 impl std::fmt::Debug for PulledStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PulledStream")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
+        f.debug_struct("PulledStream").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
@@ -138,10 +136,7 @@ impl Acks {
     pub(crate) fn add(&self, delivery: Delivery, confirmation: Option<oneshot::Sender<()>>) {
         let stream = Arc::clone(&delivery.stream);
         let mut settled = stream.settled.lock();
-        settled.push(PendingAck {
-            delivery,
-            confirmation,
-        });
+        settled.push(PendingAck { delivery, confirmation });
     }
 
     /// Sends the queued acknowledgements at every interval. A slow stream does not block others.
@@ -192,10 +187,7 @@ impl Acks {
         if let Err(error) = last.delivery.acker.double_ack_with(AckKind::Ack).await {
             return tracing::debug!(%error, "nats-server did not answer, leaving jobs to redelivery");
         }
-        for confirmation in settled
-            .into_iter()
-            .filter_map(|settled| settled.confirmation)
-        {
+        for confirmation in settled.into_iter().filter_map(|settled| settled.confirmation) {
             // The receiver may have stopped waiting.
             let _ = confirmation.send(());
         }

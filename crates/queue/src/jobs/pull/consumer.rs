@@ -77,8 +77,6 @@ pub(crate) async fn create_or_update(
     config: &pull::Config,
     stream: &str,
 ) -> Result<(), ConsumerError> {
-    let created = jetstream
-        .create_consumer_on_stream(config.clone(), stream)
-        .await;
+    let created = jetstream.create_consumer_on_stream(config.clone(), stream).await;
     created.map(|_: PullConsumer| ())
 }

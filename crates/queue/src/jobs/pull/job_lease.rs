@@ -82,15 +82,9 @@ pub struct JobLease {
 impl JobLease {
     /// The lease of a message with a single job.
     pub(crate) fn of(lease: LeaseHandle) -> Self {
-        let message = LeasedMessage {
-            lease,
-            unsettled: AtomicUsize::new(1),
-            confirmation: Mutex::default(),
-        };
-        Self {
-            message: Arc::new(message),
-            batch_member: None,
-        }
+        let message =
+            LeasedMessage { lease, unsettled: AtomicUsize::new(1), confirmation: Mutex::default() };
+        Self { message: Arc::new(message), batch_member: None }
     }
 
     /// Splits the lease of a batch into one lease for each of its `jobs`.
@@ -98,14 +92,9 @@ impl JobLease {
         let (message, requeuer) = (self.message, Arc::new(requeuer));
         message.unsettled.store(jobs.len(), Ordering::Release);
         let leases = jobs.into_iter().map(|payload| {
-            let batch_member = BatchMember {
-                requeuer: Arc::clone(&requeuer),
-                payload: payload.clone(),
-            };
-            let lease = Self {
-                message: Arc::clone(&message),
-                batch_member: Some(batch_member),
-            };
+            let batch_member =
+                BatchMember { requeuer: Arc::clone(&requeuer), payload: payload.clone() };
+            let lease = Self { message: Arc::clone(&message), batch_member: Some(batch_member) };
             (payload, lease)
         });
         leases.collect()
@@ -135,11 +124,7 @@ impl JobLease {
     /// Settles the job. nats-server removes it at once, or after all other jobs of its message are settled, too.
     pub async fn settle_now(self) {
         if let Some(delivery) = self.message.settle_one() {
-            self.message
-                .lease
-                .acks()
-                .send(&delivery, AckKind::Ack)
-                .await;
+            self.message.lease.acks().send(&delivery, AckKind::Ack).await;
             if let Some(confirmation) = self.message.take_sender() {
                 // The receivers may have stopped waiting.
                 let _ = confirmation.send(());
@@ -202,10 +187,7 @@ impl JobLease {
             return;
         };
         let acks = self.message.lease.acks();
-        if let Some(BatchMember {
-            requeuer, payload, ..
-        }) = self.batch_member.take()
-        {
+        if let Some(BatchMember { requeuer, payload, .. }) = self.batch_member.take() {
             if !acks.is_current(delivery.connection) {
                 return;
             }

@@ -110,9 +110,7 @@ pub struct JobLeases {
 
 impl std::fmt::Debug for JobLeases {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("JobLeases")
-            .field("count", &self.count())
-            .finish_non_exhaustive()
+        f.debug_struct("JobLeases").field("count", &self.count()).finish_non_exhaustive()
     }
 }
 
@@ -197,21 +195,9 @@ impl JobLeases {
             return None;
         }
         let generation = self.generations.fetch_add(1, Ordering::Relaxed);
-        entries.insert(
-            key.clone(),
-            Entry {
-                delivery,
-                validity,
-                was_forgotten: false,
-                generation,
-            },
-        );
+        entries.insert(key.clone(), Entry { delivery, validity, was_forgotten: false, generation });
         let leases = self.clone();
-        Some(JobLease::of(LeaseHandle {
-            key,
-            generation,
-            leases,
-        }))
+        Some(JobLease::of(LeaseHandle { key, generation, leases }))
     }
 
     /// The number of messages with a lease. A message can contain several jobs.
@@ -282,14 +268,9 @@ async fn send_progress(leases: &[(Key, Arc<Acker>)]) -> Result<(), QueueError> {
         return Ok(());
     };
     for (_, acker) in rest {
-        acker
-            .ack_with(AckKind::Progress)
-            .await
-            .map_err(QueueError::from_request)?;
+        acker.ack_with(AckKind::Progress).await.map_err(QueueError::from_request)?;
     }
-    last.double_ack_with(AckKind::Progress)
-        .await
-        .map_err(QueueError::from_request)
+    last.double_ack_with(AckKind::Progress).await.map_err(QueueError::from_request)
 }
 
 /// Refers to a lease, and does not keep it. Cheap to clone.
@@ -305,11 +286,7 @@ impl LeaseHandle {
     pub fn is_valid(&self) -> bool {
         let entries = self.leases.lock();
         let entry = self.entry(&entries);
-        entry.is_some_and(|entry| {
-            entry
-                .validity
-                .is_valid(Instant::now(), self.leases.ack_wait)
-        })
+        entry.is_some_and(|entry| entry.validity.is_valid(Instant::now(), self.leases.ack_wait))
     }
 
     /// How the message was delivered. `None` if a newer lease has replaced this one.
@@ -366,10 +343,7 @@ mod tests {
     async fn a_late_renewal_loses_the_lease_for_good() {
         let stopped = Validity::Since(after(0)).renewed(after(40), after(40), ACK_WAIT);
         assert_eq!(stopped, Validity::Lost);
-        assert_eq!(
-            stopped.renewed(after(41), after(41), ACK_WAIT),
-            Validity::Lost
-        );
+        assert_eq!(stopped.renewed(after(41), after(41), ACK_WAIT), Validity::Lost);
         assert!(!stopped.is_valid(after(41), ACK_WAIT));
     }
 

@@ -53,9 +53,7 @@ impl Compression {
     pub(super) fn compress(&self, batch: Vec<u8>) -> Bytes {
         let is_on = self.begins_at.lock().is_some_and(|at| at <= Instant::now());
         let compressed = is_on.then(|| zstd::bulk::compress(&batch, LEVEL).ok());
-        let smaller = compressed
-            .flatten()
-            .filter(|frame| frame.len() < batch.len());
+        let smaller = compressed.flatten().filter(|frame| frame.len() < batch.len());
         smaller.unwrap_or(batch).into()
     }
 }
@@ -63,9 +61,7 @@ impl Compression {
 /// The batch in a message of the EVENTS stream, compressed or not. A damaged payload is returned unchanged, so that its
 /// reader reports it like any other unreadable batch.
 pub fn decompress_events(payload: Bytes) -> Bytes {
-    let batch = payload
-        .starts_with(&MAGIC)
-        .then(|| zstd::decode_all(&*payload).ok());
+    let batch = payload.starts_with(&MAGIC).then(|| zstd::decode_all(&*payload).ok());
     batch.flatten().map_or(payload, Bytes::from)
 }
 

@@ -45,8 +45,7 @@ impl Objects {
         let mut digest = Sha256::new();
         for chunk in content.chunks(CHUNK_BYTES) {
             digest.update(chunk);
-            self.publish(chunk_subject(name), content.slice_ref(chunk))
-                .await?;
+            self.publish(chunk_subject(name), content.slice_ref(chunk)).await?;
         }
         let now = SystemClock.now().as_second();
         let info = ObjectInfo {
@@ -69,11 +68,7 @@ impl Objects {
 
     /// The first `max_bytes` of an object.
     pub(crate) async fn read(&self, name: &str, max_bytes: usize) -> Result<Bytes, QueueError> {
-        let object = self
-            .store
-            .get(name)
-            .await
-            .map_err(QueueError::from_request)?;
+        let object = self.store.get(name).await.map_err(QueueError::from_request)?;
         let size = object.info().size.min(max_bytes);
         let mut content = Vec::with_capacity(size);
         let read = object.take(size as u64).read_to_end(&mut content).await;
@@ -107,11 +102,7 @@ impl Objects {
     }
 
     async fn publish(&self, subject: String, payload: Bytes) -> Result<(), QueueError> {
-        let entry = Entry {
-            subject,
-            headers: HeaderMap::new(),
-            payload,
-        };
+        let entry = Entry { subject, headers: HeaderMap::new(), payload };
         commit::publish_one(&self.jetstream, &entry).await
     }
 }

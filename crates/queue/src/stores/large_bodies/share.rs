@@ -55,10 +55,7 @@ impl Shares {
         used.retain(|_, usage| usage.counted_at.elapsed() < COUNT_TTL);
         let usage = match used.get(tenant) {
             Some(usage) => *usage,
-            None => Usage {
-                bytes: count.await?,
-                counted_at: Instant::now(),
-            },
+            None => Usage { bytes: count.await?, counted_at: Instant::now() },
         };
         let usage = used.entry(tenant.clone()).or_insert(usage);
         if usage.bytes > 0 && usage.bytes + bytes > share {

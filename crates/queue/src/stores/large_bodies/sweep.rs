@@ -73,9 +73,8 @@ impl LargeBodies {
             let (page, _) = browse(&self.jetstream, stream, ">", from, PAGE_SIZE).await?;
             let Some(last) = page.last() else { break };
             from = last.sequence + 1;
-            let messages = page
-                .iter()
-                .filter(|message| message.subject.split('.').next() != Some(INDEX));
+            let messages =
+                page.iter().filter(|message| message.subject.split('.').next() != Some(INDEX));
             for (_, job) in messages.flat_map(jobs_of) {
                 let unreadable =
                     || QueueError::from_request(format!("{stream} has an unreadable job"));

@@ -82,10 +82,7 @@ mod tests {
 
     #[test]
     fn a_leading_dot_is_doubled_wherever_chunks_meet() {
-        assert_eq!(
-            stuffed(&[b".", b".a\r", b"\n", b".\r\n"]),
-            b"...a\r\n..\r\n"
-        );
+        assert_eq!(stuffed(&[b".", b".a\r", b"\n", b".\r\n"]), b"...a\r\n..\r\n");
         assert_eq!(stuffed(&[b"a\r\n", b".b"]), b"a\r\n..b");
         assert_eq!(stuffed(&[b"a", b".b\r\n..\r\n"]), b"a.b\r\n...\r\n");
     }

@@ -24,20 +24,13 @@ async fn two_messages(server: Server) -> ([String; 2], Seen) {
 #[tokio::test]
 async fn a_chunk_needs_no_dots_and_no_354() {
     let text: &[u8] = b".a\r\n.\r\nno line end";
-    let (shown, seen) = with_options(
-        chunking(),
-        Server::offering(OFFERED),
-        async |mut session| {
-            let chunks = [text];
-            let content = Content::new(&chunks).unwrap();
-            let envelope = envelope_to("bob@b.example");
-            let transaction = Transaction {
-                envelope: &envelope,
-                content: &content,
-            };
-            show(&session.send(&transaction, None, &held).await)
-        },
-    )
+    let (shown, seen) = with_options(chunking(), Server::offering(OFFERED), async |mut session| {
+        let chunks = [text];
+        let content = Content::new(&chunks).unwrap();
+        let envelope = envelope_to("bob@b.example");
+        let transaction = Transaction { envelope: &envelope, content: &content };
+        show(&session.send(&transaction, None, &held).await)
+    })
     .await;
     assert_eq!(shown, "delivered 250 2.0.0 queued");
     assert_eq!(seen.messages, [[text, b"\r\n"].concat()]);
@@ -61,10 +54,7 @@ async fn once_the_last_octet_is_out_a_lost_connection_is_ambiguous() {
     for verb in [Verb::Mail, Verb::Rcpt, Verb::EndOfData] {
         let server = Server::offering(OFFERED).does(verb, Step::Close);
         let ([first, _], _) = two_messages(server).await;
-        assert_eq!(
-            first, "ambiguous: connection closed by the peer at end of data",
-            "{verb}"
-        );
+        assert_eq!(first, "ambiguous: connection closed by the peer at end of data", "{verb}");
     }
     let server = Server::offering(&["CHUNKING"]).does(Verb::Rcpt, Step::Close);
     let ([first, _], _) = two_messages(server).await;
@@ -88,10 +78,7 @@ async fn a_refusal_before_a_chunk_is_heard() {
             let chunks = [&body[..]];
             let content = Content::new(&chunks).unwrap();
             let envelope = envelope_to("bob@b.example");
-            let transaction = Transaction {
-                envelope: &envelope,
-                content: &content,
-            };
+            let transaction = Transaction { envelope: &envelope, content: &content };
             let shown = show(&session.send(&transaction, None, &held).await);
             assert!(!session.is_reusable());
             shown
@@ -110,10 +97,7 @@ async fn a_large_chunk_arrives_whole() {
         let chunks = [&body[..7], &body[7..]];
         let content = Content::new(&chunks).unwrap();
         let envelope = envelope_to("bob@b.example");
-        let transaction = Transaction {
-            envelope: &envelope,
-            content: &content,
-        };
+        let transaction = Transaction { envelope: &envelope, content: &content };
         show(&session.send(&transaction, None, &held).await)
     })
     .await;

@@ -4,14 +4,7 @@ use model::Dsn;
 
 use super::*;
 
-const OFFERS: [&str; 6] = [
-    "PIPELINING",
-    "SIZE 100000",
-    "8BITMIME",
-    "CHUNKING",
-    "DSN",
-    "SMTPUTF8",
-];
+const OFFERS: [&str; 6] = ["PIPELINING", "SIZE 100000", "8BITMIME", "CHUNKING", "DSN", "SMTPUTF8"];
 
 /// Two messages, the first with 8-bit content and everything that can be asked for.
 async fn sent_to(offered: &[&str], framing: Framing) -> ([String; 2], Seen) {
@@ -29,15 +22,9 @@ async fn sent_to(offered: &[&str], framing: Framing) -> ([String; 2], Seen) {
         orcpt: "rfc822;bob@b.example".into(),
     };
     let second = envelope_to("eve@b.example");
-    let options = Options {
-        framing,
-        ..options()
-    };
+    let options = Options { framing, ..options() };
     with_options(options, Server::offering(offered), async |mut session| {
-        let transaction = Transaction {
-            envelope: &first,
-            content: &content,
-        };
+        let transaction = Transaction { envelope: &first, content: &content };
         let shown = [
             show(&session.send(&transaction, Some(&second), &held).await),
             show(&send(&mut session, &second, None).await),

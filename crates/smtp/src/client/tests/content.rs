@@ -28,10 +28,7 @@ fn canonical(text: &[u8]) -> Vec<u8> {
 /// Takes the dots off again (RFC 5321 section 4.5.2).
 fn unstuffed(wire: &[u8]) -> Vec<u8> {
     let lines = wire.split_inclusive(|octet| *octet == b'\n');
-    lines
-        .flat_map(|line| line.strip_prefix(b".").unwrap_or(line))
-        .copied()
-        .collect()
+    lines.flat_map(|line| line.strip_prefix(b".").unwrap_or(line)).copied().collect()
 }
 
 fn every_text_up_to(length: usize) -> Vec<Vec<u8>> {
@@ -59,18 +56,10 @@ async fn through(server: Server, texts: &[Vec<u8>]) -> Seen {
             let (head, tail) = text.split_at(text.len() / 2);
             let chunks = [head, tail];
             let content = Content::new(&chunks).unwrap();
-            let transaction = Transaction {
-                envelope: &envelope,
-                content: &content,
-            };
+            let transaction = Transaction { envelope: &envelope, content: &content };
             let next = (at + 1 < texts.len()).then_some(&envelope);
             let result = session.send(&transaction, next, &held).await;
-            assert_eq!(
-                show(&result),
-                "delivered 250 2.0.0 queued",
-                "{}",
-                text.escape_ascii()
-            );
+            assert_eq!(show(&result), "delivered 250 2.0.0 queued", "{}", text.escape_ascii());
         }
         session.quit().await;
     })
@@ -80,10 +69,7 @@ async fn through(server: Server, texts: &[Vec<u8>]) -> Seen {
 
 #[tokio::test]
 async fn every_text_of_line_ends_and_dots_arrives_as_one_message() {
-    let texts: Vec<Vec<u8>> = every_text_up_to(6)
-        .iter()
-        .map(|text| canonical(text))
-        .collect();
+    let texts: Vec<Vec<u8>> = every_text_up_to(6).iter().map(|text| canonical(text)).collect();
     assert_eq!(texts.len(), 1093);
     for offered in [PIPELINING, &[]] {
         let seen = through(Server::offering(offered), &texts).await;
@@ -110,29 +96,16 @@ async fn texts_that_are_not_canonical_are_never_content() {
 #[tokio::test]
 async fn content_of_any_size_arrives_whole() {
     let line = b".begins with a dot and is quite long, so that blocks end everywhere\r\n";
-    for size in [
-        1,
-        32 * 1024 - 3,
-        32 * 1024 - 2,
-        32 * 1024,
-        32 * 1024 + 1,
-        1_000_003,
-    ] {
+    for size in [1, 32 * 1024 - 3, 32 * 1024 - 2, 32 * 1024, 32 * 1024 + 1, 1_000_003] {
         let mut text: Vec<u8> = line.iter().copied().cycle().take(size).collect();
         if text.ends_with(b"\r") {
             text.pop();
         }
         let plain = vec![b'x'; size];
-        let seen = through(
-            Server::offering(PIPELINING).with_buffer(5000),
-            &[text.clone(), plain],
-        )
-        .await;
+        let seen =
+            through(Server::offering(PIPELINING).with_buffer(5000), &[text.clone(), plain]).await;
         let received = unstuffed(&seen.messages[0]);
-        assert!(
-            received == text || received == [&text[..], b"\r\n"].concat(),
-            "{size}"
-        );
+        assert!(received == text || received == [&text[..], b"\r\n"].concat(), "{size}");
         assert_eq!(seen.messages[1].len(), size + 2);
     }
 }

@@ -12,10 +12,7 @@ async fn send_with(
 ) -> Result<Outcome, SessionError> {
     let content = Content::new(chunks).unwrap();
     let envelope = envelope_to("bob@b.example");
-    let transaction = Transaction {
-        envelope: &envelope,
-        content: &content,
-    };
+    let transaction = Transaction { envelope: &envelope, content: &content };
     session.send(&transaction, next, fence).await
 }
 
@@ -77,9 +74,7 @@ async fn a_fence_that_falls_while_the_peer_is_slow_still_holds() {
                 false
             }
         };
-        send_with(&mut session, MESSAGE, None, &fence)
-            .await
-            .unwrap_err()
+        send_with(&mut session, MESSAGE, None, &fence).await.unwrap_err()
     };
     let (error, seen) = tokio::join!(client, Server::offering(&[]).run(theirs));
     assert!(matches!(error, SessionError::Fenced) && fallen.into_inner());

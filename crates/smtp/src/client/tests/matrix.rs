@@ -68,17 +68,13 @@ fn content_of(number: usize) -> Vec<u8> {
 /// Sends up to three messages while the session is usable, and returns the result of each.
 async fn send_three(mut session: Session, ahead: bool) -> (Vec<Fate>, bool) {
     let contents: Vec<Vec<u8>> = (0..3).map(content_of).collect();
-    let envelopes: Vec<Envelope> = (0..3)
-        .map(|number| envelope_to(&format!("r{number}@b.example")))
-        .collect();
+    let envelopes: Vec<Envelope> =
+        (0..3).map(|number| envelope_to(&format!("r{number}@b.example"))).collect();
     let mut fates = Vec::new();
     for (number, content) in contents.iter().enumerate() {
         let chunks = [&content[..]];
         let content = Content::new(&chunks).unwrap();
-        let transaction = Transaction {
-            envelope: &envelopes[number],
-            content: &content,
-        };
+        let transaction = Transaction { envelope: &envelopes[number], content: &content };
         let next = envelopes.get(number + 1).filter(|_| ahead);
         fates.push(fate(&session.send(&transaction, next, &held).await));
         if !session.is_reusable() {
@@ -92,11 +88,7 @@ async fn send_three(mut session: Session, ahead: bool) -> (Vec<Fate>, bool) {
 /// Checks each reported result against what the server saw.
 fn check_truth(fates: &[Fate], seen: &Seen, what: &str) {
     for (number, fate) in fates.iter().enumerate() {
-        let times = seen
-            .messages
-            .iter()
-            .filter(|message| **message == content_of(number))
-            .count();
+        let times = seen.messages.iter().filter(|message| **message == content_of(number)).count();
         match fate {
             Fate::Delivered => assert_eq!(times, 1, "{what}: {number} is delivered"),
             Fate::Failed => assert_eq!(times, 0, "{what}: {number} has failed"),
@@ -104,10 +96,7 @@ fn check_truth(fates: &[Fate], seen: &Seen, what: &str) {
         }
     }
     for number in fates.len()..3 {
-        assert!(
-            !seen.messages.contains(&content_of(number)),
-            "{what}: {number} was not asked for"
-        );
+        assert!(!seen.messages.contains(&content_of(number)), "{what}: {number} was not asked for");
     }
 }
 
@@ -194,11 +183,7 @@ async fn only_the_final_dot_leaves_doubt() {
                 sent = client => sent,
                 _ = server.run(theirs) => panic!("the peer hangs"),
             };
-            let expected = if verb == Verb::EndOfData {
-                Fate::Doubtful
-            } else {
-                Fate::Failed
-            };
+            let expected = if verb == Verb::EndOfData { Fate::Doubtful } else { Fate::Failed };
             assert_eq!(fates, [expected], "{verb} ahead {ahead}");
             assert!(!reusable, "{verb} ahead {ahead}");
         }

@@ -21,18 +21,9 @@ async fn open(server: Server) -> (String, Seen) {
 #[tokio::test(start_paused = true)]
 async fn a_greeting_other_than_220_opens_nothing() {
     for (greeting, expected) in [
-        (
-            "554 5.7.1 blocked",
-            "session refused at greeting: 554 5.7.1 blocked",
-        ),
-        (
-            "421 4.7.0 busy",
-            "session refused at greeting: 421 4.7.0 busy",
-        ),
-        (
-            "521 no mail here",
-            "session refused at greeting: 521 no mail here",
-        ),
+        ("554 5.7.1 blocked", "session refused at greeting: 554 5.7.1 blocked"),
+        ("421 4.7.0 busy", "session refused at greeting: 421 4.7.0 busy"),
+        ("521 no mail here", "session refused at greeting: 521 no mail here"),
         (
             "250 hello",
             "protocol violation at greeting: the reply 250 hello does not answer the command",
@@ -63,19 +54,13 @@ async fn a_server_that_does_not_know_ehlo_is_greeted_with_helo() {
     let server = Server::offering(PIPELINING).on(Verb::Ehlo, "502 5.5.2 what");
     let (shown, seen) = open(server).await;
     assert_eq!(shown, "open, false");
-    assert_eq!(
-        seen.commands,
-        ["EHLO client.example", "HELO client.example"]
-    );
+    assert_eq!(seen.commands, ["EHLO client.example", "HELO client.example"]);
 }
 
 #[tokio::test]
 async fn helo_is_tried_where_ehlo_ends_the_session() {
     let (ours, theirs) = duplex(1 << 16);
-    let options = Options {
-        dialect: Dialect::Smtp,
-        ..options()
-    };
+    let options = Options { dialect: Dialect::Smtp, ..options() };
     let client = async move {
         let mut session = Session::open(ours, &mx(), &options).await.unwrap();
         assert_eq!(*session.extensions(), Extensions::default());
@@ -90,11 +75,7 @@ async fn helo_is_tried_where_ehlo_ends_the_session() {
 #[tokio::test]
 async fn required_tls_is_not_had_with_helo() {
     let (ours, theirs) = duplex(1 << 16);
-    let options = Options {
-        dialect: Dialect::Smtp,
-        tls: TlsMode::Required,
-        ..options()
-    };
+    let options = Options { dialect: Dialect::Smtp, tls: TlsMode::Required, ..options() };
     let client = async move { Session::open(ours, &mx(), &options).await.unwrap_err() };
     let (error, seen) = tokio::join!(client, Server::offering(&["STARTTLS"]).run(theirs));
     assert_eq!(error.to_string(), "the peer does not offer STARTTLS");
@@ -106,15 +87,9 @@ async fn a_server_that_wants_neither_is_left_alone() {
     let server = Server::offering(&[])
         .on(Verb::Ehlo, "550 5.7.1 go away")
         .on(Verb::Helo, "550 5.7.1 I said");
-    assert_eq!(
-        open(server).await.0,
-        "session refused at HELO: 550 5.7.1 I said"
-    );
+    assert_eq!(open(server).await.0, "session refused at HELO: 550 5.7.1 I said");
     let server = Server::offering(&[]).on(Verb::Ehlo, "451 4.3.0 later");
-    assert_eq!(
-        open(server).await.0,
-        "session refused at EHLO: 451 4.3.0 later"
-    );
+    assert_eq!(open(server).await.0, "session refused at EHLO: 451 4.3.0 later");
     let server = Server::offering(&[]).on(Verb::Ehlo, "354 what");
     assert_eq!(
         open(server).await.0,
@@ -132,10 +107,7 @@ async fn a_server_that_refuses_ehlo_and_closes_is_quoted() {
 #[tokio::test]
 async fn a_server_that_talks_out_of_turn_is_left() {
     let server = Server::offering(&[]).on(Verb::Greeting, "220 hi\r\n250 and ok");
-    assert_eq!(
-        open(server).await.0,
-        "protocol violation at EHLO: an unsolicited reply"
-    );
+    assert_eq!(open(server).await.0, "protocol violation at EHLO: an unsolicited reply");
 }
 
 #[tokio::test]

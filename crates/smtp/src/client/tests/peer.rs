@@ -149,9 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Serving<S> {
             .enumerate()
             .map(|(at, line)| format!("250{}{line}", if at == last { ' ' } else { '-' }))
             .collect();
-        self.answer(Verb::Ehlo, &reply.join("\r\n"))
-            .await
-            .map(|_| ())
+        self.answer(Verb::Ehlo, &reply.join("\r\n")).await.map(|_| ())
     }
 
     async fn data(&mut self, class: u8) -> Result<(), Ended> {
@@ -177,11 +175,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Serving<S> {
         }
         message.truncate(message.len() - 3);
         self.seen.messages.push(message);
-        let default = if self.rcpt {
-            "250 2.0.0 queued"
-        } else {
-            "554 5.5.1 nobody"
-        };
+        let default = if self.rcpt { "250 2.0.0 queued" } else { "554 5.5.1 nobody" };
         (self.mail, self.rcpt) = (false, false);
         self.answer(Verb::EndOfData, default).await.map(|_| ())
     }
@@ -189,16 +183,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Serving<S> {
     async fn chunk(&mut self, line: &str) -> Result<(), Ended> {
         let size = line.split(' ').nth(1).and_then(|size| size.parse().ok());
         let mut message = vec![0; size.unwrap_or(0)];
-        self.stream
-            .read_exact(&mut message)
-            .await
-            .map_err(|_| Ended)?;
+        self.stream.read_exact(&mut message).await.map_err(|_| Ended)?;
         self.seen.messages.push(message);
-        let default = if self.rcpt {
-            "250 2.0.0 queued"
-        } else {
-            "503 5.5.1 nobody"
-        };
+        let default = if self.rcpt { "250 2.0.0 queued" } else { "503 5.5.1 nobody" };
         (self.mail, self.rcpt) = (false, false);
         self.answer(Verb::EndOfData, default).await.map(|_| ())
     }
@@ -215,11 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Serving<S> {
 
     /// Runs the next step for `verb`, or sends `default`. Returns the first digit of the reply.
     async fn answer(&mut self, verb: Verb, default: &str) -> Result<u8, Ended> {
-        let step = self
-            .script
-            .steps
-            .get_mut(&verb)
-            .and_then(VecDeque::pop_front);
+        let step = self.script.steps.get_mut(&verb).and_then(VecDeque::pop_front);
         let step = step.unwrap_or_else(|| Step::Say(format!("{default}\r\n").into_bytes()));
         match step {
             Step::Say(octets) => {

@@ -9,34 +9,13 @@ use super::*;
 /// The possible outcomes of a message: the server's step, and what the client should report.
 const FATES: [(Option<(Verb, &str)>, &str); 8] = [
     (None, "delivered 250 2.0.0 queued"),
-    (
-        Some((Verb::Mail, "450 4.1.8 a")),
-        "refused at MAIL: 450 4.1.8 a",
-    ),
-    (
-        Some((Verb::Rcpt, "550 5.1.1 b")),
-        "refused at RCPT: 550 5.1.1 b",
-    ),
-    (
-        Some((Verb::Rcpt, "452 4.2.2 c")),
-        "refused at RCPT: 452 4.2.2 c",
-    ),
-    (
-        Some((Verb::Data, "554 5.5.1 d")),
-        "refused at DATA: 554 5.5.1 d",
-    ),
-    (
-        Some((Verb::EndOfData, "550 5.7.1 e")),
-        "refused at end of data: 550 5.7.1 e",
-    ),
-    (
-        Some((Verb::EndOfData, "451 4.7.1 f")),
-        "refused at end of data: 451 4.7.1 f",
-    ),
-    (
-        Some((Verb::EndOfData, "250-g\r\n250 h")),
-        "delivered 250 g h",
-    ),
+    (Some((Verb::Mail, "450 4.1.8 a")), "refused at MAIL: 450 4.1.8 a"),
+    (Some((Verb::Rcpt, "550 5.1.1 b")), "refused at RCPT: 550 5.1.1 b"),
+    (Some((Verb::Rcpt, "452 4.2.2 c")), "refused at RCPT: 452 4.2.2 c"),
+    (Some((Verb::Data, "554 5.5.1 d")), "refused at DATA: 554 5.5.1 d"),
+    (Some((Verb::EndOfData, "550 5.7.1 e")), "refused at end of data: 550 5.7.1 e"),
+    (Some((Verb::EndOfData, "451 4.7.1 f")), "refused at end of data: 451 4.7.1 f"),
+    (Some((Verb::EndOfData, "250-g\r\n250 h")), "delivered 250 g h"),
 ];
 
 /// The reply that `server` gives without a script, so that a queue of steps stays aligned with the messages.
@@ -172,14 +151,11 @@ async fn an_accepted_envelope_is_withdrawn_by_closing() {
 
 #[tokio::test]
 async fn a_refused_envelope_is_withdrawn_and_the_session_goes_on() {
-    let server = Server::offering(PIPELINING)
-        .on(Verb::Rcpt, "250 ok")
-        .on(Verb::Rcpt, "550 5.1.1 no");
+    let server =
+        Server::offering(PIPELINING).on(Verb::Rcpt, "250 ok").on(Verb::Rcpt, "550 5.1.1 no");
     let envelopes = ["a@b.example", "b@b.example", "c@b.example"].map(envelope_to);
     let (shown, seen) = with(server, async |mut session| {
-        send(&mut session, &envelopes[0], Some(&envelopes[1]))
-            .await
-            .unwrap();
+        send(&mut session, &envelopes[0], Some(&envelopes[1])).await.unwrap();
         session.withdraw().await;
         assert!(session.is_reusable() && !session.is_ahead());
         show(&send(&mut session, &envelopes[2], None).await)
@@ -193,14 +169,8 @@ async fn a_refused_envelope_is_withdrawn_and_the_session_goes_on() {
 async fn a_peer_that_dies_on_the_first_says_nothing_about_the_second() {
     let (first, second) = (envelope_to("a@b.example"), envelope_to("b@b.example"));
     let fates = [
-        (
-            Step::Close,
-            "ambiguous: connection closed by the peer at end of data",
-        ),
-        (
-            Step::SayAndClose(b"250 queued\r\n".to_vec()),
-            "delivered 250 queued",
-        ),
+        (Step::Close, "ambiguous: connection closed by the peer at end of data"),
+        (Step::SayAndClose(b"250 queued\r\n".to_vec()), "delivered 250 queued"),
         (
             Step::Say(b"421 4.3.2 going down\r\n".to_vec()),
             "refused at end of data: 421 4.3.2 going down",
@@ -226,14 +196,9 @@ async fn a_peer_that_loses_what_comes_early_refuses_nothing() {
     // It loses MAIL, so that RCPT and DATA are out of sequence; or all of it, and is silent.
     let loses_mail = Server::offering(PIPELINING)
         .on(Verb::Mail, "250 2.1.0 ok")
-        .does(
-            Verb::Mail,
-            Step::SayAndHang(b"503 5.5.1 need MAIL command\r\n".to_vec()),
-        );
-    let is_silent = Server::offering(PIPELINING).does(
-        Verb::EndOfData,
-        Step::SayAndHang(b"250 2.0.0 queued\r\n".to_vec()),
-    );
+        .does(Verb::Mail, Step::SayAndHang(b"503 5.5.1 need MAIL command\r\n".to_vec()));
+    let is_silent = Server::offering(PIPELINING)
+        .does(Verb::EndOfData, Step::SayAndHang(b"250 2.0.0 queued\r\n".to_vec()));
     for server in [loses_mail, is_silent] {
         let begun = tokio::time::Instant::now();
         let (error, _) = with(server, async |mut session| {
@@ -247,19 +212,12 @@ async fn a_peer_that_loses_what_comes_early_refuses_nothing() {
         assert!(matches!(error, SessionError::Lost { .. }), "{error:?}");
         assert!(begun.elapsed() <= Duration::from_secs(10));
     }
-    let options = Options {
-        pipelining: Pipelining::Never,
-        ..options()
-    };
-    let (shown, seen) = with_options(
-        options,
-        Server::offering(PIPELINING),
-        async |mut session| {
-            let sent = send(&mut session, &first, Some(&second)).await;
-            assert!(!session.is_ahead());
-            show(&sent)
-        },
-    )
+    let options = Options { pipelining: Pipelining::Never, ..options() };
+    let (shown, seen) = with_options(options, Server::offering(PIPELINING), async |mut session| {
+        let sent = send(&mut session, &first, Some(&second)).await;
+        assert!(!session.is_ahead());
+        show(&sent)
+    })
     .await;
     assert_eq!(shown, "delivered 250 2.0.0 queued");
     assert_eq!(seen.dialogue().len(), 3);
@@ -281,10 +239,9 @@ async fn without_pipelining_nothing_is_sent_ahead() {
 /// RFC 9422: the first recipient of a domain takes a place, further ones of the same do not.
 #[tokio::test]
 async fn recipients_of_no_more_domains_are_named_than_the_peer_allows() {
-    for offered in [
-        &["PIPELINING", "LIMITS RCPTDOMAINMAX=2"][..],
-        &["LIMITS RCPTMAX=1 RCPTDOMAINMAX=2"],
-    ] {
+    for offered in
+        [&["PIPELINING", "LIMITS RCPTDOMAINMAX=2"][..], &["LIMITS RCPTMAX=1 RCPTDOMAINMAX=2"]]
+    {
         let recipients = ["a@b.example", "a@c.example", "z@b.example", "a@d.example"];
         let envelopes = recipients.map(envelope_to);
         let (error, seen) = with(Server::offering(offered), async |mut session| {
@@ -314,9 +271,7 @@ async fn no_more_transactions_are_begun_than_the_peer_allows() {
     let (error, seen) = with(server, async |mut session| {
         for _ in 0..2 {
             assert!(session.is_reusable());
-            send(&mut session, &envelope, Some(&envelope))
-                .await
-                .unwrap();
+            send(&mut session, &envelope, Some(&envelope)).await.unwrap();
         }
         assert!(!session.is_reusable() && !session.is_ahead());
         send(&mut session, &envelope, None).await.unwrap_err()

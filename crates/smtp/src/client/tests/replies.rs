@@ -19,11 +19,7 @@ fn expected(verb: Verb, code: u16) -> String {
         class if class == wanted => "delivered 250 2.0.0 queued".into(),
         4 | 5 => format!("refused at {verb}: {code} said"),
         _ => {
-            let doubt = if verb == Verb::EndOfData {
-                "ambiguous: "
-            } else {
-                ""
-            };
+            let doubt = if verb == Verb::EndOfData { "ambiguous: " } else { "" };
             format!(
                 "{doubt}protocol violation at {verb}: the reply {code} said does not answer the command"
             )
@@ -85,10 +81,7 @@ async fn after_421_nothing_more_is_sent() {
             let server = Server::offering(offered).on(verb, "421 4.3.2 going down");
             let (reusable, seen) = with(server, async |mut session| {
                 let result = send(&mut session, &envelope_to("bob@b.example"), None).await;
-                assert_eq!(
-                    show(&result),
-                    format!("refused at {verb}: 421 4.3.2 going down")
-                );
+                assert_eq!(show(&result), format!("refused at {verb}: 421 4.3.2 going down"));
                 let reusable = session.is_reusable();
                 session.quit().await;
                 reusable
@@ -114,9 +107,8 @@ async fn a_refusal_stands_although_the_peer_closes_behind_it() {
 
 #[tokio::test]
 async fn a_message_that_lost_its_recipient_is_ended_with_a_lone_dot() {
-    let server = Server::offering(PIPELINING)
-        .on(Verb::Rcpt, "550 5.1.1 no")
-        .on(Verb::Data, "354 go on");
+    let server =
+        Server::offering(PIPELINING).on(Verb::Rcpt, "550 5.1.1 no").on(Verb::Data, "354 go on");
     let (second, seen) = with(server, async |mut session| {
         let first = send(&mut session, &envelope_to("bob@b.example"), None).await;
         assert_eq!(show(&first), "refused at RCPT: 550 5.1.1 no");
@@ -151,19 +143,12 @@ async fn hostile_replies_end_in_a_named_violation() {
         (b"\0\0\0\r\n", "a line without a reply code"),
         (b"250-a\r\n550 b\r\n", "one reply with codes 250 and 550"),
         (b"250 \xff\xfe\r\nnoise\r\n", "a line without a reply code"),
-        (
-            b"354 what\r\n",
-            "the reply 354 what does not answer the command",
-        ),
+        (b"354 what\r\n", "the reply 354 what does not answer the command"),
     ];
     for (octets, violation) in violations {
         let server = Server::offering(PIPELINING).does(Verb::Mail, Step::Say(octets.to_vec()));
         let (shown, _) = outcome_of(server).await;
-        let verb = if octets.ends_with(b"noise\r\n") {
-            Verb::Rcpt
-        } else {
-            Verb::Mail
-        };
+        let verb = if octets.ends_with(b"noise\r\n") { Verb::Rcpt } else { Verb::Mail };
         assert_eq!(shown, format!("protocol violation at {verb}: {violation}"));
     }
 }
@@ -171,22 +156,12 @@ async fn hostile_replies_end_in_a_named_violation() {
 /// Blank lines are never replies. Nor is text without a code, while only one reply is outstanding.
 #[tokio::test]
 async fn odd_lines_around_replies_stop_no_mail() {
-    let verbs = [
-        Verb::Greeting,
-        Verb::Ehlo,
-        Verb::Mail,
-        Verb::Rcpt,
-        Verb::Data,
-        Verb::EndOfData,
-    ];
+    let verbs = [Verb::Greeting, Verb::Ehlo, Verb::Mail, Verb::Rcpt, Verb::Data, Verb::EndOfData];
     for offered in [PIPELINING, &[]] {
         for verb in verbs {
-            for (before, after) in [
-                ("", "\r\n"),
-                ("\r\n", ""),
-                (" \t\r\n\n", "\n \r\n"),
-                ("", "wrapped text\r\n"),
-            ] {
+            for (before, after) in
+                [("", "\r\n"), ("\r\n", ""), (" \t\r\n\n", "\n \r\n"), ("", "wrapped text\r\n")]
+            {
                 let is_refused = !after.trim().is_empty() && offered == PIPELINING;
                 if is_refused && verb != Verb::Greeting {
                     continue;
@@ -206,10 +181,7 @@ async fn odd_lines_around_replies_stop_no_mail() {
                 })
                 .await;
                 let what = format!("{before:?} {after:?} at {verb}, {offered:?}: {shown:?}");
-                assert!(
-                    shown.iter().all(|shown| shown.starts_with("delivered 250")),
-                    "{what}"
-                );
+                assert!(shown.iter().all(|shown| shown.starts_with("delivered 250")), "{what}");
             }
         }
     }
@@ -228,10 +200,7 @@ async fn the_first_line_behind_the_final_dot_decides() {
     }
     let torn = Step::SayAndClose(b"550-5.7.1 no\r\n".to_vec());
     let server = Server::offering(PIPELINING).does(Verb::EndOfData, torn);
-    assert_eq!(
-        outcome_of(server).await.0,
-        "refused at end of data: 550 5.7.1 no"
-    );
+    assert_eq!(outcome_of(server).await.0, "refused at end of data: 550 5.7.1 no");
 }
 
 #[tokio::test]
@@ -290,21 +259,14 @@ async fn a_refusal_that_comes_before_the_final_dot_is_one() {
 #[tokio::test]
 async fn an_idle_session_that_the_peer_has_ended_is_stale() {
     let bye = Step::SayAndClose(b"250 queued\r\n421 4.4.2 idle for too long\r\n".to_vec());
-    for (step, said) in [
-        (bye, true),
-        (Step::SayAndClose(b"250 queued\r\n".to_vec()), false),
-    ] {
+    for (step, said) in [(bye, true), (Step::SayAndClose(b"250 queued\r\n".to_vec()), false)] {
         let server = Server::offering(PIPELINING).does(Verb::EndOfData, step);
         let (error, _) = with(server, async |mut session| {
-            send(&mut session, &envelope_to("bob@b.example"), None)
-                .await
-                .unwrap();
+            send(&mut session, &envelope_to("bob@b.example"), None).await.unwrap();
             while !session.has_hung_up() {
                 tokio::task::yield_now().await;
             }
-            send(&mut session, &envelope_to("bob@b.example"), None)
-                .await
-                .unwrap_err()
+            send(&mut session, &envelope_to("bob@b.example"), None).await.unwrap_err()
         })
         .await;
         assert!(!error.is_ambiguous());

@@ -61,10 +61,7 @@ fn server_at(verb: Verb) -> Server {
 
 /// Opens a session with `server`, and sends a message if that succeeds.
 async fn opened(server: Server) -> (OpenResult, Seen) {
-    let options = Options {
-        tls: TlsMode::Opportunistic,
-        ..options()
-    };
+    let options = Options { tls: TlsMode::Opportunistic, ..options() };
     let (ours, theirs) = duplex(server.buffer);
     let client = async move {
         let result = Session::open(ours, &mx(), &options).await;
@@ -141,10 +138,7 @@ async fn a_peer_that_hangs_early_gets_no_message() {
 
         let server = server_at(verb).does(verb, Step::Hang);
         let (ours, theirs) = duplex(server.buffer);
-        let options = Options {
-            tls: TlsMode::Opportunistic,
-            ..options()
-        };
+        let options = Options { tls: TlsMode::Opportunistic, ..options() };
         let (mx, begun) = (mx(), tokio::time::Instant::now());
         let error = tokio::select! {
             result = Session::open(ours, &mx, &options) => result.unwrap_err(),
@@ -186,11 +180,7 @@ async fn a_reply_to_rset_decides_about_the_next_message() {
                 let server = Server::offering(offered).does(Verb::Rset, step);
                 let (shown, reusable, seen) = behind_a_refusal(server).await;
                 let granted = matches!(code(reply), Some(200..=299)) && !closes;
-                assert_eq!(
-                    shown == "delivered 250 2.0.0 queued",
-                    granted,
-                    "{what}: {shown}"
-                );
+                assert_eq!(shown == "delivered 250 2.0.0 queued", granted, "{what}: {shown}");
                 assert!(!shown.starts_with("refused"), "{what}: {shown}");
                 assert!(!shown.starts_with("ambiguous"), "{what}: {shown}");
                 assert_eq!(reusable, granted, "{what}");
@@ -208,11 +198,7 @@ async fn a_reply_to_rset_decides_about_the_next_message() {
 async fn no_reply_to_quit_makes_a_difference() {
     for reply in &replies() {
         let octets = format!("{reply}\r\n").into_bytes();
-        for step in [
-            Step::Say(octets.clone()),
-            Step::SayAndClose(octets),
-            Step::Close,
-        ] {
+        for step in [Step::Say(octets.clone()), Step::SayAndClose(octets), Step::Close] {
             let server = Server::offering(PIPELINING).does(Verb::Quit, step);
             let begun = tokio::time::Instant::now();
             let (shown, seen) = outcome_of(server).await;

@@ -77,9 +77,7 @@ async fn in_the_clear(theirs: DuplexStream, reply: &[u8]) -> DuplexStream {
     let mut line = String::new();
     io.write_all(b"220 hi\r\n").await.unwrap();
     io.read_line(&mut line).await.unwrap();
-    io.write_all(b"250-mx\r\n250-XCLEAR\r\n250-SIZE 1\r\n250 STARTTLS\r\n")
-        .await
-        .unwrap();
+    io.write_all(b"250-mx\r\n250-XCLEAR\r\n250-SIZE 1\r\n250 STARTTLS\r\n").await.unwrap();
     io.read_line(&mut line).await.unwrap();
     assert_eq!(line, "EHLO client.example\r\nSTARTTLS\r\n");
     io.write_all(reply).await.unwrap();
@@ -115,11 +113,7 @@ async fn a_trusted_certificate_for_the_peer_is_verified() {
         let options = options_with(mode, trusting(&authority));
         let details = secured(options, &authority, "mx.example").await.unwrap();
         assert_eq!((details.version, details.verification), ("TLSv1_3", Ok(())));
-        assert!(
-            details.cipher.starts_with("TLS13_AES_"),
-            "{}",
-            details.cipher
-        );
+        assert!(details.cipher.starts_with("TLS13_AES_"), "{}", details.cipher);
     }
 }
 
@@ -134,11 +128,7 @@ async fn requiretls_needs_a_verified_peer_that_offers_it() {
             "REQUIRETLS",
             "not asked: 550 5.7.10 REQUIRETLS: the session is not encrypted for a verified peer",
         ),
-        (
-            "mx.example",
-            "DSN",
-            "not asked: 550 5.7.30 REQUIRETLS: the peer does not offer it",
-        ),
+        ("mx.example", "DSN", "not asked: 550 5.7.30 REQUIRETLS: the peer does not offer it"),
     ] {
         let options = options_with(TlsMode::Opportunistic, trusting(&authority));
         let (ours, theirs) = duplex(1 << 16);
@@ -154,10 +144,7 @@ async fn requiretls_needs_a_verified_peer_that_offers_it() {
         let serving = serve_offering(&offered, authority.acceptor(name), theirs);
         let (shown, (seen, _)) = tokio::join!(client, serving);
         assert_eq!(shown, expected);
-        let promised = seen
-            .commands
-            .iter()
-            .any(|line| line.ends_with(" REQUIRETLS"));
+        let promised = seen.commands.iter().any(|line| line.ends_with(" REQUIRETLS"));
         assert_eq!(promised, shown.starts_with("delivered"));
     }
 }
@@ -174,11 +161,7 @@ async fn a_bad_certificate_is_fatal_where_tls_is_required() {
     let later = TlsSettings::new(Arc::new(Later), [authority.root()]).unwrap();
     let nobody = TlsSettings::new(Arc::new(SystemClock), []).unwrap();
     for (settings, name, expected) in [
-        (
-            trusting(&authority),
-            "other.example",
-            VerificationFailure::NameMismatch,
-        ),
+        (trusting(&authority), "other.example", VerificationFailure::NameMismatch),
         (nobody, "mx.example", VerificationFailure::Untrusted),
         (later, "mx.example", VerificationFailure::Expired),
     ] {
@@ -218,10 +201,7 @@ async fn a_resumed_session_is_verified_like_a_new_one() {
     assert_eq!(second.unwrap(), Err(VerificationFailure::Untrusted));
     assert_eq!(kind, Some(HandshakeKind::Resumed));
     let (third, _) = visit(TlsMode::Required).await;
-    assert!(
-        matches!(third, Err(SessionError::Tls(TlsFailure::Unverified(_)))),
-        "{third:?}"
-    );
+    assert!(matches!(third, Err(SessionError::Tls(TlsFailure::Unverified(_)))), "{third:?}");
 }
 
 #[tokio::test]
@@ -245,10 +225,7 @@ async fn octets_glued_behind_the_reply_to_starttls_end_the_session() {
         let reply = format!("220 2.0.0 go ahead\r\n{injected}");
         let client = async move { Session::open(ours, &mx(), &options).await.map(drop) };
         let (result, _) = tokio::join!(client, in_the_clear(theirs, reply.as_bytes()));
-        assert!(
-            matches!(result, Err(SessionError::Tls(TlsFailure::Injected))),
-            "{result:?}"
-        );
+        assert!(matches!(result, Err(SessionError::Tls(TlsFailure::Injected))), "{result:?}");
     }
 }
 
@@ -266,10 +243,7 @@ async fn missing_starttls_is_fatal_where_tls_is_required() {
         assert_eq!(shown, "delivered 250 2.0.0 queued");
     }
     for (server, expected) in [
-        (
-            refusing(),
-            "the peer refused STARTTLS: 454 4.7.0 no TLS now",
-        ),
+        (refusing(), "the peer refused STARTTLS: 454 4.7.0 no TLS now"),
         (stripped(), "the peer does not offer STARTTLS"),
     ] {
         let options = options_with(TlsMode::Required, options().tls_settings);
@@ -292,9 +266,7 @@ async fn a_peer_that_refuses_starttls_and_leaves_has_refused_starttls() {
     let hello = || Step::Say(b"250-mx.example\r\n250 STARTTLS\r\n".to_vec());
     for server in [
         refusing().does(Verb::StartTls, at_once),
-        later
-            .does(Verb::Ehlo, hello())
-            .does(Verb::Ehlo, Step::Close),
+        later.does(Verb::Ehlo, hello()).does(Verb::Ehlo, Step::Close),
     ] {
         let options = options_with(TlsMode::Opportunistic, options().tls_settings);
         let (ours, theirs) = duplex(1 << 16);
@@ -358,10 +330,7 @@ async fn a_handshake_that_fails_is_named() {
         theirs
     };
     let (error, _) = tokio::join!(client, peer);
-    assert!(
-        matches!(error, SessionError::Tls(TlsFailure::Handshake(_))),
-        "{error:?}"
-    );
+    assert!(matches!(error, SessionError::Tls(TlsFailure::Handshake(_))), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -372,14 +341,6 @@ async fn a_handshake_that_hangs_is_left_after_a_minute() {
     let peer = in_the_clear(theirs, b"220 go ahead\r\n");
     let begun = tokio::time::Instant::now();
     let (error, _peer) = tokio::join!(client, peer);
-    assert!(
-        matches!(
-            error,
-            SessionError::Timeout {
-                verb: Verb::Handshake
-            }
-        ),
-        "{error:?}"
-    );
+    assert!(matches!(error, SessionError::Timeout { verb: Verb::Handshake }), "{error:?}");
     assert_eq!(begun.elapsed().as_secs(), 60);
 }

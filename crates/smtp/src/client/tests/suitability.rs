@@ -9,11 +9,7 @@ async fn asked(offered: &[&str], envelope: &Envelope) -> (String, Vec<String>) {
         shown
     })
     .await;
-    let asked = seen
-        .dialogue()
-        .iter()
-        .map(|line| line.to_string())
-        .collect();
+    let asked = seen.dialogue().iter().map(|line| line.to_string()).collect();
     (shown, asked)
 }
 
@@ -22,10 +18,7 @@ async fn a_message_over_the_announced_size_is_refused_without_a_word() {
     let mut envelope = envelope_to("bob@b.example");
     envelope.content.size = 1001;
     let (shown, commands) = asked(&["SIZE 1000"], &envelope).await;
-    assert_eq!(
-        shown,
-        "not asked: 552 5.3.4 1001 bytes exceed the peer's size limit of 1000"
-    );
+    assert_eq!(shown, "not asked: 552 5.3.4 1001 bytes exceed the peer's size limit of 1000");
     assert!(commands.is_empty());
     envelope.content.size = 1000;
     let (shown, commands) = asked(&["SIZE 1000"], &envelope).await;
@@ -73,14 +66,8 @@ async fn twice(offered: &[&str], eight_bit: EightBit, chunks: &[&[u8]]) -> (Vec<
     let content = Content::new(chunks).unwrap();
     let mut envelope = envelope_to("bob@b.example");
     envelope.content = content.facts();
-    let options = Options {
-        eight_bit,
-        ..options()
-    };
-    let transaction = Transaction {
-        envelope: &envelope,
-        content: &content,
-    };
+    let options = Options { eight_bit, ..options() };
+    let transaction = Transaction { envelope: &envelope, content: &content };
     with_options(options, Server::offering(offered), async |mut session| {
         let first = session.send(&transaction, Some(&envelope), &held).await;
         let second = session.send(&transaction, None, &held).await;
@@ -125,10 +112,7 @@ async fn raw_utf8_in_the_header_goes_as_it_is() {
     for offered in [&["8BITMIME"][..], &["8BITMIME", "SMTPUTF8"]] {
         let (shown, seen) = twice(offered, EightBit::Reencode, &message).await;
         assert_eq!(shown, ["delivered 250 2.0.0 queued"; 2]);
-        assert_eq!(
-            seen.dialogue()[0],
-            "MAIL FROM:<ann@a.example> BODY=8BITMIME"
-        );
+        assert_eq!(seen.dialogue()[0], "MAIL FROM:<ann@a.example> BODY=8BITMIME");
         assert_eq!(seen.messages, [message.concat(), message.concat()]);
     }
     let (shown, seen) = twice(&[], EightBit::Reencode, &message).await;

@@ -27,15 +27,8 @@ async fn a_peer_that_hangs_costs_the_time_of_its_state_and_not_more() {
                 done = client => done,
                 _ = server.run(theirs) => unreachable!("it hangs"),
             };
-            assert!(
-                matches!(error, SessionError::Timeout { verb: at } if at == verb),
-                "{error:?}"
-            );
-            assert_eq!(
-                took.as_secs(),
-                Timeouts::default().of(verb).as_secs(),
-                "{verb}"
-            );
+            assert!(matches!(error, SessionError::Timeout { verb: at } if at == verb), "{error:?}");
+            assert_eq!(took.as_secs(), Timeouts::default().of(verb).as_secs(), "{verb}");
             assert_eq!(error.is_ambiguous(), verb == Verb::EndOfData);
             assert!(!reusable);
         }
@@ -45,14 +38,8 @@ async fn a_peer_that_hangs_costs_the_time_of_its_state_and_not_more() {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_takes_content_slowly_for_ever_is_left() {
     let large = b"0123456789abcde\r\n".repeat(40_000);
-    for (framing, offered) in [
-        (Framing::Data, "PIPELINING"),
-        (Framing::Chunking, "CHUNKING"),
-    ] {
-        let options = Options {
-            framing,
-            ..options()
-        };
+    for (framing, offered) in [(Framing::Data, "PIPELINING"), (Framing::Chunking, "CHUNKING")] {
+        let options = Options { framing, ..options() };
         let limits = options.timeouts;
         let (ours, theirs) = duplex(1024);
         let client = async {
@@ -61,10 +48,7 @@ async fn a_peer_that_takes_content_slowly_for_ever_is_left() {
             let chunks = [&large[..]];
             let content = Content::new(&chunks).unwrap();
             let envelope = envelope_to("bob@b.example");
-            let transaction = Transaction {
-                envelope: &envelope,
-                content: &content,
-            };
+            let transaction = Transaction { envelope: &envelope, content: &content };
             let error = session.send(&transaction, None, &held).await.unwrap_err();
             (error, begun.elapsed())
         };
@@ -76,12 +60,7 @@ async fn a_peer_that_takes_content_slowly_for_ever_is_left() {
             () = peer => unreachable!("it reads on and on"),
         };
         assert!(
-            matches!(
-                error,
-                SessionError::Timeout {
-                    verb: Verb::Content
-                }
-            ) && !error.is_ambiguous(),
+            matches!(error, SessionError::Timeout { verb: Verb::Content }) && !error.is_ambiguous(),
             "{error:?}"
         );
         let expected = limits.content;
@@ -123,15 +102,8 @@ async fn a_peer_that_closes_is_ambiguous_only_behind_the_final_dot() {
         for verb in TRANSACTION {
             let server = Server::offering(offered).does(verb, Step::Close);
             let (shown, _) = outcome_of(server).await;
-            let doubt = if verb == Verb::EndOfData {
-                "ambiguous: "
-            } else {
-                ""
-            };
-            assert_eq!(
-                shown,
-                format!("{doubt}connection closed by the peer at {verb}")
-            );
+            let doubt = if verb == Verb::EndOfData { "ambiguous: " } else { "" };
+            assert_eq!(shown, format!("{doubt}connection closed by the peer at {verb}"));
         }
     }
 }
@@ -152,15 +124,7 @@ async fn a_dripping_peer_does_not_extend_its_deadline() {
     let opening = async { Session::open(ours, &mx(), &options()).await.map(drop) };
     let (result, ()) = tokio::join!(opening, drip);
     let error = result.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            SessionError::Timeout {
-                verb: Verb::Greeting
-            }
-        ),
-        "{error:?}"
-    );
+    assert!(matches!(error, SessionError::Timeout { verb: Verb::Greeting }), "{error:?}");
     assert!(begun.elapsed() < Duration::from_secs(400));
 }
 
@@ -177,10 +141,7 @@ async fn large_message(step: Step) -> (Result<Outcome, SessionError>, Duration) 
         let chunks = [&body[..]];
         let content = Content::new(&chunks).unwrap();
         let envelope = envelope_to("bob@b.example");
-        let transaction = Transaction {
-            envelope: &envelope,
-            content: &content,
-        };
+        let transaction = Transaction { envelope: &envelope, content: &content };
         let begun = Instant::now();
         let result = session.send(&transaction, None, &held).await;
         assert!(!session.is_reusable());
@@ -258,9 +219,7 @@ async fn a_dropped_send_ends_the_session() {
 /// which resets the connection.
 async fn refused_and_reset() -> Result<Outcome, SessionError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let stream = TcpStream::connect(listener.local_addr().unwrap())
-        .await
-        .unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     stream.set_nodelay(true).unwrap();
     let (theirs, _) = listener.accept().await.unwrap();
     let closing_reply = Step::SayAndClose(b"552 5.3.4 too big\r\n".to_vec());
@@ -271,10 +230,7 @@ async fn refused_and_reset() -> Result<Outcome, SessionError> {
         let chunks = [&body[..]];
         let content = Content::new(&chunks).unwrap();
         let envelope = envelope_to("bob@b.example");
-        let transaction = Transaction {
-            envelope: &envelope,
-            content: &content,
-        };
+        let transaction = Transaction { envelope: &envelope, content: &content };
         session.send(&transaction, None, &held).await
     };
     tokio::join!(client, server.run(theirs)).0
@@ -283,9 +239,6 @@ async fn refused_and_reset() -> Result<Outcome, SessionError> {
 #[tokio::test]
 async fn a_refusal_is_heard_even_if_the_connection_is_reset_behind_it() {
     for _ in 0..3 {
-        assert_eq!(
-            show(&refused_and_reset().await),
-            "refused at content: 552 5.3.4 too big"
-        );
+        assert_eq!(show(&refused_and_reset().await), "refused at content: 552 5.3.4 too big");
     }
 }

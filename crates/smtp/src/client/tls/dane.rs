@@ -38,10 +38,7 @@ pub struct Dane {
 impl Dane {
     /// `None` if no record is usable for SMTP. `names` are the reference identifiers for DANE-TA.
     pub fn new(published: &[Tlsa], names: Vec<HostName>) -> Option<Self> {
-        let usable: Vec<&Tlsa> = published
-            .iter()
-            .filter(|record| is_usable(record))
-            .collect();
+        let usable: Vec<&Tlsa> = published.iter().filter(|record| is_usable(record)).collect();
         // RFC 7671 section 9: of the digests for one usage and selector, only the strongest counts.
         let is_outdone = |weak: &Tlsa| {
             let is_stronger = |other: &&Tlsa| {
@@ -84,9 +81,7 @@ impl Dane {
     }
 
     fn with_usage(&self, usage: u8) -> impl Iterator<Item = &Tlsa> {
-        self.records
-            .iter()
-            .filter(move |record| record.usage == usage)
+        self.records.iter().filter(move |record| record.usage == usage)
     }
 
     /// The issuers that DANE-TA names. The server's `own` key is never one.
@@ -95,9 +90,7 @@ impl Dane {
         let is_issuers =
             |certificate: &CertificateDer<'_>| public_key(certificate) != public_key(own);
         for record in self.with_usage(DANE_TA) {
-            let sent = chain
-                .iter()
-                .filter(|sent| matches(record, sent) && is_issuers(sent));
+            let sent = chain.iter().filter(|sent| matches(record, sent) && is_issuers(sent));
             anchors.add_parsable_certificates(sent.cloned());
             // A record with the full data needs no copy in the chain (RFC 7671 sections 5.2.2 and 5.2.3).
             match (record.selector, record.matching) {
@@ -107,9 +100,7 @@ impl Dane {
                 }
                 (PUBLIC_KEY, FULL) if !matches(record, own) => {
                     anchors.extend(
-                        chain
-                            .iter()
-                            .filter_map(|sent| issuer_with_key(sent, &record.data)),
+                        chain.iter().filter_map(|sent| issuer_with_key(sent, &record.data)),
                     );
                 }
                 _ => {}
@@ -165,9 +156,7 @@ fn has_common_name(certificate: &[u8], name: &HostName) -> bool {
         list.is_none_or(|list| !list.value.general_names.iter().any(is_dns_name))
     });
     let name = name.to_string();
-    let wildcard = name
-        .split_once('.')
-        .map(|(_, parent)| format!("*.{parent}"));
+    let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
     let common = parsed.subject().iter_common_name().next();
     let common = common.and_then(|common| Some(common.as_str().ok()?.to_ascii_lowercase()));
     lists_none && common.is_some_and(|common| common == name || Some(common) == wildcard)

@@ -50,8 +50,7 @@ impl ServerCertVerifier for KeyHolder {
             .filter(|(scheme, _)| *scheme == signature.scheme)
             .flat_map(|(_, algorithms)| algorithms.iter())
             .any(|algorithm| {
-                key.verify_signature(*algorithm, message, signature.signature())
-                    .is_ok()
+                key.verify_signature(*algorithm, message, signature.signature()).is_ok()
             });
         match is_valid {
             true => Ok(HandshakeSignatureValid::assertion()),

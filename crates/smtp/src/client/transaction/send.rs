@@ -52,14 +52,8 @@ impl Session {
         let Ok(content) = Content::new(&chunks) else {
             return Err(SessionError::Unusable);
         };
-        let envelope = Envelope {
-            content: content.facts(),
-            ..envelope.clone()
-        };
-        let transaction = Transaction {
-            envelope: &envelope,
-            content: &content,
-        };
+        let envelope = Envelope { content: content.facts(), ..envelope.clone() };
+        let transaction = Transaction { envelope: &envelope, content: &content };
         self.send_as_is(&transaction, next, fence).await
     }
 
@@ -160,10 +154,7 @@ impl Session {
                 // The replies are out of step with the commands, so none can be attributed to this
                 // message.
                 Err(
-                    slipped @ SessionError::Protocol {
-                        violation: Violation::Unexpected(_),
-                        ..
-                    },
+                    slipped @ SessionError::Protocol { violation: Violation::Unexpected(_), .. },
                 ) => return Err(slipped),
                 // A refusal stands, even if the session fails afterwards.
                 Err(_) if answers.is_refused() => {
@@ -208,15 +199,11 @@ impl Session {
 
     /// Reads the replies to the envelope that was sent ahead.
     async fn read_ahead(&mut self) -> Result<Opening, SessionError> {
-        let limit = self
-            .wire
-            .reply_timeout(Verb::Mail)
-            .min(PIPELINED_REPLY_TIMEOUT);
+        let limit = self.wire.reply_timeout(Verb::Mail).min(PIPELINED_REPLY_TIMEOUT);
         if !self.wire.hears_within(limit).await {
             return Err(SessionError::Lost { reply: None });
         }
-        self.read_answers([Verb::Mail, Verb::Rcpt, Verb::Data].into_iter())
-            .await
+        self.read_answers([Verb::Mail, Verb::Rcpt, Verb::Data].into_iter()).await
     }
 
     /// Backs out of the envelope that was sent ahead.

@@ -28,10 +28,7 @@ impl Session {
             return Some(refusal(554, EnhancedCode(5, 6, 3), text));
         }
         let limit = offered.size_limit.filter(|limit| facts.size > *limit)?;
-        let text = format!(
-            "{} bytes exceed the peer's size limit of {limit}",
-            facts.size
-        );
+        let text = format!("{} bytes exceed the peer's size limit of {limit}", facts.size);
         Some(refusal(552, EnhancedCode(5, 3, 4), &text))
     }
 
@@ -56,16 +53,10 @@ impl Session {
     }
 
     fn is_verified(&self) -> bool {
-        self.tls
-            .as_ref()
-            .is_some_and(|tls| tls.verification.is_ok())
+        self.tls.as_ref().is_some_and(|tls| tls.verification.is_ok())
     }
 }
 
 fn refusal(code: u16, enhanced: EnhancedCode, text: &str) -> Refusal {
-    Refusal {
-        verb: Verb::Mail,
-        reply: Reply::new(code, Some(enhanced), text),
-        by: Party::Us,
-    }
+    Refusal { verb: Verb::Mail, reply: Reply::new(code, Some(enhanced), text), by: Party::Us }
 }

@@ -85,10 +85,7 @@ impl Session {
         gate: impl Gate,
     ) -> Result<(), (Halt, Verb)> {
         let mut written = 0;
-        let result = self
-            .wire
-            .write(Verb::Content, block, &mut written, gate)
-            .await;
+        let result = self.wire.write(Verb::Content, block, &mut written, gate).await;
         match result {
             Ok(()) => Ok(()),
             // The message is complete, and only the pipelined envelope was cut off. The reply may
@@ -173,11 +170,7 @@ fn unless_heard(progress: Progress) -> Result<(), Halt> {
 /// A 4xx or 5xx as the outcome; no other reply can refuse.
 fn refused(verb: Verb, reply: Reply) -> Result<Outcome, SessionError> {
     match reply.code() {
-        400..600 => Ok(Outcome::Refused(Refusal {
-            verb,
-            reply,
-            by: Party::Peer,
-        })),
+        400..600 => Ok(Outcome::Refused(Refusal { verb, reply, by: Party::Peer })),
         _ => {
             let violation = Violation::Unexpected(reply);
             Err(SessionError::Protocol { verb, violation })

@@ -94,10 +94,7 @@ pub(crate) struct ReplyParser {
 impl ReplyParser {
     /// A parser for one reply.
     pub(crate) fn new(stray: Stray) -> Self {
-        Self {
-            stray,
-            ..Self::default()
-        }
+        Self { stray, ..Self::default() }
     }
 
     /// Consumes `input` up to the end of the reply. Returns `None` if the reply is incomplete.
@@ -130,8 +127,7 @@ impl ReplyParser {
             return Err(Violation::TooLong);
         }
         let room = LINE_KEPT.saturating_sub(self.line.len());
-        self.line
-            .extend_from_slice(&octets[..octets.len().min(room)]);
+        self.line.extend_from_slice(&octets[..octets.len().min(room)]);
         Ok(())
     }
 
@@ -176,12 +172,7 @@ pub(crate) fn is_stray(line: &[u8]) -> bool {
 /// A code between 200 and 599, and what follows it: nothing, white space or a hyphen first.
 fn split_code(line: &[u8]) -> Option<(u16, &[u8])> {
     let (digits, rest) = line.split_at_checked(3)?;
-    let [
-        class @ b'2'..=b'5',
-        second @ b'0'..=b'9',
-        third @ b'0'..=b'9',
-    ] = digits
-    else {
+    let [class @ b'2'..=b'5', second @ b'0'..=b'9', third @ b'0'..=b'9'] = digits else {
         return None;
     };
     if !matches!(rest, [] | [b' ' | b'\t' | b'-', ..]) {
@@ -228,10 +219,7 @@ mod tests {
             (b"250\tok\r\n", "250 ok"),
             (b"250-a\r\n\r\n250 b\r\n", "250 a b"),
             (b"250-a\r\ngoes on\r\n250 b\r\n", "250 a goes on b"),
-            (
-                b"550-a\n2500 is no code\n550 b\n",
-                "550 a 2500 is no code b",
-            ),
+            (b"550-a\n2500 is no code\n550 b\n", "550 a 2500 is no code b"),
         ] {
             assert_eq!(shown(text), expected, "{}", text.escape_ascii());
         }
@@ -245,21 +233,9 @@ mod tests {
 
     #[test]
     fn malformed_enhanced_codes_are_text() {
-        for text in [
-            "5.7",
-            "5.7.1.2 x",
-            "5.7.1000 x",
-            "5..1 x",
-            "5.7.1x",
-            "192.0.2.1 x",
-            "",
-        ] {
+        for text in ["5.7", "5.7.1.2 x", "5.7.1000 x", "5..1 x", "5.7.1x", "192.0.2.1 x", ""] {
             let reply = parse(format!("550 {text}\r\n").as_bytes());
-            assert_eq!(
-                reply.unwrap().unwrap().into_reply().enhanced(),
-                None,
-                "{text}"
-            );
+            assert_eq!(reply.unwrap().unwrap().into_reply().enhanced(), None, "{text}");
         }
     }
 
@@ -277,19 +253,11 @@ mod tests {
             b"\0\0\0\0\n",
             b"HTTP/1.1 400 Bad Request\r\n",
         ] {
-            assert_eq!(
-                parse(text),
-                Err(Violation::NoCode),
-                "{}",
-                text.escape_ascii()
-            );
+            assert_eq!(parse(text), Err(Violation::NoCode), "{}", text.escape_ascii());
         }
         assert_eq!(
             parse(b"250-ok\r\n550 no\r\n"),
-            Err(Violation::MixedCodes {
-                first: 250,
-                then: 550
-            })
+            Err(Violation::MixedCodes { first: 250, then: 550 })
         );
     }
 

@@ -40,8 +40,7 @@ pub(super) fn normalise(line: &[u8]) -> Result<String, CommandError> {
 fn client_name(text: &str) -> String {
     let name = text.split(' ').next().filter(|name| !name.is_empty());
     let name = name.unwrap_or("unknown").chars().take(MAX_NAME_CHARS);
-    name.map(|c| if c.is_ascii_graphic() { c } else { '?' })
-        .collect()
+    name.map(|c| if c.is_ascii_graphic() { c } else { '?' }).collect()
 }
 
 /// Turns `from: Ann <ann@example.com.> (work) size=1` into `FROM:<ann@example.com> SIZE=1`.
@@ -163,9 +162,7 @@ fn without_route(address: &[Token]) -> &[Token] {
     let Some(colon) = address.iter().position(|token| *token == Token::Bare(':')) else {
         return address;
     };
-    let at = address[..colon]
-        .iter()
-        .position(|token| *token == Token::Bare('@'));
+    let at = address[..colon].iter().position(|token| *token == Token::Bare('@'));
     match at {
         None | Some(0) => &address[colon + 1..],
         Some(_) => address,

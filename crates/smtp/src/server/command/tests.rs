@@ -33,17 +33,8 @@ fn recipient(line: &str) -> Recipient {
 fn verbs_are_known_in_any_case() {
     assert_eq!(read("data"), Ok(Command::Data));
     assert_eq!(read("Noop with words"), Ok(Command::Noop));
-    assert_eq!(
-        read("ehlo [127.0.0.1]"),
-        Ok(Command::Hello(Hello::Ehlo("[127.0.0.1]".into())))
-    );
-    assert_eq!(
-        read("BDAT 12 last"),
-        Ok(Command::Bdat(Chunk {
-            size: 12,
-            last: true
-        }))
-    );
+    assert_eq!(read("ehlo [127.0.0.1]"), Ok(Command::Hello(Hello::Ehlo("[127.0.0.1]".into()))));
+    assert_eq!(read("BDAT 12 last"), Ok(Command::Bdat(Chunk { size: 12, last: true })));
 }
 
 #[test]
@@ -54,10 +45,7 @@ fn mail_carries_its_parameters() {
     assert_eq!(sender.address.unwrap().to_string(), "ann@example.com");
     assert_eq!(sender.size, Some(ByteSize(10)));
     assert!(sender.eight_bit && sender.smtp_utf8 && sender.require_tls);
-    assert_eq!(
-        (sender.ret.as_str(), sender.envid.as_str()),
-        ("HDRS", "a+2Bb")
-    );
+    assert_eq!((sender.ret.as_str(), sender.envid.as_str()), ("HDRS", "a+2Bb"));
 }
 
 #[test]
@@ -71,14 +59,8 @@ fn the_null_reverse_path_is_empty_brackets_only() {
 #[test]
 fn paths_may_hold_quotes_and_routes() {
     let address = |line| recipient(line).address.to_string();
-    assert_eq!(
-        address(r#"RCPT TO:<"a>b\"c"@example.com>"#),
-        r#""a>b\"c"@example.com"#
-    );
-    assert_eq!(
-        address("RCPT TO:<@relay.example,@b.example:ann@example.com>"),
-        "ann@example.com"
-    );
+    assert_eq!(address(r#"RCPT TO:<"a>b\"c"@example.com>"#), r#""a>b\"c"@example.com"#);
+    assert_eq!(address("RCPT TO:<@relay.example,@b.example:ann@example.com>"), "ann@example.com");
     assert_eq!(address("RCPT TO:<Postmaster>"), "Postmaster@mx.example.com");
 }
 
@@ -134,11 +116,7 @@ fn a_line_without_cr_is_refused() {
     };
     assert_eq!(context.read(b"NOOP\n"), Err(CommandError::NotText));
     assert!(context.read(b"BDAT 5\r\n").unwrap_err().loses_sync());
-    assert!(
-        context
-            .read(b"MAIL FROM:<a@example.com> SIZE=5\r\n")
-            .is_err()
-    );
+    assert!(context.read(b"MAIL FROM:<a@example.com> SIZE=5\r\n").is_err());
 }
 
 /// A summary of the command as a liberal session parses it, or the reply code.
@@ -211,10 +189,7 @@ fn sloppy_commands_are_understood() {
         ("MAIL FROM:<www@web1>", "unqualified www@mx.example.com"),
         ("MAIL FROM:<a@[IPv6:::1]>", "unqualified a@mx.example.com"),
         ("MAIL FROM:<@b.test>", "unqualified nobody@mx.example.com"),
-        (
-            "MAIL FROM:a@b.test size=1 SIZE=2 SIZE= BODY=8BIT",
-            "a@b.test",
-        ),
+        ("MAIL FROM:a@b.test size=1 SIZE=2 SIZE= BODY=8BIT", "a@b.test"),
         ("MAIL FROM:<a@b.test> RET=hdrs ENVID=a=b AUTH=", "a@b.test"),
         ("RCPT TO:<root>", "root@mx.example.com"),
         ("RCPT TO:<a..b.@b.test>", "\"a..b.\"@b.test"),
@@ -223,10 +198,7 @@ fn sloppy_commands_are_understood() {
         ("RCPT TO:<a%c.test@b.test>", "a%c.test@b.test"),
         ("RCPT TO:<jörg@b.test>", "jörg@b.test"),
         ("RCPT TO:a@b.test notify=never", "a@b.testNEVER"),
-        (
-            "RCPT TO:<a@b.test> NOTIFY=DELAY, ORCPT=utf-8;ö@x",
-            "a@b.test",
-        ),
+        ("RCPT TO:<a@b.test> NOTIFY=DELAY, ORCPT=utf-8;ö@x", "a@b.test"),
         ("HELO", "unknown"),
         ("EHLO Front Desk", "Front"),
         ("HELO büro\0", "b?ro"),

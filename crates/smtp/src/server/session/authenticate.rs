@@ -48,11 +48,7 @@ where
             return Err(reply(503, (5, 5, 1), "you are logged in already"));
         }
         if self.transaction.is_open() {
-            return Err(reply(
-                503,
-                (5, 5, 1),
-                "AUTH is not allowed during a transaction",
-            ));
+            return Err(reply(503, (5, 5, 1), "AUTH is not allowed during a transaction"));
         }
         match self.usable().offer(Extension::Auth) {
             true => Ok(()),
@@ -105,9 +101,5 @@ fn decode_response(line: &str) -> Result<String, Reply> {
 }
 
 fn malformed() -> Reply {
-    reply(
-        501,
-        (5, 5, 2),
-        "cannot decode the response; send base64 (RFC 4954)",
-    )
+    reply(501, (5, 5, 2), "cannot decode the response; send base64 (RFC 4954)")
 }

@@ -74,11 +74,7 @@ where
             return self.conclude(content).await;
         }
         self.transaction.keep_chunks(content);
-        self.say(&reply(
-            250,
-            (2, 0, 0),
-            &format!("{} octets received", chunk.size),
-        ));
+        self.say(&reply(250, (2, 0, 0), &format!("{} octets received", chunk.size)));
         Ok(())
     }
 

@@ -158,10 +158,7 @@ pub(super) async fn serve_with<T>(
     script: impl AsyncFnOnce(Client) -> T,
 ) -> (T, Served) {
     let (near, far) = duplex(64 * 1024);
-    let client = Client {
-        stream: near,
-        received: Vec::new(),
-    };
+    let client = Client { stream: near, received: Vec::new() };
     let never = std::future::pending();
     tokio::join!(script(client), serve(far, &settings, mailroom, never))
 }

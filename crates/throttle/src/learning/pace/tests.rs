@@ -10,10 +10,7 @@ use super::*;
 
 mod unnamed;
 
-const BOUNDS: Bounds = Bounds {
-    start: Some(20.0),
-    ceiling: f64::INFINITY,
-};
+const BOUNDS: Bounds = Bounds { start: Some(20.0), ceiling: f64::INFINITY };
 /// How often workers report, unless there is a refusal.
 const REPORT_INTERVAL: Seconds = 0.25;
 
@@ -58,9 +55,8 @@ impl Run {
         let (mut tokens, mut reported_at, mut answered) = (0.0_f64, 0.0, 0);
         let mut attempts: Vec<(Seconds, bool)> = Vec::new();
         for now in (0..(length / step) as u32).map(|count| f64::from(count) * step) {
-            while let Some((at, is_accepted)) = attempts
-                .get(answered)
-                .filter(|(at, _)| now - at > 1.5 * step)
+            while let Some((at, is_accepted)) =
+                attempts.get(answered).filter(|(at, _)| now - at > 1.5 * step)
             {
                 answered += 1;
                 if *at >= pace.valid_from() {
@@ -143,11 +139,7 @@ fn windows(count: u32, length: Seconds) -> impl FnMut(Seconds) -> bool {
 }
 
 fn halved_and_restored(now: Seconds) -> f64 {
-    if (120.0..240.0).contains(&now) {
-        100.0
-    } else {
-        200.0
-    }
+    if (120.0..240.0).contains(&now) { 100.0 } else { 200.0 }
 }
 
 #[test]
@@ -156,9 +148,8 @@ fn it_follows_a_limit_that_changes_and_ignores_noise() {
         for (seed, step) in [(2, 0.01), (4, 0.04)] {
             let (mut random, mut bucket) =
                 (StdRng::seed_from_u64(seed), bucket(halved_and_restored));
-            let run = Run::new(360.0, step, BOUNDS, |now| {
-                !random.random_bool(noise) && bucket(now)
-            });
+            let run =
+                Run::new(360.0, step, BOUNDS, |now| !random.random_bool(noise) && bucket(now));
             for from in [60.0, 180.0, 300.0] {
                 run.check(from..from + 60.0, halved_and_restored(from), used, refused);
             }
@@ -199,10 +190,7 @@ fn a_receiver_without_limits_gets_full_speed_within_a_minute() {
 
 #[test]
 fn a_ceiling_just_above_the_limit_is_corrected_too() {
-    let bounds = Bounds {
-        start: Some(55.0),
-        ceiling: 55.0,
-    };
+    let bounds = Bounds { start: Some(55.0), ceiling: 55.0 };
     Run::new(360.0, 0.02, bounds, bucket(|_| 50.0)).check(60.0..360.0, 50.0, 85.0, 3.0);
 }
 
@@ -216,10 +204,7 @@ fn a_provider_that_refuses_everything_gets_a_probe_every_ten_minutes() {
 #[test]
 fn the_rate_grows_only_while_mail_waits_for_it() {
     let mut pace = Pace::default();
-    let replies = Replies {
-        passed: 20,
-        ..Replies::default()
-    };
+    let replies = Replies { passed: 20, ..Replies::default() };
     (0..100).for_each(|now| pace.observe(replies, BOUNDS, f64::from(now)));
     assert_eq!(pace.rate(BOUNDS), BOUNDS.start);
 }
@@ -227,22 +212,8 @@ fn the_rate_grows_only_while_mail_waits_for_it() {
 #[test]
 fn a_cut_is_forgotten_after_a_day() {
     let (mut pace, nothing) = (Pace::default(), Replies::default());
-    pace.observe(
-        Replies {
-            refused: 20,
-            ..nothing
-        },
-        BOUNDS,
-        0.0,
-    );
-    pace.observe(
-        Replies {
-            passed: 1,
-            ..nothing
-        },
-        BOUNDS,
-        1.0,
-    );
+    pace.observe(Replies { refused: 20, ..nothing }, BOUNDS, 0.0);
+    pace.observe(Replies { passed: 1, ..nothing }, BOUNDS, 1.0);
     pace.forget_old(DAY);
     assert_eq!(pace.rate(BOUNDS), Some(14.0));
     pace.forget_old(DAY + 2.0);

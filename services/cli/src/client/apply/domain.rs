@@ -48,16 +48,10 @@ impl WantedDomain {
     /// Reads a name, or a table with a name and settings. Key files are relative to `directory`.
     pub(super) fn read(value: &toml::Value, directory: &Path) -> anyhow::Result<(Domain, Self)> {
         let raw = match value.as_str() {
-            Some(name) => RawDomain {
-                name: name.to_owned(),
-                ..RawDomain::default()
-            },
+            Some(name) => RawDomain { name: name.to_owned(), ..RawDomain::default() },
             None => value.clone().try_into()?,
         };
-        let name = raw
-            .name
-            .parse()
-            .with_context(|| format!("{:?}", raw.name))?;
+        let name = raw.name.parse().with_context(|| format!("{:?}", raw.name))?;
         let label = raw.return_path_label.as_deref().map(str::parse).transpose();
         let algorithms = raw.dkim_algorithms.iter().map(|text| text.parse());
         let algorithms: Result<Vec<DkimAlgorithm>, _> = algorithms.collect();
@@ -80,15 +74,7 @@ impl WantedDomain {
         if let Some(label) = tracking_label.as_ref().filter(|label| !label.is_empty()) {
             label.parse::<ReturnPathLabel>().context("tracking_label")?;
         }
-        Ok((
-            name,
-            Self {
-                label,
-                tracking_label,
-                keys,
-                dkim,
-            },
-        ))
+        Ok((name, Self { label, tracking_label, keys, dkim }))
     }
 
     /// The step that adds the domain.
@@ -97,11 +83,7 @@ impl WantedDomain {
             tenant: tenant.to_string(),
             name: name.to_string(),
             dkim: Some(self.dkim.clone()),
-            return_path_label: self
-                .label
-                .as_ref()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
+            return_path_label: self.label.as_ref().map(ToString::to_string).unwrap_or_default(),
         })
     }
 
@@ -134,25 +116,16 @@ impl WantedDomain {
         let is_key = |record: &&DnsRecord| {
             record.purpose() == RecordPurpose::Dkim && record.remove_after.is_none()
         };
-        let (next, active): (Vec<_>, Vec<_>) = own
-            .records
-            .iter()
-            .filter(is_key)
-            .partition(|record| record.is_new);
+        let (next, active): (Vec<_>, Vec<_>) =
+            own.records.iter().filter(is_key).partition(|record| record.is_new);
         [active, next].iter().any(|records| match &self.keys {
             WantedKeys::Any => true,
             WantedKeys::Algorithms(wanted) => {
-                *wanted
-                    == records
-                        .iter()
-                        .filter_map(|record| algorithm(record))
-                        .collect()
+                *wanted == records.iter().filter_map(|record| algorithm(record)).collect()
             }
             WantedKeys::Imported(key) => {
                 let name = format!("{}._domainkey.{}", key.selector(), own.name);
-                records
-                    .iter()
-                    .any(|record| record.name == name && record.value == key.record())
+                records.iter().any(|record| record.name == name && record.value == key.record())
             }
         })
     }

@@ -73,9 +73,7 @@ struct RawKey {
 }
 
 fn default_scopes() -> Vec<String> {
-    [Scope::Send, Scope::Read]
-        .map(|scope| scope.to_string())
-        .into()
+    [Scope::Send, Scope::Read].map(|scope| scope.to_string()).into()
 }
 
 #[derive(Debug, Deserialize)]
@@ -166,10 +164,7 @@ fn tenants(raw: Vec<RawTenant>, directory: &Path) -> anyhow::Result<Installation
             tracking: tenant.tracking.map(|raw| raw.read(&at)).transpose()?,
         };
         let is_new = installation.insert(name, wanted).is_none();
-        ensure!(
-            is_new,
-            "{at}.name: is listed twice; put all of it into one table"
-        );
+        ensure!(is_new, "{at}.name: is listed twice; put all of it into one table");
     }
     Ok(installation)
 }
@@ -224,10 +219,7 @@ fn key(tenant: &Tenant, raw: &RawKey) -> anyhow::Result<CreateKeyRequest> {
     Ok(CreateKeyRequest {
         tenant: tenant.to_string(),
         name: raw.name.clone(),
-        scopes: scopes
-            .into_iter()
-            .map(|scope| api::key_scope_to_wire(scope).into())
-            .collect(),
+        scopes: scopes.into_iter().map(|scope| api::key_scope_to_wire(scope).into()).collect(),
         networks: networks.map_err(|problem| anyhow!("networks: {problem}"))?,
         expires_at: expires
             .map_err(|problem| anyhow!("expires: {problem}"))?
@@ -238,9 +230,7 @@ fn key(tenant: &Tenant, raw: &RawKey) -> anyhow::Result<CreateKeyRequest> {
 
 fn quotas(raw: &RawQuotas, at: &str) -> anyhow::Result<Quotas> {
     let size = raw.max_message_size.as_deref().map(str::parse::<ByteSize>);
-    let size = size
-        .transpose()
-        .with_context(|| format!("{at}.quotas.max_message_size"))?;
+    let size = size.transpose().with_context(|| format!("{at}.quotas.max_message_size"))?;
     Ok(Quotas {
         messages_per_second: raw.messages_per_second.unwrap_or_default(),
         messages_per_day: raw.messages_per_day.unwrap_or_default(),
@@ -276,38 +266,14 @@ mod tests {
             ("[[tenants]]\nname = \"A\"".into(), "tenants[0].name"),
             (tenant("domains = [\"x\"]"), "tenants[0].domains[0]"),
             (tenant("[[tenants]]\nname = \"a\""), "tenants[1].name"),
-            (
-                tenant("domains = [\"x.example\", \"X.example\"]"),
-                "listed twice",
-            ),
-            (
-                tenant("keys = [{ name = \"A\" }]"),
-                "tenants[0].keys[0].name",
-            ),
-            (
-                tenant("keys = [{ name = \"k\", scopes = [\"all\"] }]"),
-                "scopes",
-            ),
-            (
-                tenant("keys = [{ name = \"k\", expires = \"soon\" }]"),
-                "expires",
-            ),
-            (
-                tenant("keys = [{ name = \"k\", networks = [\"here\"] }]"),
-                "networks",
-            ),
-            (
-                tenant("keys = [{ name = \"k\", sha256 = \"...\" }]"),
-                "sha256",
-            ),
-            (
-                tenant("keys = [{ name = \"k\" }, { name = \"k\" }]"),
-                "listed twice",
-            ),
-            (
-                tenant("quotas = { max_message_size = \"big\" }"),
-                "max_message_size",
-            ),
+            (tenant("domains = [\"x.example\", \"X.example\"]"), "listed twice"),
+            (tenant("keys = [{ name = \"A\" }]"), "tenants[0].keys[0].name"),
+            (tenant("keys = [{ name = \"k\", scopes = [\"all\"] }]"), "scopes"),
+            (tenant("keys = [{ name = \"k\", expires = \"soon\" }]"), "expires"),
+            (tenant("keys = [{ name = \"k\", networks = [\"here\"] }]"), "networks"),
+            (tenant("keys = [{ name = \"k\", sha256 = \"...\" }]"), "sha256"),
+            (tenant("keys = [{ name = \"k\" }, { name = \"k\" }]"), "listed twice"),
+            (tenant("quotas = { max_message_size = \"big\" }"), "max_message_size"),
         ] {
             let error = format!("{:#}", parse(&text, Path::new("")).err().unwrap());
             assert!(error.contains(named), "{text:?}: {error}");
@@ -319,36 +285,21 @@ mod tests {
         let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/signing/test-keys");
         for (settings, named) in [
             ("label = 'pm'", "unknown field `label`"),
-            (
-                "return_path_label = 'pm.x.example'",
-                "return_path_label: must be one DNS label",
-            ),
+            ("return_path_label = 'pm.x.example'", "return_path_label: must be one DNS label"),
             ("dkim_algorithms = ['dsa']", "dkim_algorithms: must be"),
-            (
-                "dkim_selector = 's1'",
-                "both dkim_selector and dkim_key_file",
-            ),
-            (
-                "dkim_selector = 's1', dkim_key_file = 'gone.pem'",
-                "dkim_key_file: read",
-            ),
+            ("dkim_selector = 's1'", "both dkim_selector and dkim_key_file"),
+            ("dkim_selector = 's1', dkim_key_file = 'gone.pem'", "dkim_key_file: read"),
             (
                 "dkim_selector = 's1', dkim_key_file = 'rsa1024.pem'",
                 "dkim_key_file: is an RSA key of fewer",
             ),
-            (
-                "dkim_selector = 's 1', dkim_key_file = 'ed25519.pem'",
-                "dkim_selector: must be",
-            ),
+            ("dkim_selector = 's 1', dkim_key_file = 'ed25519.pem'", "dkim_selector: must be"),
         ] {
             let text = format!(
                 "[[tenants]]\nname = 'a'\ndomains = [{{ name = 'x.example', {settings} }}]"
             );
             let error = format!("{:#}", parse(&text, &keys).err().unwrap());
-            assert!(
-                error.starts_with("tenants[0].domains[0]") && error.contains(named),
-                "{error}"
-            );
+            assert!(error.starts_with("tenants[0].domains[0]") && error.contains(named), "{error}");
         }
     }
 

@@ -47,10 +47,7 @@ impl WantedGuard {
             let at = format!("guard[{index}]");
             let policy = policy(raw, &at)?;
             let is_new = wanted.insert(policy.tenant.clone(), policy).is_none();
-            ensure!(
-                is_new,
-                "{at}.tenant: is listed twice; put all of it into one table"
-            );
+            ensure!(is_new, "{at}.tenant: is listed twice; put all of it into one table");
         }
         Ok(Self(Some(wanted)))
     }
@@ -67,26 +64,16 @@ impl WantedGuard {
         };
         let known = list(client).await?.policies;
         let changed = wanted.values().filter(|policy| !known.contains(policy));
-        let surplus = known
-            .iter()
-            .filter(|known| !wanted.contains_key(&known.tenant));
+        let surplus = known.iter().filter(|known| !wanted.contains_key(&known.tenant));
         let surplus = surplus.map(|known| GuardStep::Remove(known.tenant.clone()));
-        Ok(changed
-            .cloned()
-            .map(GuardStep::Set)
-            .chain(surplus)
-            .collect())
+        Ok(changed.cloned().map(GuardStep::Set).chain(surplus).collect())
     }
 }
 
 fn policy(raw: RawPolicy, at: &str) -> anyhow::Result<GuardPolicy> {
     let tenant = raw.tenant.as_deref().map(str::parse::<Tenant>).transpose();
     tenant.with_context(|| format!("{at}.tenant"))?;
-    let wait = raw
-        .first_portion_wait
-        .as_deref()
-        .map(parse_duration)
-        .transpose();
+    let wait = raw.first_portion_wait.as_deref().map(parse_duration).transpose();
     let settings = Settings {
         action: None,
         dead_address_percent: raw.dead_address_percent,
@@ -103,9 +90,7 @@ fn policy(raw: RawPolicy, at: &str) -> anyhow::Result<GuardPolicy> {
         dead_address_percent: raw.dead_address_percent,
         complaint_percent: raw.complaint_percent,
         first_portion: raw.first_portion,
-        first_portion_wait: settings
-            .first_portion_wait
-            .and_then(|wait| wait.try_into().ok()),
+        first_portion_wait: settings.first_portion_wait.and_then(|wait| wait.try_into().ok()),
     })
 }
 
@@ -128,9 +113,7 @@ impl GuardStep {
         match self {
             Self::Set(policy) => {
                 let (policy, merge) = (Some(policy), false);
-                set(client, SetGuardPolicyRequest { policy, merge })
-                    .await
-                    .map(drop)
+                set(client, SetGuardPolicyRequest { policy, merge }).await.map(drop)
             }
             Self::Remove(tenant) => remove(client, tenant).await,
         }

@@ -88,17 +88,12 @@ impl WantedLimits {
                 validate_only: true,
                 merge: false,
             };
-            if !relays
-                .iter()
-                .any(|relay| relay.as_str() == settings.provider)
-            {
+            if !relays.iter().any(|relay| relay.as_str() == settings.provider) {
                 client.limits().set_limits(request).await?;
             }
             steps.push(LimitStep::Set(settings.clone()));
         }
-        let surplus = known
-            .into_iter()
-            .filter(|known| !wanted.contains_key(&known.provider));
+        let surplus = known.into_iter().filter(|known| !wanted.contains_key(&known.provider));
         steps.extend(surplus.map(|known| LimitStep::Remove(known.provider)));
         Ok(steps)
     }
@@ -129,11 +124,9 @@ impl LimitStep {
                 };
                 client.limits().set_limits(request).await.map(drop)
             }
-            Self::Remove(provider) => client
-                .limits()
-                .remove_limits(RemoveLimitsRequest { provider })
-                .await
-                .map(drop),
+            Self::Remove(provider) => {
+                client.limits().remove_limits(RemoveLimitsRequest { provider }).await.map(drop)
+            }
         }
     }
 }

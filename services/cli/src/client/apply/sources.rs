@@ -82,16 +82,8 @@ impl WantedSources {
         let rules = each("pool_rules", rules, rule)?;
         check_unique("sources", sources.iter().flatten().map(name))?;
         check_unique("pools", pools.iter().flatten().map(|pool| &*pool.name))?;
-        check_unique(
-            "warm_ups",
-            warm_ups.iter().flatten().map(|one| &*one.source),
-        )?;
-        Ok(Self {
-            sources,
-            warm_ups,
-            pools,
-            rules,
-        })
+        check_unique("warm_ups", warm_ups.iter().flatten().map(|one| &*one.source))?;
+        Ok(Self { sources, warm_ups, pools, rules })
     }
 
     /// Whether the file mentions none of them.
@@ -122,36 +114,21 @@ impl WantedSources {
             return Ok(Vec::new());
         }
         let (mut api, mut steps) = (client.sources(), Vec::new());
-        let sources = api
-            .list_sources(ListSourcesRequest {})
-            .await?
-            .into_inner()
-            .sources;
+        let sources = api.list_sources(ListSourcesRequest {}).await?.into_inner().sources;
         let known = api.list_pools(ListPoolsRequest {}).await?.into_inner();
         for wanted in self.sources.iter().flatten() {
             // Only the server can compare passwords.
-            let asking = SetSourceRequest {
-                validate_only: true,
-                ..wanted.clone()
-            };
+            let asking = SetSourceRequest { validate_only: true, ..wanted.clone() };
             if api.set_source(asking).await?.into_inner().changed {
                 let exists = sources.iter().any(|known| known.name == name(wanted));
-                steps.push(SourceStep::SetSource(
-                    Change::of(exists),
-                    wanted.clone().into(),
-                ));
+                steps.push(SourceStep::SetSource(Change::of(exists), wanted.clone().into()));
             }
         }
         if let Some(wanted) = &self.warm_ups {
             let changes = warm_ups::difference(wanted, client).await?;
             steps.extend(changes.into_iter().map(SourceStep::WarmUp));
         }
-        for wanted in self
-            .pools
-            .iter()
-            .flatten()
-            .filter(|pool| !known.pools.contains(pool))
-        {
+        for wanted in self.pools.iter().flatten().filter(|pool| !known.pools.contains(pool)) {
             let exists = known.pools.iter().any(|known| known.name == wanted.name);
             steps.push(SourceStep::SetPool(Change::of(exists), wanted.clone()));
         }
@@ -178,17 +155,13 @@ fn each<R, T>(
     check: impl Fn(R) -> anyhow::Result<T>,
 ) -> anyhow::Result<Option<Vec<T>>> {
     let check = |(index, raw)| check(raw).with_context(|| format!("{key}[{index}]"));
-    raw.map(|raw| raw.into_iter().enumerate().map(check).collect())
-        .transpose()
+    raw.map(|raw| raw.into_iter().enumerate().map(check).collect()).transpose()
 }
 
 fn check_unique<'a>(key: &str, names: impl Iterator<Item = &'a str>) -> anyhow::Result<()> {
     let mut seen = BTreeSet::new();
     for name in names {
-        ensure!(
-            seen.insert(name),
-            "{key}: {name} is listed twice; list it once"
-        );
+        ensure!(seen.insert(name), "{key}: {name} is listed twice; list it once");
     }
     Ok(())
 }
@@ -198,9 +171,7 @@ fn name(request: &SetSourceRequest) -> &str {
 }
 
 fn source(raw: RawSource, directory: &Path) -> anyhow::Result<SetSourceRequest> {
-    let password = raw
-        .password_file
-        .map(|file| read_password(&directory.join(file)));
+    let password = raw.password_file.map(|file| read_password(&directory.join(file)));
     let source = Source {
         name: raw.name,
         ehlo_name: raw.ehlo_name,
@@ -234,10 +205,7 @@ fn pool(raw: RawPool) -> anyhow::Result<Pool> {
 }
 
 fn rule(raw: RawRule) -> anyhow::Result<PoolRule> {
-    let class = raw
-        .class
-        .map(|class| ClassArg::from_str(&class, false))
-        .transpose();
+    let class = raw.class.map(|class| ClassArg::from_str(&class, false)).transpose();
     let class = class.map_err(|_| anyhow!("class: write transactional or bulk"))?;
     let rule = PoolRule {
         pool: raw.pool,
@@ -259,11 +227,7 @@ pub(super) struct Change {
 
 impl Change {
     fn of(exists: bool) -> Self {
-        let (sign, word) = if exists {
-            ('~', "change")
-        } else {
-            ('+', "add")
-        };
+        let (sign, word) = if exists { ('~', "change") } else { ('+', "add") };
         Self { sign, word }
     }
 }
@@ -294,10 +258,7 @@ impl SourceStep {
             Self::SetRules(rules) if rules.is_empty() => "~ pool rules: none".to_owned(),
             Self::SetRules(rules) => {
                 let line = |rule: &PoolRule| format!("\n    {}: {}", rule.pool, conditions(rule));
-                format!(
-                    "~ pool rules:{}",
-                    rules.iter().map(line).collect::<String>()
-                )
+                format!("~ pool rules:{}", rules.iter().map(line).collect::<String>())
             }
             Self::WarmUp(step) => step.text(),
             Self::RemovePool(name) => format!("- pool {name}"),
@@ -325,19 +286,15 @@ impl SourceStep {
             Self::SetSource(_, request) => api.set_source(*request).await.map(drop),
             Self::SetPool(_, pool) => {
                 let pool = Some(pool);
-                api.set_pool(SetPoolRequest { pool, revision })
-                    .await
-                    .map(drop)
+                api.set_pool(SetPoolRequest { pool, revision }).await.map(drop)
             }
-            Self::SetRules(rules) => api
-                .set_pool_rules(SetPoolRulesRequest { rules, revision })
-                .await
-                .map(drop),
+            Self::SetRules(rules) => {
+                api.set_pool_rules(SetPoolRulesRequest { rules, revision }).await.map(drop)
+            }
             Self::RemovePool(name) => api.remove_pool(RemovePoolRequest { name }).await.map(drop),
-            Self::RemoveSource(name) => api
-                .remove_source(RemoveSourceRequest { name })
-                .await
-                .map(drop),
+            Self::RemoveSource(name) => {
+                api.remove_source(RemoveSourceRequest { name }).await.map(drop)
+            }
         }
     }
 }

@@ -89,16 +89,8 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
             });
         }
     }
-    changes.extend(
-        webhook::difference(wanted, known)
-            .into_iter()
-            .map(Step::Webhook),
-    );
-    changes.extend(
-        tracking::difference(wanted, known)
-            .into_iter()
-            .map(Step::Tracking),
-    );
+    changes.extend(webhook::difference(wanted, known).into_iter().map(Step::Webhook));
+    changes.extend(tracking::difference(wanted, known).into_iter().map(Step::Tracking));
     changes.extend(surplus(wanted, known));
     changes
 }
@@ -166,12 +158,7 @@ fn surplus(wanted: &Installation, known: &Known) -> Vec<Step> {
     });
     let domains = known.domains.iter().filter(|domain| {
         let wanted = wanted_of(&domain.tenant);
-        wanted.is_some_and(|wanted| {
-            !wanted
-                .domains
-                .keys()
-                .any(|name| name.as_str() == domain.name)
-        })
+        wanted.is_some_and(|wanted| !wanted.domains.keys().any(|name| name.as_str() == domain.name))
     });
     let domains = domains.map(|domain| {
         Step::RemoveDomain(RemoveDomainRequest {
@@ -254,11 +241,7 @@ impl Step {
                 format!("~ quotas of tenant {tenant}{}{others}", shown(&quotas))
             }
             Self::SetBounceMail(tenant) => {
-                let switch = if tenant.without_bounce_mail {
-                    "off"
-                } else {
-                    "on"
-                };
+                let switch = if tenant.without_bounce_mail { "off" } else { "on" };
                 format!("~ bounce mail of tenant {}: {switch}", tenant.tenant)
             }
             Self::SetKeepContent(set) => {
@@ -270,12 +253,7 @@ impl Step {
             Self::AddDomain(domain) => {
                 format!("+ domain {} of tenant {}", domain.name, domain.tenant)
             }
-            Self::SetReturnPath(SetReturnPathRequest {
-                tenant,
-                name,
-                label,
-                ..
-            }) => {
+            Self::SetReturnPath(SetReturnPathRequest { tenant, name, label, .. }) => {
                 format!("~ return path of domain {name} of tenant {tenant}: {label}.{name}")
             }
             Self::RotateDkim(RotateDkimRequest { tenant, name, .. }) => {
@@ -361,12 +339,7 @@ impl Step {
                 let (ApiKey { tenant, name, .. }, secret) =
                     (created.key.unwrap_or_default(), created.secret);
                 let of = ("API key", "key");
-                return Ok((!secret.is_empty()).then_some(Secret {
-                    of,
-                    tenant,
-                    name,
-                    secret,
-                }));
+                return Ok((!secret.is_empty()).then_some(Secret { of, tenant, name, secret }));
             }
             Self::Tracking(step) => step.make(client).await?,
             Self::Webhook(step) => return step.make(client).await,
@@ -416,11 +389,7 @@ mod tests {
     "#;
 
     fn known() -> Known {
-        let tenant = |name: &str| Tenant {
-            name: name.into(),
-            revision: 3,
-            ..Tenant::default()
-        };
+        let tenant = |name: &str| Tenant { name: name.into(), revision: 3, ..Tenant::default() };
         let domain = |name: &str| SendingDomain {
             tenant: "acme".into(),
             name: name.into(),

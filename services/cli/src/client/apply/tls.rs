@@ -43,10 +43,7 @@ impl WantedExemptions {
                 anyhow!("tls_exemptions[{index}].{}: {}", error.field, error.problem)
             })?;
             let is_new = wanted.insert(domain.to_string(), request.reason).is_none();
-            ensure!(
-                is_new,
-                "tls_exemptions[{index}].domain: is listed twice; list it once"
-            );
+            ensure!(is_new, "tls_exemptions[{index}].domain: is listed twice; list it once");
         }
         Ok(Self(Some(wanted)))
     }

@@ -39,11 +39,7 @@ impl RawTracking {
             opens: self.opens,
             clicks: self.clicks,
             is_individual,
-            exempt_hosts: self
-                .exempt_hosts
-                .iter()
-                .map(host)
-                .collect::<Result<_, _>>()?,
+            exempt_hosts: self.exempt_hosts.iter().map(host).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -57,10 +53,7 @@ pub(super) enum TrackingStep {
 
 /// The steps from the `known` settings and hosts to the `wanted` ones.
 pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<TrackingStep> {
-    let (mut steps, off) = (
-        Vec::new(),
-        api::tracking_to_wire(&TrackingSettings::default()),
-    );
+    let (mut steps, off) = (Vec::new(), api::tracking_to_wire(&TrackingSettings::default()));
     for (tenant, wanted) in wanted {
         let own = known.tenants.iter().find(|own| own.name == tenant.as_str());
         let own = own.and_then(|own| own.tracking.as_ref()).unwrap_or(&off);
@@ -80,11 +73,7 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<TrackingSt
             let own = own.map_or("", |own| own.tracking_label.as_str());
             if let Some(label) = domain.tracking_label.clone().filter(|label| label != own) {
                 let (tenant, name) = (tenant.to_string(), name.to_string());
-                steps.push(TrackingStep::Host(SetTrackingHostRequest {
-                    tenant,
-                    name,
-                    label,
-                }));
+                steps.push(TrackingStep::Host(SetTrackingHostRequest { tenant, name, label }));
             }
         }
     }
@@ -97,16 +86,9 @@ impl TrackingStep {
             Self::Settings(SetTrackingRequest { tenant, .. }) => {
                 format!("~ tracking of tenant {tenant}")
             }
-            Self::Host(SetTrackingHostRequest {
-                tenant,
-                name,
-                label,
-            }) => {
-                let host = if label.is_empty() {
-                    "none".to_owned()
-                } else {
-                    format!("{label}.{name}")
-                };
+            Self::Host(SetTrackingHostRequest { tenant, name, label }) => {
+                let host =
+                    if label.is_empty() { "none".to_owned() } else { format!("{label}.{name}") };
                 format!("~ tracking host of domain {name} of tenant {tenant}: {host}")
             }
         }
@@ -117,11 +99,7 @@ impl TrackingStep {
             Self::Settings(request) => {
                 json!({ "change": "change", "tenant": request.tenant, "tracking": true })
             }
-            Self::Host(SetTrackingHostRequest {
-                tenant,
-                name,
-                label,
-            }) => {
+            Self::Host(SetTrackingHostRequest { tenant, name, label }) => {
                 json!({ "change": "change", "tenant": tenant, "domain": name, "tracking_label": label })
             }
         }

@@ -21,18 +21,12 @@ pub(super) struct RawWarmUp {
 
 /// The warm-up with its defaults, as the API returns it.
 pub(super) fn warm_up(raw: RawWarmUp) -> anyhow::Result<SetWarmUpRequest> {
-    let source: Source = raw
-        .source
-        .parse()
-        .map_err(|why| anyhow::anyhow!("source: {why}"))?;
+    let source: Source = raw.source.parse().map_err(|why| anyhow::anyhow!("source: {why}"))?;
     let schedule = raw.schedule.map(Schedule::new).transpose();
     let schedule = schedule.map_err(|why| anyhow::anyhow!("schedule: {why}"))?;
     let (schedule, first_stage) = (schedule.unwrap_or_default(), raw.first_stage.unwrap_or(1));
     let stages = schedule.stages();
-    ensure!(
-        (1..=stages).contains(&first_stage),
-        "first_stage: must be from 1 to {stages}"
-    );
+    ensure!((1..=stages).contains(&first_stage), "first_stage: must be from 1 to {stages}");
     Ok(SetWarmUpRequest {
         source: source.to_string(),
         schedule: schedule.caps().to_vec(),
@@ -95,10 +89,7 @@ impl WarmUpStep {
             Self::Start(request) | Self::Change(request) => {
                 api.set_warm_up(request).await.map(drop)
             }
-            Self::Stop(source) => api
-                .stop_warm_up(StopWarmUpRequest { source })
-                .await
-                .map(drop),
+            Self::Stop(source) => api.stop_warm_up(StopWarmUpRequest { source }).await.map(drop),
         }
     }
 }

@@ -50,18 +50,12 @@ pub(super) fn read(
     for (index, mut table) in tables.into_iter().enumerate() {
         let at = format!("{at}.webhooks[{index}]");
         let name = table.remove("name");
-        let name = name
-            .as_ref()
-            .and_then(toml::Value::as_str)
-            .unwrap_or_default();
+        let name = name.as_ref().and_then(toml::Value::as_str).unwrap_or_default();
         let name: KeyName = name.parse().with_context(|| format!("{at}.name"))?;
         let settings: Settings = table.try_into().with_context(|| at.clone())?;
         let settings = settings.read(directory).with_context(|| at.clone())?;
         let is_new = webhooks.insert(name.to_string(), settings).is_none();
-        ensure!(
-            is_new,
-            "{at}.name: is listed twice; give each webhook its own"
-        );
+        ensure!(is_new, "{at}.name: is listed twice; give each webhook its own");
     }
     Ok(webhooks)
 }
@@ -88,11 +82,7 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<WebhookSte
     let mut steps = Vec::new();
     for (tenant, wanted) in wanted {
         let mut step = |name: &str, change| {
-            steps.push(WebhookStep {
-                tenant: tenant.to_string(),
-                name: name.to_owned(),
-                change,
-            })
+            steps.push(WebhookStep { tenant: tenant.to_string(), name: name.to_owned(), change })
         };
         let mut tenants = known.tenants.iter();
         let has_subjects = !tenants.any(|own| own.name == tenant.as_str() && own.without_subjects);
@@ -106,12 +96,7 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<WebhookSte
         {
             step("", Change::CountedTags(tags.iter().cloned().collect()));
         }
-        let own = || {
-            known
-                .webhooks
-                .iter()
-                .filter(|own| own.tenant == tenant.as_str())
-        };
+        let own = || known.webhooks.iter().filter(|own| own.tenant == tenant.as_str());
         for (name, settings) in &wanted.webhooks {
             match own().find(|own| own.name == *name) {
                 None => step(name, Change::Add(settings.clone())),
@@ -132,11 +117,7 @@ impl WebhookStep {
     }
 
     pub(super) fn text(&self) -> String {
-        let Self {
-            tenant,
-            name,
-            change,
-        } = self;
+        let Self { tenant, name, change } = self;
         match change {
             Change::Add(_) => format!("+ webhook {name} of tenant {tenant}"),
             Change::Replace(_) => format!("~ webhook {name} of tenant {tenant}"),
@@ -152,11 +133,7 @@ impl WebhookStep {
     }
 
     pub(super) fn json(&self) -> Value {
-        let Self {
-            tenant,
-            name,
-            change,
-        } = self;
+        let Self { tenant, name, change } = self;
         match change {
             Change::Add(_) => json!({ "change": "add", "tenant": tenant, "webhook": name }),
             Change::Replace(_) => json!({ "change": "change", "tenant": tenant, "webhook": name }),
@@ -172,14 +149,7 @@ impl WebhookStep {
 
     /// Runs the step. Returns the secret if it created one.
     pub(super) async fn make(self, client: &ApiClient) -> Result<Option<super::Secret>, Status> {
-        let (
-            Self {
-                tenant,
-                name,
-                change,
-            },
-            mut webhooks,
-        ) = (self, client.webhooks());
+        let (Self { tenant, name, change }, mut webhooks) = (self, client.webhooks());
         match change {
             Change::Add(settings) => {
                 let request = AddWebhookRequest {
@@ -198,23 +168,14 @@ impl WebhookStep {
             }
             Change::Replace(settings) => {
                 webhooks
-                    .change(ChangeWebhookRequest {
-                        tenant,
-                        name,
-                        settings: Some(settings),
-                    })
+                    .change(ChangeWebhookRequest { tenant, name, settings: Some(settings) })
                     .await?;
             }
             Change::Remove => {
-                webhooks
-                    .remove(RemoveWebhookRequest { tenant, name })
-                    .await?;
+                webhooks.remove(RemoveWebhookRequest { tenant, name }).await?;
             }
             Change::Subjects(subjects) => {
-                let request = SetSubjectsRequest {
-                    tenant,
-                    without_subjects: !subjects,
-                };
+                let request = SetSubjectsRequest { tenant, without_subjects: !subjects };
                 client.admin().set_subjects(request).await?;
             }
             Change::CountedTags(tags) => {

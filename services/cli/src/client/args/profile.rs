@@ -104,13 +104,8 @@ mod tests {
 
     #[test]
     fn an_error_names_the_line_and_not_the_key() {
-        let error = parse("[profiles.a]\napikey = 'secret'", None)
-            .err()
-            .unwrap();
-        assert!(
-            error.starts_with("line 2: unknown field `apikey`"),
-            "{error}"
-        );
+        let error = parse("[profiles.a]\napikey = 'secret'", None).err().unwrap();
+        assert!(error.starts_with("line 2: unknown field `apikey`"), "{error}");
         assert!(!error.contains("secret"), "{error}");
     }
 }

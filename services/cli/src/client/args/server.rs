@@ -31,11 +31,7 @@ impl ServerArgs {
     /// The server at the URL `server`, checked against the usual certificate authorities.
     pub fn new(server: String, api_key: String) -> Self {
         let ca = None;
-        Self {
-            server,
-            api_key,
-            ca,
-        }
+        Self { server, api_key, ca }
     }
 }
 
@@ -94,13 +90,10 @@ impl Flags {
     fn prefer(&mut self, profile: &Profile, matches: &ArgMatches) {
         let is_variable = |flag| matches.value_source(flag) == Some(ValueSource::EnvVariable);
         let has_key = profile.api_key.is_some() || profile.api_key_file.is_some();
-        self.server
-            .take_if(|_| profile.server.is_some() && is_variable("server"));
+        self.server.take_if(|_| profile.server.is_some() && is_variable("server"));
         self.api_key.take_if(|_| has_key && is_variable("api_key"));
-        self.api_key_file
-            .take_if(|_| has_key && is_variable("api_key_file"));
-        self.ca_file
-            .take_if(|_| profile.ca_file.is_some() && is_variable("ca_file"));
+        self.api_key_file.take_if(|_| has_key && is_variable("api_key_file"));
+        self.ca_file.take_if(|_| profile.ca_file.is_some() && is_variable("ca_file"));
     }
 }
 
@@ -130,11 +123,7 @@ fn resolve(mut flags: Flags, matches: &ArgMatches) -> anyhow::Result<ServerArgs>
     let ca = ca.as_deref().map(read_ca).transpose()?;
     let server = flags.server.or(profile.server);
     let server = url(server.as_deref().unwrap_or(DEFAULT_SERVER), ca.as_deref())?;
-    Ok(ServerArgs {
-        server,
-        api_key,
-        ca,
-    })
+    Ok(ServerArgs { server, api_key, ca })
 }
 
 fn read_key(file: &Path) -> anyhow::Result<String> {

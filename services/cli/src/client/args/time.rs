@@ -70,11 +70,7 @@ mod tests {
         assert_eq!(parse_time("2027-06-30"), Ok(midnight));
         assert!(parse_time("90d").is_err());
         assert!(time_or_duration("90d").unwrap() > SystemClock.now());
-        assert!(
-            time_or_duration("soon")
-                .unwrap_err()
-                .contains("such as 90d")
-        );
+        assert!(time_or_duration("soon").unwrap_err().contains("such as 90d"));
         assert!(time_or_age("10m").unwrap() < SystemClock.now());
         assert_eq!(time_or_age("2027-06-30"), Ok(midnight));
         assert!(time_or_age("soon").unwrap_err().contains("such as 10m"));

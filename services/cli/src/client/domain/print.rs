@@ -35,13 +35,10 @@ pub(super) fn table(domains: &[SendingDomain]) -> Page {
 
 /// One domain with its records. Each value is on one line, so that it can be copied.
 pub(super) fn text(domain: &SendingDomain) -> Page {
-    let (old, current): (Vec<&DnsRecord>, Vec<&DnsRecord>) = domain
-        .records
-        .iter()
-        .partition(|record| record.remove_after.is_some());
-    let (wanted, published): (Vec<&DnsRecord>, Vec<&DnsRecord>) = current
-        .into_iter()
-        .partition(|record| is_to_publish(record, domain.state()));
+    let (old, current): (Vec<&DnsRecord>, Vec<&DnsRecord>) =
+        domain.records.iter().partition(|record| record.remove_after.is_some());
+    let (wanted, published): (Vec<&DnsRecord>, Vec<&DnsRecord>) =
+        current.into_iter().partition(|record| is_to_publish(record, domain.state()));
     let mut page = headline(domain);
     section(&mut page, "Publish these DNS records:", &wanted);
     for exception in wanted.iter().filter_map(|record| exception(record)) {
@@ -50,11 +47,7 @@ pub(super) fn text(domain: &SendingDomain) -> Page {
     section(&mut page, "Keep these DNS records as they are:", &published);
     let until = old.iter().filter_map(|record| record.remove_after.as_ref());
     let until = local_time(until.max_by_key(|until| until.seconds), "");
-    section(
-        &mut page,
-        &format!("You can remove these after {until}:"),
-        &old,
-    );
+    section(&mut page, &format!("You can remove these after {until}:"), &old);
     if !wanted.is_empty() {
         let next = format!("Then run: postrider domain verify {}", domain.name);
         page.text("").text(&next);
@@ -107,20 +100,10 @@ fn section(page: &mut Page, title: &str, records: &[&DnsRecord]) {
 
 /// The result of the check for each record, with advice.
 pub(crate) fn findings(domain: &SendingDomain) -> Page {
-    let checked = domain
-        .records
-        .iter()
-        .filter(|record| record.remove_after.is_none());
-    let checked = checked.map(|record| {
-        (
-            short(record.status().as_str_name(), "RECORD_STATUS_"),
-            record,
-        )
-    });
-    let warnings = domain
-        .warnings
-        .iter()
-        .map(|record| ("warning".to_owned(), record));
+    let checked = domain.records.iter().filter(|record| record.remove_after.is_none());
+    let checked =
+        checked.map(|record| (short(record.status().as_str_name(), "RECORD_STATUS_"), record));
+    let warnings = domain.warnings.iter().map(|record| ("warning".to_owned(), record));
     let mut table = Table::new(["STATUS", "TYPE", "NAME"].map(Column::Text));
     for (status, record) in checked.chain(warnings) {
         let (kind, name) = (Cell::new(&record.r#type), Cell::new(&record.name));
@@ -212,11 +195,8 @@ mod tests {
 
     #[test]
     fn new_records_are_listed_apart_from_published_ones() {
-        let key = |name: &str, is_new| DnsRecord {
-            name: name.into(),
-            is_new,
-            ..DnsRecord::default()
-        };
+        let key =
+            |name: &str, is_new| DnsRecord { name: name.into(), is_new, ..DnsRecord::default() };
         let shown = |state: DomainState| {
             text(&SendingDomain {
                 state: state.into(),
@@ -236,10 +216,7 @@ mod tests {
     #[test]
     fn a_published_record_is_not_asked_for_again() {
         let shown = |state: DomainState, status: RecordStatus| {
-            let record = DnsRecord {
-                status: status.into(),
-                ..DnsRecord::default()
-            };
+            let record = DnsRecord { status: status.into(), ..DnsRecord::default() };
             let domain = SendingDomain {
                 state: state.into(),
                 records: vec![record],
@@ -257,16 +234,9 @@ mod tests {
     #[test]
     fn a_dns_record_cannot_forge_a_line() {
         let findings_of = |text: &str| {
-            let record = DnsRecord {
-                found: vec![text.into()],
-                advice: text.into(),
-                ..DnsRecord::default()
-            };
-            findings(&SendingDomain {
-                records: vec![record],
-                ..SendingDomain::default()
-            })
-            .plain()
+            let record =
+                DnsRecord { found: vec![text.into()], advice: text.into(), ..DnsRecord::default() };
+            findings(&SendingDomain { records: vec![record], ..SendingDomain::default() }).plain()
         };
         let lines = |text| findings_of(text).lines().count();
         assert_eq!(lines("v=spf1\nok       TXT  shop.example"), lines("v=spf1"));

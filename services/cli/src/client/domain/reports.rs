@@ -38,11 +38,7 @@ pub(super) async fn run(args: &ReportsArgs) -> anyhow::Result<ExitCode> {
         name: args.name.clone(),
         days: args.days,
     };
-    let summary = match ApiClient::new(&args.server)?
-        .dmarc()
-        .get_dmarc_summary(request)
-        .await
-    {
+    let summary = match ApiClient::new(&args.server)?.dmarc().get_dmarc_summary(request).await {
         Ok(summary) => summary.into_inner(),
         Err(status) => return Ok(report(&args.server.server, &status)),
     };
@@ -54,15 +50,9 @@ pub(super) async fn run(args: &ReportsArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn page(summary: &DmarcSummary) -> Page {
-    let (reports, days) = (
-        plural(summary.reports, "report"),
-        plural(summary.days.into(), "day"),
-    );
+    let (reports, days) = (plural(summary.reports, "report"), plural(summary.days.into(), "day"));
     let mut page = Page::new();
-    page.text(&format!(
-        "{} of tenant {}: {reports} in {days}",
-        summary.domain, summary.tenant
-    ));
+    page.text(&format!("{} of tenant {}: {reports} in {days}", summary.domain, summary.tenant));
     page.text(&format!("Report address: {}", summary.report_address));
     if summary.reports > 0 {
         // A line of their own, because a forged name could imitate any mark beside it.
@@ -87,12 +77,8 @@ fn page(summary: &DmarcSummary) -> Page {
         let mut unread = Table::new([Text("NOT COUNTED"), Text("FROM"), Prose("REASON")]);
         for mail in &summary.unread {
             unread.row(
-                [
-                    &local_time(mail.received_at.as_ref(), "-"),
-                    &mail.client,
-                    &mail.reason,
-                ]
-                .map(Cell::new),
+                [&local_time(mail.received_at.as_ref(), "-"), &mail.client, &mail.reason]
+                    .map(Cell::new),
             );
         }
         page.text("").table(&unread);
@@ -107,8 +93,7 @@ fn page(summary: &DmarcSummary) -> Page {
         }
         RejectReadiness::Safe => (Tone::Good, "Yes."),
     };
-    page.text("")
-        .toned(tone, &format!("Is p=reject safe? {answer}"));
+    page.text("").toned(tone, &format!("Is p=reject safe? {answer}"));
     for sentence in &summary.advice {
         page.text(sentence);
     }
@@ -116,12 +101,8 @@ fn page(summary: &DmarcSummary) -> Page {
 }
 
 fn totals(summary: &DmarcSummary) -> Table {
-    let mut table = Table::new([
-        Text("ORIGIN"),
-        Number("MESSAGES"),
-        Number("PASSED"),
-        Number("FAILED"),
-    ]);
+    let mut table =
+        Table::new([Text("ORIGIN"), Number("MESSAGES"), Number("PASSED"), Number("FAILED")]);
     for (origin, counts) in [
         ("ours", summary.ours),
         ("forwarded", summary.forwarded),

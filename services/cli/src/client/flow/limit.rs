@@ -103,46 +103,33 @@ struct CommonArgs {
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
 pub async fn run(args: &LimitArgs) -> anyhow::Result<ExitCode> {
     let (LimitCommand::List(ListArgs { provider, common })
-    | LimitCommand::Set(SetArgs {
-        provider, common, ..
-    })
+    | LimitCommand::Set(SetArgs { provider, common, .. })
     | LimitCommand::Remove(RemoveArgs { provider, common })) = &args.command;
     let client = ApiClient::new(&common.server)?;
     let printed = match &args.command {
-        LimitCommand::List(_) => list(&client, provider)
-            .await
-            .map(|listed| match common.output {
-                Output::Text => print::page(&listed).print(),
-                Output::Json => print(to_json(&listed)?),
-            }),
+        LimitCommand::List(_) => list(&client, provider).await.map(|listed| match common.output {
+            Output::Text => print::page(&listed).print(),
+            Output::Json => print(to_json(&listed)?),
+        }),
         LimitCommand::Set(args) => {
             let rates = (!args.rate.is_empty()).then(|| args.rate.join(",").parse());
             let rates = match rates.transpose() {
                 Ok(rates) => rates,
                 Err(error) => return Ok(refuse_flags(&anyhow::anyhow!("--rate: {error}"))),
             };
-            set(&client, args, rates)
-                .await
-                .map(|set| match common.output {
-                    Output::Text => print(format!(
-                        "{}\nWorkers follow within 5 seconds.",
-                        settings_line(&set)
-                    )),
-                    Output::Json => print(to_json(&set)?),
-                })
+            set(&client, args, rates).await.map(|set| match common.output {
+                Output::Text => {
+                    print(format!("{}\nWorkers follow within 5 seconds.", settings_line(&set)))
+                }
+                Output::Json => print(to_json(&set)?),
+            })
         }
         LimitCommand::Remove(_) => {
-            let request = RemoveLimitsRequest {
-                provider: provider.clone(),
-            };
-            client
-                .limits()
-                .remove_limits(request)
-                .await
-                .map(|_| match common.output {
-                    Output::Text => print(format!("removed the limits of {provider}")),
-                    Output::Json => print(json!({ "removed": provider })),
-                })
+            let request = RemoveLimitsRequest { provider: provider.clone() };
+            client.limits().remove_limits(request).await.map(|_| match common.output {
+                Output::Text => print(format!("removed the limits of {provider}")),
+                Output::Json => print(json!({ "removed": provider })),
+            })
         }
     };
     match printed {
@@ -153,9 +140,7 @@ pub async fn run(args: &LimitArgs) -> anyhow::Result<ExitCode> {
 
 /// The limits of `provider`, or of all if it is empty.
 pub async fn list(client: &ApiClient, provider: &str) -> Result<ListLimitsResponse, Status> {
-    let request = ListLimitsRequest {
-        provider: provider.to_owned(),
-    };
+    let request = ListLimitsRequest { provider: provider.to_owned() };
     Ok(client.limits().list_limits(request).await?.into_inner())
 }
 
@@ -173,10 +158,6 @@ async fn set(
         messages_per_connection: args.messages_per_connection,
         learning: args.learning.map(|switch| switch == Switch::On),
     };
-    let request = SetLimitsRequest {
-        settings: Some(settings),
-        validate_only: false,
-        merge: true,
-    };
+    let request = SetLimitsRequest { settings: Some(settings), validate_only: false, merge: true };
     Ok(client.limits().set_limits(request).await?.into_inner())
 }

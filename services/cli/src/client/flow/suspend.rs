@@ -124,9 +124,7 @@ async fn list(client: &ApiClient, args: &SuspendArgs) -> anyhow::Result<ExitCode
     for suspension in &suspensions {
         match args.output {
             Output::Json => print(to_json(suspension)?)?,
-            Output::Text => Page::new()
-                .text(&suspension_line(suspension, &zone))
-                .print()?,
+            Output::Text => Page::new().text(&suspension_line(suspension, &zone)).print()?,
         }
     }
     if suspensions.is_empty() && args.output == Output::Text {
@@ -139,10 +137,8 @@ async fn list(client: &ApiClient, args: &SuspendArgs) -> anyhow::Result<ExitCode
 pub async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
     let (for_good, args) = (args.for_good, &args.mail);
     let client = ApiClient::new(&args.server)?;
-    let request = ResumeRequest {
-        selection: Some(args.selection.selection(&args.provider)),
-        for_good,
-    };
+    let request =
+        ResumeRequest { selection: Some(args.selection.selection(&args.provider)), for_good };
     let resumed = match client.operations().resume(request).await {
         Ok(resumed) => resumed.into_inner(),
         Err(status) => return Ok(report(&args.server.server, &status)),
@@ -176,9 +172,7 @@ fn resumed_line(resumed: &ResumeResponse) -> String {
 /// Makes deferred mail due. Exit codes: 0 done, 2 refused, 75 try again later.
 pub async fn retry(args: &MailArgs) -> anyhow::Result<ExitCode> {
     let client = ApiClient::new(&args.server)?;
-    let request = RetryRequest {
-        selection: Some(args.selection.selection(&args.provider)),
-    };
+    let request = RetryRequest { selection: Some(args.selection.selection(&args.provider)) };
     let retried = match client.operations().retry(request).await {
         Ok(retried) => retried.into_inner(),
         Err(status) => return Ok(report(&args.server.server, &status)),

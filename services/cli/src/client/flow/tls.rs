@@ -83,12 +83,10 @@ pub async fn run(args: &TlsArgs) -> anyhow::Result<ExitCode> {
             })
         }
         TlsCommand::Enforce { domain, .. } => {
-            remove(&client, domain.clone())
-                .await
-                .map(|()| match common.output {
-                    Output::Text => print(format!("the TLS policies of {domain} apply again")),
-                    Output::Json => print(json!({ "removed": domain })),
-                })
+            remove(&client, domain.clone()).await.map(|()| match common.output {
+                Output::Text => print(format!("the TLS policies of {domain} apply again")),
+                Output::Json => print(json!({ "removed": domain })),
+            })
         }
     };
     match printed {
@@ -98,10 +96,7 @@ pub async fn run(args: &TlsArgs) -> anyhow::Result<ExitCode> {
 }
 
 pub(crate) async fn list(client: &ApiClient) -> Result<ListTlsExemptionsResponse, Status> {
-    let listed = client
-        .tls()
-        .list_tls_exemptions(ListTlsExemptionsRequest {})
-        .await;
+    let listed = client.tls().list_tls_exemptions(ListTlsExemptionsRequest {}).await;
     Ok(listed?.into_inner())
 }
 
@@ -116,11 +111,8 @@ fn page(exemptions: &[TlsExemption]) -> Page {
         page.text("no domain is exempt");
         return page;
     }
-    let mut table = Table::new([
-        Column::Text("DOMAIN"),
-        Column::Text("SINCE"),
-        Column::Prose("REASON"),
-    ]);
+    let mut table =
+        Table::new([Column::Text("DOMAIN"), Column::Text("SINCE"), Column::Prose("REASON")]);
     for exemption in exemptions {
         let since = local_time(exemption.set_at.as_ref(), "");
         table.row([&exemption.domain, &since, &exemption.reason].map(Cell::new));

@@ -56,9 +56,8 @@ pub(super) fn print_csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::
 
 /// Quotes every text, so that a spreadsheet that splits at semicolons finds no new cell in it.
 fn csv(lines: impl Iterator<Item: AsRef<[String]>>) -> anyhow::Result<String> {
-    let mut writer = csv::WriterBuilder::new()
-        .quote_style(csv::QuoteStyle::NonNumeric)
-        .from_writer(Vec::new());
+    let mut writer =
+        csv::WriterBuilder::new().quote_style(csv::QuoteStyle::NonNumeric).from_writer(Vec::new());
     for line in lines {
         let cells = line.as_ref().iter().map(|text| harmless(text));
         writer.write_record(cells).context("write a line of CSV")?;
@@ -113,9 +112,7 @@ fn warnings(
     }
     for gap in &coverage.gaps {
         let (since, until) = (local(gap.since), local(gap.until));
-        warnings.push(format!(
-            "the log has a gap: it lacks events from {since} to {until}"
-        ));
+        warnings.push(format!("the log has a gap: it lacks events from {since} to {until}"));
     }
     warnings
 }

@@ -139,9 +139,7 @@ impl StatsArgs {
         let filter = &self.filter;
         let end = filter.until.unwrap_or_else(|| SystemClock.now());
         let default = end.checked_sub(DEFAULT_AGE).ok();
-        let since = filter
-            .since
-            .or(default.filter(|_| filter.campaign.is_none()));
+        let since = filter.since.or(default.filter(|_| filter.campaign.is_none()));
         let mut request = StatisticsRequest {
             tenant: filter.tenant.clone(),
             since: since.map(api::timestamp_to_wire),
@@ -266,15 +264,10 @@ mod tests {
     #[test]
     fn a_percentile_is_the_bound_of_its_bucket() {
         let buckets = [(2, 50), (300, 48), (0, 2)];
-        let buckets = buckets.map(|(within_seconds, recipients)| DeliveryTimeCount {
-            within_seconds,
-            recipients,
-        });
-        let counts = Counts {
-            delivered: 100,
-            delivery_times: buckets.to_vec(),
-            ..Counts::default()
-        };
+        let buckets = buckets
+            .map(|(within_seconds, recipients)| DeliveryTimeCount { within_seconds, recipients });
+        let counts =
+            Counts { delivered: 100, delivery_times: buckets.to_vec(), ..Counts::default() };
         assert_eq!(
             [50, 90, 99].map(|percent| time_of(&counts, percent)),
             ["within 2 s", "within 5 min", "after more than a day"]

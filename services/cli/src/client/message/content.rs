@@ -44,10 +44,7 @@ enum Part {
 
 /// Exit codes: 0 found, 2 refused or not kept, 75 try again later.
 pub async fn run(args: &ContentArgs) -> anyhow::Result<ExitCode> {
-    let request = GetContentRequest {
-        id: args.id.clone(),
-        tenant: args.tenant.clone(),
-    };
+    let request = GetContentRequest { id: args.id.clone(), tenant: args.tenant.clone() };
     let client = ApiClient::new(&args.server)?;
     let content = match client.contents().get_content(request).await {
         Ok(content) => content.into_inner(),
@@ -72,10 +69,7 @@ fn show(content: &KeptContent) -> anyhow::Result<()> {
     use Column::{Number, Text};
     let (id, until) = (&content.message_id, content.kept_until.as_ref());
     let mut page = Page::new();
-    page.text(&format!(
-        "message {id}, kept until {}",
-        local_time(until, "-")
-    ));
+    page.text(&format!("message {id}, kept until {}", local_time(until, "-")));
     page.text(&format!("subject: {}", content.subject));
     if !content.attachments.is_empty() {
         let mut table = Table::new([Text("ATTACHMENT"), Text("TYPE"), Number("BYTES")]);

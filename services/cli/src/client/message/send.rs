@@ -130,9 +130,8 @@ fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
         None => Content::Parts(parts(args)?),
     };
     let tag = |text: &String| {
-        let (name, value) = text
-            .split_once('=')
-            .with_context(|| format!("--tag {text:?} is not name=value"))?;
+        let (name, value) =
+            text.split_once('=').with_context(|| format!("--tag {text:?} is not name=value"))?;
         Ok((name.to_owned(), value.to_owned()))
     };
     Ok(SubmitRequest {
@@ -174,10 +173,7 @@ fn parts(args: &SendArgs) -> anyhow::Result<MessageParts> {
         let (name, value) = field
             .split_once(':')
             .with_context(|| format!("--header {field:?} is not Name: value"))?;
-        Ok(HeaderField {
-            name: name.trim().to_owned(),
-            value: value.trim().to_owned(),
-        })
+        Ok(HeaderField { name: name.trim().to_owned(), value: value.trim().to_owned() })
     };
     Ok(MessageParts {
         from: args.from.clone().unwrap_or_default(),
@@ -190,11 +186,7 @@ fn parts(args: &SendArgs) -> anyhow::Result<MessageParts> {
             .iter()
             .map(|file| attachment(file))
             .collect::<anyhow::Result<_>>()?,
-        headers: args
-            .header
-            .iter()
-            .map(header)
-            .collect::<anyhow::Result<_>>()?,
+        headers: args.header.iter().map(header).collect::<anyhow::Result<_>>()?,
         ..MessageParts::default()
     })
 }
@@ -236,17 +228,13 @@ fn show(response: &SubmitResponse, output: Output) -> ExitCode {
 }
 
 /// The codes for a malformed or suppressed recipient. A retry cannot help.
-const FINAL: [i32; 2] = [
-    Code::InvalidArgument as i32,
-    Code::FailedPrecondition as i32,
-];
+const FINAL: [i32; 2] = [Code::InvalidArgument as i32, Code::FailedPrecondition as i32];
 
 /// Whether all were accepted; if not, whether to try again or to change something first.
 fn exit_code(response: &SubmitResponse) -> ExitCode {
     let recipients = response.recipients.iter();
-    let codes: Vec<i32> = recipients
-        .filter_map(|recipient| Some(recipient.error.as_ref()?.code))
-        .collect();
+    let codes: Vec<i32> =
+        recipients.filter_map(|recipient| Some(recipient.error.as_ref()?.code)).collect();
     if codes.is_empty() {
         ExitCode::SUCCESS
     } else if codes.iter().all(|code| FINAL.contains(code)) {
@@ -321,16 +309,10 @@ mod tests {
     fn a_message_without_recipients_is_not_called_accepted() {
         let refused = SubmittedRecipient {
             recipient: "ann@b.example".into(),
-            error: Some(SubmitError {
-                detail: "suppressed".into(),
-                ..SubmitError::default()
-            }),
+            error: Some(SubmitError { detail: "suppressed".into(), ..SubmitError::default() }),
             ..SubmittedRecipient::default()
         };
-        let response = SubmitResponse {
-            recipients: vec![refused],
-            ..SubmitResponse::default()
-        };
+        let response = SubmitResponse { recipients: vec![refused], ..SubmitResponse::default() };
         let expected = "no recipient was accepted\n  not accepted: ann@b.example: suppressed";
         assert_eq!(to_text(&response), expected);
     }

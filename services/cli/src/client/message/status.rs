@@ -86,8 +86,5 @@ fn to_text(response: &GetResponse, zone: &TimeZone) -> Page {
 }
 
 fn state(number: i32) -> String {
-    short(
-        JobState::try_from(number).unwrap_or_default().as_str_name(),
-        "JOB_STATE_",
-    )
+    short(JobState::try_from(number).unwrap_or_default().as_str_name(), "JOB_STATE_")
 }

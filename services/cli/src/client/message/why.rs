@@ -31,10 +31,7 @@ pub struct WhyArgs {
 /// Exit codes: 0 found, 2 unknown, 75 try again later.
 pub async fn run(args: &WhyArgs) -> anyhow::Result<ExitCode> {
     let client = ApiClient::new(&args.server)?;
-    let request = ExplainRequest {
-        id: args.id.clone(),
-        tenant: args.tenant.clone(),
-    };
+    let request = ExplainRequest { id: args.id.clone(), tenant: args.tenant.clone() };
     let explained = match client.operations().explain(request).await {
         Ok(explained) => explained.into_inner(),
         Err(status) => return Ok(report(&args.server.server, &status)),
@@ -106,10 +103,7 @@ mod tests {
             ("451 4.7.1 later", "  last reply   451 4.7.1 later"),
             ("suppressed: manual", "  reason       suppressed: manual"),
         ] {
-            let job = Explanation {
-                last_reply: last_reply.into(),
-                ..Explanation::default()
-            };
+            let job = Explanation { last_reply: last_reply.into(), ..Explanation::default() };
             assert_eq!(Page::with_width(80).table(&facts(&job)).plain(), expected);
         }
     }

@@ -57,11 +57,7 @@ pub async fn run(args: &AuditArgs) -> anyhow::Result<ExitCode> {
         until: args.until.map(api::timestamp_to_wire),
         ..ListAuditEntriesRequest::default()
     };
-    let mut left = if args.limit == 0 {
-        usize::MAX
-    } else {
-        args.limit
-    };
+    let mut left = if args.limit == 0 { usize::MAX } else { args.limit };
     let mut rows = Vec::new();
     while left > 0 {
         request.page_size = left.try_into().unwrap_or(i32::MAX);
@@ -122,14 +118,8 @@ fn table(entries: &[Event]) -> Table {
             person => format!("{} for {person}", call.client_address),
         };
         let time = local_time(entry.occurred_at.as_ref(), "");
-        let cells = [
-            &time,
-            &actor(call),
-            &from,
-            &call.method,
-            &call.result,
-            &audited_request(call),
-        ];
+        let cells =
+            [&time, &actor(call), &from, &call.method, &call.result, &audited_request(call)];
         table.row(cells.map(Cell::new));
     }
     table

@@ -30,10 +30,7 @@ pub struct EraseArgs {
 
 /// Exit codes: 0 erased, 2 refused, 75 repeat it later, because a store could not be reached.
 pub async fn run(args: &EraseArgs) -> anyhow::Result<ExitCode> {
-    let request = EraseRequest {
-        tenant: args.tenant.clone(),
-        addresses: args.addresses.clone(),
-    };
+    let request = EraseRequest { tenant: args.tenant.clone(), addresses: args.addresses.clone() };
     let receipt = match ApiClient::new(&args.server)?.erasure().erase(request).await {
         Ok(receipt) => receipt.into_inner(),
         Err(status) => return Ok(report(&args.server.server, &status)),
@@ -42,23 +39,13 @@ pub async fn run(args: &EraseArgs) -> anyhow::Result<ExitCode> {
         Output::Json => print(to_json(&receipt)?)?,
         Output::Text => print_receipt(&receipt)?,
     }
-    let is_pending = receipt
-        .stores
-        .iter()
-        .any(|store| store.state() == ErasureState::Pending);
-    Ok(if is_pending {
-        EXIT_LATER.into()
-    } else {
-        ExitCode::SUCCESS
-    })
+    let is_pending = receipt.stores.iter().any(|store| store.state() == ErasureState::Pending);
+    Ok(if is_pending { EXIT_LATER.into() } else { ExitCode::SUCCESS })
 }
 
 fn print_receipt(receipt: &ErasureReceipt) -> anyhow::Result<()> {
-    let mut table = Table::new([
-        Column::Text("STORE"),
-        Column::Text("STATE"),
-        Column::Prose("NOTE"),
-    ]);
+    let mut table =
+        Table::new([Column::Text("STORE"), Column::Text("STATE"), Column::Prose("NOTE")]);
     for store in &receipt.stores {
         let state = match store.state() {
             ErasureState::Gone => "gone".to_owned(),

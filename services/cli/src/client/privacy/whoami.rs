@@ -39,9 +39,7 @@ fn to_text(caller: &Caller) -> String {
     if caller.is_admin {
         return format!("admin key {name}");
     }
-    let scopes = caller
-        .scopes()
-        .map(|scope| short(scope.as_str_name(), "SCOPE_"));
+    let scopes = caller.scopes().map(|scope| short(scope.as_str_name(), "SCOPE_"));
     let scopes = scopes.collect::<Vec<_>>().join(",");
     let expires = local_time(caller.expires_at.as_ref(), "never");
     format!("API key {name} of tenant {tenant}; scopes {scopes}; expires {expires}")

@@ -105,19 +105,14 @@ pub async fn run(args: &GuardArgs) -> anyhow::Result<ExitCode> {
                 Output::Json => print(to_json(&policy)?),
                 Output::Text => Page::new().table(&table(&[policy])).print(),
             };
-            args.owner
-                .common
-                .run(async |client| args.set(client).await, show)
-                .await
+            args.owner.common.run(async |client| args.set(client).await, show).await
         }
         Verb::Remove(OwnerArgs { tenant, common }) => {
             let show = |(), output| match output {
                 Output::Json => print(json!({ "removed": tenant })),
                 Output::Text => print(format!("removed the {}", name(tenant))),
             };
-            common
-                .run(async |client| remove(client, tenant.clone()).await, show)
-                .await
+            common.run(async |client| remove(client, tenant.clone()).await, show).await
         }
     }
 }
@@ -125,9 +120,7 @@ pub async fn run(args: &GuardArgs) -> anyhow::Result<ExitCode> {
 impl SetArgs {
     /// Returns the policy that is then in force.
     async fn set(&self, client: &ApiClient) -> Result<GuardPolicy, Status> {
-        let wait = self
-            .first_portion_wait
-            .and_then(|wait| wait.try_into().ok());
+        let wait = self.first_portion_wait.and_then(|wait| wait.try_into().ok());
         let policy = Some(GuardPolicy {
             tenant: self.owner.tenant.clone(),
             action: self.action.map(i32::from).unwrap_or_default(),
@@ -136,14 +129,7 @@ impl SetArgs {
             first_portion: self.first_portion,
             first_portion_wait: wait,
         });
-        set(
-            client,
-            SetGuardPolicyRequest {
-                policy,
-                merge: true,
-            },
-        )
-        .await
+        set(client, SetGuardPolicyRequest { policy, merge: true }).await
     }
 }
 
@@ -151,11 +137,7 @@ pub(in crate::client) async fn list(
     client: &ApiClient,
 ) -> Result<ListGuardPoliciesResponse, Status> {
     let request = ListGuardPoliciesRequest {};
-    Ok(client
-        .reputation()
-        .list_guard_policies(request)
-        .await?
-        .into_inner())
+    Ok(client.reputation().list_guard_policies(request).await?.into_inner())
 }
 
 /// Sets a policy. Returns the one that is then in force.
@@ -169,11 +151,7 @@ pub(in crate::client) async fn set(
 
 pub(in crate::client) async fn remove(client: &ApiClient, tenant: String) -> Result<(), Status> {
     let request = RemoveGuardPolicyRequest { tenant };
-    client
-        .reputation()
-        .remove_guard_policy(request)
-        .await
-        .map(drop)
+    client.reputation().remove_guard_policy(request).await.map(drop)
 }
 
 /// "guard policy of tenant acme".
@@ -185,15 +163,10 @@ pub(in crate::client) fn name(tenant: &str) -> String {
 }
 
 fn show_all(listed: ListGuardPoliciesResponse, output: Output) -> anyhow::Result<()> {
-    let own = listed
-        .policies
-        .into_iter()
-        .filter(|policy| !policy.tenant.is_empty());
+    let own = listed.policies.into_iter().filter(|policy| !policy.tenant.is_empty());
     let policies: Vec<GuardPolicy> = listed.default_in_force.into_iter().chain(own).collect();
     match output {
-        Output::Json => policies
-            .iter()
-            .try_for_each(|policy| print(to_json(policy)?)),
+        Output::Json => policies.iter().try_for_each(|policy| print(to_json(policy)?)),
         Output::Text => Page::new().table(&table(&policies)).print(),
     }
 }
@@ -213,11 +186,7 @@ fn table(policies: &[GuardPolicy]) -> Table {
     for policy in policies {
         let action = Some(policy.action()).filter(|action| *action != GuardAction::Unspecified);
         table.row([
-            Cell::new(if policy.tenant.is_empty() {
-                "(all)"
-            } else {
-                &policy.tenant
-            }),
+            Cell::new(if policy.tenant.is_empty() { "(all)" } else { &policy.tenant }),
             cell(action.map(|action| short(action.as_str_name(), "GUARD_ACTION_"))),
             percent(policy.dead_address_percent),
             percent(policy.complaint_percent),

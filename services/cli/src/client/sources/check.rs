@@ -42,15 +42,8 @@ impl CheckArgs {
                 Output::Json => checked.iter().try_for_each(|one| print(to_json(one)?)),
             }
         };
-        let exit_code = self
-            .common
-            .run(async |client| self.check(client).await, show)
-            .await?;
-        Ok(if has_failed {
-            ExitCode::FAILURE
-        } else {
-            exit_code
-        })
+        let exit_code = self.common.run(async |client| self.check(client).await, show).await?;
+        Ok(if has_failed { ExitCode::FAILURE } else { exit_code })
     }
 
     async fn check(&self, client: &ApiClient) -> Result<Vec<CheckSourceResponse>, Status> {
@@ -63,28 +56,16 @@ impl CheckArgs {
         }
         let check = async |name| {
             let to = self.to.clone();
-            let checked = client
-                .sources()
-                .check_source(CheckSourceRequest { name, to })
-                .await?;
+            let checked = client.sources().check_source(CheckSourceRequest { name, to }).await?;
             Ok(checked.into_inner())
         };
-        stream::iter(names)
-            .map(check)
-            .buffered(CONCURRENCY)
-            .try_collect()
-            .await
+        stream::iter(names).map(check).buffered(CONCURRENCY).try_collect().await
     }
 }
 
 fn table(sources: &[CheckSourceResponse]) -> Table {
     use Column::{Prose, Text};
-    let mut table = Table::new([
-        Text("SOURCE"),
-        Text("CHECK"),
-        Text("RESULT"),
-        Prose("FOUND"),
-    ]);
+    let mut table = Table::new([Text("SOURCE"), Text("CHECK"), Text("RESULT"), Prose("FOUND")]);
     for source in sources {
         for finding in &source.findings {
             let result = match finding.result() {

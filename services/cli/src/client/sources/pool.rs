@@ -135,13 +135,8 @@ impl SetArgs {
 impl AddRuleArgs {
     /// The API refuses a rule without conditions, and says why.
     fn rule(&self) -> PoolRule {
-        let unconditional = || PoolRule {
-            pool: self.pool.clone(),
-            ..PoolRule::default()
-        };
-        self.conditions
-            .rule(&self.pool)
-            .unwrap_or_else(unconditional)
+        let unconditional = || PoolRule { pool: self.pool.clone(), ..PoolRule::default() };
+        self.conditions.rule(&self.pool).unwrap_or_else(unconditional)
     }
 }
 
@@ -179,19 +174,13 @@ fn pools(pools: &[Pool]) -> Table {
     for pool in pools {
         let total: u32 = pool.sources.iter().map(|member| member.weight).sum();
         let share = |PoolMember { source, weight }: &PoolMember| {
-            format!(
-                "{source}={weight} ({:.0}%)",
-                f64::from(weight * 100) / f64::from(total)
-            )
+            format!("{source}={weight} ({:.0}%)", f64::from(weight * 100) / f64::from(total))
         };
         let sources: Vec<String> = pool.sources.iter().map(share).collect();
         table.row([Cell::new(&pool.name), Cell::new(sources.join(", "))]);
         if let Some(after) = pool.fallback_after {
             let after = jiff::SignedDuration::from_secs(after.seconds);
-            table.note(
-                Prose("fallback"),
-                &format!("{} after {after:#}", pool.fallback),
-            );
+            table.note(Prose("fallback"), &format!("{} after {after:#}", pool.fallback));
         }
         table.note(Prose("may be named by"), &pool.tenants.join(", "));
     }
@@ -202,11 +191,7 @@ fn rules(rules: &[PoolRule]) -> Table {
     use Column::{Number, Prose, Text};
     let mut table = Table::new([Number("RULE"), Text("POOL"), Prose("MAIL")]);
     for (number, rule) in (1..).zip(rules) {
-        table.row([
-            Cell::new(number),
-            Cell::new(&rule.pool),
-            Cell::new(rule::conditions(rule)),
-        ]);
+        table.row([Cell::new(number), Cell::new(&rule.pool), Cell::new(rule::conditions(rule))]);
     }
     table.row(["-", DEFAULT_NAME, "all other mail"].map(Cell::new));
     table

@@ -103,9 +103,7 @@ pub async fn run(args: &RelayArgs) -> anyhow::Result<ExitCode> {
                     Output::Text | Output::Json => Ok(()),
                 }
             };
-            args.common
-                .run(async |client| set(client, args, password).await, show)
-                .await
+            args.common.run(async |client| set(client, args, password).await, show).await
         }
         RelayCommand::List(common) => {
             let show = |mut sources: Vec<Source>, output| {

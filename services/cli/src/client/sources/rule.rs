@@ -73,17 +73,13 @@ pub(super) async fn add(
     position: Option<usize>,
 ) -> Result<(), Status> {
     let covers = |wide: &PoolRule, narrow: &PoolRule| {
-        let both = api::rule_from_wire(wide)
-            .ok()
-            .zip(api::rule_from_wire(narrow).ok());
+        let both = api::rule_from_wire(wide).ok().zip(api::rule_from_wire(narrow).ok());
         both.is_some_and(|(wide, narrow)| wide.covers(&narrow))
     };
     change(client, |rules| {
         let wider = rules.iter().position(|known| covers(known, &rule));
         rules.retain(|known| !(covers(known, &rule) && covers(&rule, known)));
-        let at = position
-            .map(|position| position.saturating_sub(1))
-            .or(wider);
+        let at = position.map(|position| position.saturating_sub(1)).or(wider);
         rules.insert(at.unwrap_or(usize::MAX).min(rules.len()), rule.clone());
         Ok(())
     })

@@ -75,9 +75,7 @@ pub async fn run(args: &SourceArgs) -> anyhow::Result<ExitCode> {
                 username: args.login.username.clone().unwrap_or_default(),
                 ..Source::default()
             };
-            args.common
-                .run(async |client| set(client, source, password).await, show)
-                .await
+            args.common.run(async |client| set(client, source, password).await, show).await
         }
         SourceCommand::List(common) => common.run(list, show).await,
         SourceCommand::Check(args) => args.run().await,
@@ -91,11 +89,7 @@ pub(super) async fn set(
     source: Source,
     password: String,
 ) -> Result<Vec<Source>, Status> {
-    let request = SetSourceRequest {
-        source: Some(source),
-        password,
-        validate_only: false,
-    };
+    let request = SetSourceRequest { source: Some(source), password, validate_only: false };
     let stored = client.sources().set_source(request).await?.into_inner();
     Ok(stored.source.into_iter().collect())
 }
@@ -113,9 +107,7 @@ pub(super) async fn remove(client: &ApiClient, name: String) -> Result<(), Statu
 pub(super) fn show(sources: Vec<Source>, output: Output) -> anyhow::Result<()> {
     match output {
         Output::Text => Page::new().table(&table(&sources)).print(),
-        Output::Json => sources
-            .into_iter()
-            .try_for_each(|source| print(to_json(&source)?)),
+        Output::Json => sources.into_iter().try_for_each(|source| print(to_json(&source)?)),
     }
 }
 

@@ -41,10 +41,7 @@ pub(super) struct WarmUpArgs {
 impl WarmUpArgs {
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         if !self.stop {
-            return self
-                .common
-                .run(async |client| self.set(client).await, show)
-                .await;
+            return self.common.run(async |client| self.set(client).await, show).await;
         }
         let source = self.name.clone();
         let stop = async |client: &ApiClient| {
@@ -77,10 +74,7 @@ impl WarmUpArgs {
 }
 
 pub(in crate::client) async fn list(client: &ApiClient) -> Result<Vec<WarmUp>, Status> {
-    let listed = client
-        .warm_ups()
-        .list_warm_ups(ListWarmUpsRequest {})
-        .await?;
+    let listed = client.warm_ups().list_warm_ups(ListWarmUpsRequest {}).await?;
     Ok(listed.into_inner().warm_ups)
 }
 

@@ -9,15 +9,8 @@ use super::standing::{Standing, Statuses, status};
 use super::{dates, print};
 
 /// The columns that `export` writes.
-pub(super) const HEADER: [&str; 7] = [
-    "email",
-    "scope",
-    "list",
-    "reason",
-    "since",
-    "expires_at",
-    "detail",
-];
+pub(super) const HEADER: [&str; 7] =
+    ["email", "scope", "list", "reason", "since", "expires_at", "detail"];
 
 /// Suppressions as lines under [`HEADER`].
 pub(super) fn write<'a>(page: impl Iterator<Item = &'a Suppression>) -> anyhow::Result<String> {
@@ -25,10 +18,7 @@ pub(super) fn write<'a>(page: impl Iterator<Item = &'a Suppression>) -> anyhow::
     for known in page {
         let scope = print::scope(known);
         let (reason, since) = (print::reason(known), print::at(&known.since));
-        let (until, detail) = (
-            print::at(&known.expires_at),
-            &model::escape_line(&known.detail),
-        );
+        let (until, detail) = (print::at(&known.expires_at), &model::escape_line(&known.detail));
         let (email, list) = (&known.recipient, &known.list);
         let line = [email, &scope, list, &reason, &since, &until, detail];
         lines.write_record(line).context("write a line of CSV")?;

@@ -6,14 +6,7 @@ use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
 
 /// Dates and times of day that are not ISO 8601.
-const DATES: &[&str] = &[
-    "%Y/%m/%d",
-    "%m/%d/%Y",
-    "%d/%m/%Y",
-    "%d.%m.%Y",
-    "%b %d, %Y",
-    "%B %d, %Y",
-];
+const DATES: &[&str] = &["%Y/%m/%d", "%m/%d/%Y", "%d/%m/%Y", "%d.%m.%Y", "%b %d, %Y", "%B %d, %Y"];
 const TIMES: &[&str] = &["", " %H:%M", " %H:%M:%S", " %I:%M %p", " %I:%M:%S %p"];
 /// A larger number counts milliseconds. As seconds, it would be after the year 5000.
 const MAX_SECONDS: i64 = 100_000_000_000;
@@ -67,9 +60,7 @@ fn local(text: &str) -> Option<Timestamp> {
     let with_times = |date| TIMES.iter().map(move |time| format!("{date}{time}"));
     let mut readings = DATES.iter().flat_map(with_times).filter_map(read);
     let first = readings.next()?;
-    readings
-        .all(|other| other == first)
-        .then(|| in_utc(first))?
+    readings.all(|other| other == first).then(|| in_utc(first))?
 }
 
 fn in_utc(time: DateTime) -> Option<Timestamp> {

@@ -78,9 +78,7 @@ pub(super) async fn run(args: &ImportArgs) -> anyhow::Result<ExitCode> {
         0 => ExitCode::SUCCESS,
         refused => {
             let lines = plural(refused, "line");
-            print_stderr(format!(
-                "{lines} refused; correct the file, and import it again"
-            ));
+            print_stderr(format!("{lines} refused; correct the file, and import it again"));
             ExitCode::from(EXIT_REFUSED)
         }
     })
@@ -192,9 +190,7 @@ fn open(file: &Path) -> anyhow::Result<Lines> {
             Box::new(BufReader::new(opened))
         }
     };
-    let read = lines
-        .fill_buf()
-        .with_context(|| format!("read {}", file.display()))?;
+    let read = lines.fill_buf().with_context(|| format!("read {}", file.display()))?;
     if let Some(kind) = unreadable(read) {
         anyhow::bail!("{} is {kind}; save it as CSV in UTF-8", file.display());
     }
@@ -267,10 +263,7 @@ impl Addresses {
             .has_headers(false)
             .flexible(true)
             .delimiter(delimiter)
-            .from_reader(Numbered {
-                file,
-                line: Cursor::default(),
-            });
+            .from_reader(Numbered { file, line: Cursor::default() });
         let mut records = reader.into_byte_records().peekable();
         let classifier = Classifier::builtin();
         Ok(Self {
@@ -306,14 +299,10 @@ impl Addresses {
         };
         if is_whole_domain(&address.recipient) {
             let domain = &address.recipient;
-            print_stderr(format!(
-                "line {number}: {domain:?} stands for a whole domain"
-            ));
+            print_stderr(format!("line {number}: {domain:?} stands for a whole domain"));
         }
         if let Some(problem) = problem {
-            print_stderr(format!(
-                "line {number}: {problem}; the address is suppressed anyway"
-            ));
+            print_stderr(format!("line {number}: {problem}; the address is suppressed anyway"));
         }
         address.line = number;
         if self.scope != SuppressionScope::Unspecified {
@@ -356,10 +345,7 @@ fn delimiter(beginning: &[u8]) -> u8 {
         found.filter(|octet| **octet == delimiter).count()
     };
     let delimiters = [b'\t', b';', b','];
-    delimiters
-        .into_iter()
-        .max_by_key(|one| count(*one))
-        .unwrap_or(b',')
+    delimiters.into_iter().max_by_key(|one| count(*one)).unwrap_or(b',')
 }
 
 #[cfg(test)]
@@ -374,11 +360,7 @@ mod tests {
 
     fn addresses(file: &str, flags: &[&str], skipped: &Arc<Skipped>) -> anyhow::Result<Addresses> {
         let lines: Lines = Box::new(Cursor::new(file.to_owned()));
-        let args = [
-            &["x", "-", "--api-key", "k", "--client-config=/dev/null"][..],
-            flags,
-        ]
-        .concat();
+        let args = [&["x", "-", "--api-key", "k", "--client-config=/dev/null"][..], flags].concat();
         let args = <Parsed as clap::Parser>::parse_from(args).args;
         Addresses::new(lines, &args, Arc::clone(skipped))
     }
@@ -410,11 +392,7 @@ mod tests {
         ];
         assert_eq!(addresses.map(reason).collect::<Vec<_>>(), expected);
         let left_out = skipped.left_out.lock();
-        let expected = [
-            "The mailbox is full",
-            "The sending server is blocked",
-            "subscribed",
-        ];
+        let expected = ["The mailbox is full", "The sending server is blocked", "subscribed"];
         assert_eq!(left_out.keys().copied().collect::<Vec<_>>(), expected);
     }
 
@@ -423,10 +401,7 @@ mod tests {
         let file = "from,to,event\nshop@a.example,ann@b.example,bounce\n";
         let skipped = Arc::default();
         let refused = addresses(file, &[], &skipped).err().unwrap().to_string();
-        assert!(
-            refused.ends_with("--column NAME: from, to, event"),
-            "{refused}"
-        );
+        assert!(refused.ends_with("--column NAME: from, to, event"), "{refused}");
         let refused = addresses(file, &["--column", "cc"], &skipped).err();
         assert!(refused.is_some());
         let mut chosen = addresses(file, &["--column", "To"], &skipped).unwrap();

@@ -37,9 +37,7 @@ fn address(known: &Suppression) -> String {
 
 /// Whether `recipient` stands for every address of a domain.
 pub(super) fn is_whole_domain(recipient: &str) -> bool {
-    recipient
-        .split_once('@')
-        .is_some_and(|(local, _)| local == model::Suppression::WILDCARD)
+    recipient.split_once('@').is_some_and(|(local, _)| local == model::Suppression::WILDCARD)
 }
 
 fn key(bytes: &[u8]) -> String {
@@ -64,11 +62,7 @@ fn line(known: &Suppression) -> String {
     let since = local_time(known.since.as_ref(), "");
     let mut text = format!("{mail}  {reason}  since {since}");
     if known.expires_at.is_some() {
-        let _ = write!(
-            text,
-            "  until {}",
-            local_time(known.expires_at.as_ref(), "")
-        );
+        let _ = write!(text, "  until {}", local_time(known.expires_at.as_ref(), ""));
     }
     text
 }
@@ -100,10 +94,9 @@ pub(super) fn has_ended(known: &Suppression, now: Timestamp) -> bool {
 pub(super) fn still(address: &str, known: &Suppression, tenant: &str) -> String {
     let list = &known.list;
     let (mail, scope) = match known.scope() {
-        SuppressionScope::List => (
-            format!("mail of the list {list}"),
-            format!(" {}", shell_flag("list", list)),
-        ),
+        SuppressionScope::List => {
+            (format!("mail of the list {list}"), format!(" {}", shell_flag("list", list)))
+        }
         SuppressionScope::Bulk => ("bulk mail".to_owned(), " --bulk".to_owned()),
         SuppressionScope::All | SuppressionScope::Unspecified => {
             ("mail at all".to_owned(), String::new())
@@ -117,11 +110,7 @@ pub(super) fn still(address: &str, known: &Suppression, tenant: &str) -> String 
     let reason = reason(known).replace('_', " ");
     let is_locked = known.origin() == SuppressionOrigin::Administrator
         && known.reason() == SuppressionReason::Manual;
-    let key = if known.tenant.is_empty() || is_locked {
-        " with the admin key"
-    } else {
-        ""
-    };
+    let key = if known.tenant.is_empty() || is_locked { " with the admin key" } else { "" };
     let removed = match is_whole_domain(&known.recipient) {
         true => &known.recipient,
         false => address,
@@ -137,10 +126,8 @@ pub(super) fn still(address: &str, known: &Suppression, tenant: &str) -> String 
 
 /// Everything known about one address.
 pub(super) fn why(address: &str, known: &WhySuppressedResponse, now: Timestamp) -> String {
-    let (ended, in_force): (Vec<&Suppression>, Vec<&Suppression>) = known
-        .suppressions
-        .iter()
-        .partition(|one| has_ended(one, now));
+    let (ended, in_force): (Vec<&Suppression>, Vec<&Suppression>) =
+        known.suppressions.iter().partition(|one| has_ended(one, now));
     let mut text = format!("{address} {}", summary(&in_force));
     for one in in_force {
         let _ = write!(text, "\n  {}", line(one));
@@ -149,11 +136,7 @@ pub(super) fn why(address: &str, known: &WhySuppressedResponse, now: Timestamp) 
     for one in ended {
         let _ = write!(text, "\n  ended: {}", line(one));
         if one.removed_at.is_some() {
-            let _ = write!(
-                text,
-                "  removed {}",
-                local_time(one.removed_at.as_ref(), "")
-            );
+            let _ = write!(text, "  removed {}", local_time(one.removed_at.as_ref(), ""));
         }
         append_evidence(&mut text, one);
     }
@@ -167,11 +150,8 @@ pub(super) fn why(address: &str, known: &WhySuppressedResponse, now: Timestamp) 
 
 /// Which mail the suppressions in force stop, taken together.
 fn summary(in_force: &[&Suppression]) -> &'static str {
-    let widest = |scope| {
-        in_force
-            .iter()
-            .all(|one| [SuppressionScope::List, scope].contains(&one.scope()))
-    };
+    let widest =
+        |scope| in_force.iter().all(|one| [SuppressionScope::List, scope].contains(&one.scope()));
     if in_force.is_empty() {
         "is not suppressed"
     } else if widest(SuppressionScope::List) {
@@ -252,10 +232,8 @@ mod tests {
             ),
             "{of_all}"
         );
-        let list = Suppression {
-            list: "my $(news)".into(),
-            ..known(SuppressionScope::List, "acme")
-        };
+        let list =
+            Suppression { list: "my $(news)".into(), ..known(SuppressionScope::List, "acme") };
         let list = still("`id`@b.example", &list, "acme");
         assert!(
             list.ends_with("remove '`id`@b.example' --list 'my $(news)' --tenant acme"),

@@ -82,17 +82,12 @@ async fn remove(client: &ApiClient, args: &RemoveArgs, address: &str) -> Result<
         // `why` works only for one tenant's list.
         return Ok(answer);
     }
-    let request = WhySuppressedRequest {
-        tenant: tenant.clone(),
-        recipient: address.to_owned(),
-    };
+    let request = WhySuppressedRequest { tenant: tenant.clone(), recipient: address.to_owned() };
     let known = client.suppressions().why(request).await?.into_inner();
     let now = SystemClock.now();
     let in_force = known.suppressions.iter();
     let in_force = in_force.filter(|one| !print::has_ended(one, now));
-    let still: Vec<String> = in_force
-        .map(|one| print::still(address, one, tenant))
-        .collect();
+    let still: Vec<String> = in_force.map(|one| print::still(address, one, tenant)).collect();
     Ok(match still.is_empty() {
         true => answer,
         false => still.join("\n"),

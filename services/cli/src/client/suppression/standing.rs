@@ -47,11 +47,7 @@ impl Statuses {
     /// The columns with these `names`, in lower case, without punctuation.
     pub(super) fn under(names: &[String]) -> Self {
         let columns = names.iter().enumerate();
-        Self(
-            columns
-                .filter_map(|(at, name)| Some((at, kind(name)?)))
-                .collect(),
-        )
+        Self(columns.filter_map(|(at, name)| Some((at, kind(name)?))).collect())
     }
 
     /// The columns of a file without a header: those with a known status in its `first` line.
@@ -69,10 +65,7 @@ impl Statuses {
 
     /// When the address unsubscribed or bounced, if a column has that.
     pub(super) fn date<'a>(&self, line: &'a StringRecord) -> Option<&'a str> {
-        let flags = self
-            .0
-            .iter()
-            .filter(|(_, kind)| matches!(kind, Kind::Flag(_)));
+        let flags = self.0.iter().filter(|(_, kind)| matches!(kind, Kind::Flag(_)));
         let mut texts = flags.map(|(at, _)| field(line, Some(*at)));
         texts.find(|text| dates::time(text).is_some())
     }
@@ -196,11 +189,7 @@ pub(super) fn status(text: &str) -> Option<Standing> {
             return Some(Standing::Blocklisted);
         }
         word => {
-            return GETS_MAIL
-                .iter()
-                .copied()
-                .find(|known| *known == word)
-                .map(Standing::GetsMail);
+            return GETS_MAIL.iter().copied().find(|known| *known == word).map(Standing::GetsMail);
         }
     };
     Some(Standing::Suppressed(reason))

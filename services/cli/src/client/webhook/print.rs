@@ -27,11 +27,7 @@ pub(super) fn webhooks(webhooks: &[Webhook], output: Output) -> anyhow::Result<(
             Cell::new(&webhook.name),
             Cell::new(&webhook.tenant),
             Cell::state(&state(webhook)),
-            Cell::new(
-                webhook
-                    .waiting_requests
-                    .map_or("-".to_owned(), |count| count.to_string()),
-            ),
+            Cell::new(webhook.waiting_requests.map_or("-".to_owned(), |count| count.to_string())),
             Cell::new(match webhook.batch_size {
                 0 | 1 => format,
                 size => format!("{format} x{size}"),
@@ -53,9 +49,7 @@ fn state(webhook: &Webhook) -> String {
 }
 
 fn kinds(webhook: &Webhook) -> String {
-    let kinds = webhook
-        .kinds()
-        .map(|kind| short(kind.as_str_name(), "EVENT_KIND_"));
+    let kinds = webhook.kinds().map(|kind| short(kind.as_str_name(), "EVENT_KIND_"));
     match (webhook.kinds.is_empty(), webhook.format()) {
         (true, WebhookFormat::Listmonk) => "bounced expired complained suppressed".to_owned(),
         (true, _) => "all except deferred, audit".to_owned(),
@@ -65,12 +59,7 @@ fn kinds(webhook: &Webhook) -> String {
 
 /// Why a webhook is not active, what it has missed, and the remedies.
 fn remarks(webhook: &Webhook) -> Vec<String> {
-    let Webhook {
-        name,
-        tenant,
-        detail,
-        ..
-    } = webhook;
+    let Webhook { name, tenant, detail, .. } = webhook;
     let command = |verb: &str| format!("postrider webhook {verb} {name} --tenant {tenant}");
     let (state, since) = (state(webhook), local_time(webhook.since.as_ref(), "-"));
     let mut remarks = Vec::new();

@@ -68,9 +68,7 @@ impl Settings {
             let (name, value) = field
                 .split_once(':')
                 .context("a header field has no colon; write it as 'Name: value'")?;
-            let is_new = headers
-                .insert(name.to_owned(), value.trim().to_owned())
-                .is_none();
+            let is_new = headers.insert(name.to_owned(), value.trim().to_owned()).is_none();
             ensure!(is_new, "the header field {name:?} is there twice; keep one");
         }
         let secret = self.secret_file.as_ref().map(|file| {

@@ -23,10 +23,8 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
         let advice = "there are several records, and receivers may use any of them; keep only the one printed here";
         return Finding::wrong(found, advice);
     };
-    let (key, wanted) = (
-        tag(text, "p").unwrap_or_default(),
-        tag(expected, "p").unwrap_or_default(),
-    );
+    let (key, wanted) =
+        (tag(text, "p").unwrap_or_default(), tag(expected, "p").unwrap_or_default());
     let is_pkcs1 = key_type(expected) == "rsa" && wanted.get(RSA_HEADER_LEN..) == Some(&key);
     let mistake = match key == wanted || is_pkcs1 {
         true => mistake_in_tags(text, expected),
@@ -34,11 +32,7 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
     };
     if let Some(advice) = mistake {
         let quotes = "it has quotes or backslashes in its text; enter the text without them";
-        let advice = if text.contains(['"', '\\']) {
-            quotes
-        } else {
-            advice
-        };
+        let advice = if text.contains(['"', '\\']) { quotes } else { advice };
         return Finding::wrong(found, advice);
     }
     let remark = if list_has(text, "t", &["y"]) == Some(true) {
@@ -88,9 +82,7 @@ fn is_tag_list(text: &str) -> bool {
     let mut names = HashSet::new();
     let mut tags = text.strip_suffix(';').unwrap_or(text).split(';');
     tags.all(|tag| {
-        let name = tag
-            .split_once('=')
-            .map_or("", |(name, _)| name.trim_ascii());
+        let name = tag.split_once('=').map_or("", |(name, _)| name.trim_ascii());
         tag.is_ascii()
             && name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'_')

@@ -38,17 +38,12 @@ fn is_policy(text: &str) -> bool {
 /// Whether `text` says what to do with mail that fails DMARC.
 fn has_action(text: &str) -> bool {
     let action = tag(text, "p").unwrap_or_default();
-    ACTIONS
-        .iter()
-        .any(|known| action.eq_ignore_ascii_case(known))
+    ACTIONS.iter().any(|known| action.eq_ignore_ascii_case(known))
 }
 
 fn judge(policy: &str, found: Vec<String>, expected: &str) -> Finding {
     if !has_action(policy) {
-        return Finding::wrong(
-            found,
-            "it has no valid p=; write p=none, p=quarantine or p=reject",
-        );
+        return Finding::wrong(found, "it has no valid p=; write p=none, p=quarantine or p=reject");
     }
     let is_strict = tag(policy, "adkim").is_some_and(|mode| mode.eq_ignore_ascii_case("s"));
     let strict = is_strict.then(|| {
@@ -56,25 +51,17 @@ fn judge(policy: &str, found: Vec<String>, expected: &str) -> Finding {
          remove adkim=s"
             .to_owned()
     });
-    let remarks: Vec<String> = strict
-        .into_iter()
-        .chain(without_reports(policy, expected))
-        .collect();
+    let remarks: Vec<String> =
+        strict.into_iter().chain(without_reports(policy, expected)).collect();
     Finding::good(found).with_remark(remarks.join(". "))
 }
 
 /// How to add our report address to `policy`, unless it has it. A policy works without it.
 fn without_reports(policy: &str, expected: &str) -> Option<String> {
-    let (ours, theirs) = (
-        tag(expected, "rua")?,
-        tag(policy, "rua").unwrap_or_default(),
-    );
+    let (ours, theirs) = (tag(expected, "rua")?, tag(policy, "rua").unwrap_or_default());
     // An address can end in a size limit: "!10m".
-    let is_ours = |uri: &str| {
-        uri.split('!')
-            .next()
-            .is_some_and(|uri| uri.trim().eq_ignore_ascii_case(&ours))
-    };
+    let is_ours =
+        |uri: &str| uri.split('!').next().is_some_and(|uri| uri.trim().eq_ignore_ascii_case(&ours));
     let wanted = match theirs.trim_end_matches(',') {
         theirs if theirs.split(',').any(is_ours) => return None,
         "" => format!("add rua={ours}"),

@@ -13,10 +13,7 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
     };
     let show = |(preference, exchanger): &(u16, String)| format!("{preference} {exchanger}");
     let shown = found.iter().map(show).collect();
-    if found
-        .iter()
-        .any(|(_, exchanger)| *exchanger == format!("{host}.{domain}"))
-    {
+    if found.iter().any(|(_, exchanger)| *exchanger == format!("{host}.{domain}")) {
         let advice = format!(
             "your domain was added to the host's name; enter it with a dot at the end: {host}."
         );

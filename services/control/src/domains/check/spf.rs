@@ -31,25 +31,20 @@ pub(super) async fn check(dns: &impl Dns, domain: &str, name: &str, expected: &s
     if found.is_empty() {
         return missing(dns, domain, name, expected).await;
     }
-    let operators = expected
-        .split(' ')
-        .find_map(|term| term.strip_prefix("include:"));
+    let operators = expected.split(' ').find_map(|term| term.strip_prefix("include:"));
     let judging = judge(dns, name, operators.unwrap_or_default(), found.clone());
     match timeout(TIMEOUT, judging).await {
         Ok(Ok(finding)) => finding,
-        Ok(Err(SpfError::Permanent(problem))) => Finding::wrong(
-            found,
-            format!("receivers treat this record as an error: {problem}"),
-        ),
+        Ok(Err(SpfError::Permanent(problem))) => {
+            Finding::wrong(found, format!("receivers treat this record as an error: {problem}"))
+        }
         Ok(Err(SpfError::Temporary)) | Err(_) => Finding::unknown(),
     }
 }
 
 /// Checks the record of `domain` itself. Returns a finding only if receivers treat it as an error.
 pub(super) async fn check_own(dns: &impl Dns, domain: &str) -> Option<Finding> {
-    let found = published(dns, domain)
-        .await
-        .filter(|found| !found.is_empty())?;
+    let found = published(dns, domain).await.filter(|found| !found.is_empty())?;
     let result = timeout(TIMEOUT, Receiver::new(dns).passes(domain, STRANGER)).await;
     let Ok(Err(SpfError::Permanent(problem))) = result else {
         return None;

@@ -77,11 +77,7 @@ async fn finds(
     let found = check(&Zone::of(zone), "shop.example", record).await;
     assert_eq!(found.status(), status, "{zone:?}: {found:?}");
     assert!(found.advice.contains(advice), "{zone:?}: {found:?}");
-    assert_eq!(
-        found.advice.is_empty(),
-        advice.is_empty(),
-        "{zone:?}: {found:?}"
-    );
+    assert_eq!(found.advice.is_empty(), advice.is_empty(), "{zone:?}: {found:?}");
 }
 
 #[tokio::test]
@@ -90,20 +86,14 @@ async fn a_dkim_key_is_compared() {
     let name = "s1._domainkey.shop.example";
     let expected = (RecordPurpose::Dkim, name, KEY);
     let quoted = format!("\"{KEY}\"");
-    let spaced = KEY
-        .replace("QEFAA", "QEF AA")
-        .replace("v=DKIM1; k=rsa; ", "");
+    let spaced = KEY.replace("QEFAA", "QEF AA").replace("v=DKIM1; k=rsa; ", "");
     for (zone, status, advice) in [
         (vec![(name, KEY)], Ok, ""),
         (vec![(name, spaced.as_str())], Ok, ""),
         (vec![], Missing, "publish it"),
         (vec![(name, "silence")], Unknown, "later"),
         (vec![(name, &KEY[..40])], Wrong, "cut off"),
-        (
-            vec![(name, "v=DKIM1; k=rsa; p=MIIother")],
-            Wrong,
-            "another key",
-        ),
+        (vec![(name, "v=DKIM1; k=rsa; p=MIIother")], Wrong, "another key"),
         (vec![(name, &quoted)], Wrong, "quotes"),
         (vec![(name, KEY), (name, KEY)], Wrong, "several"),
         (
@@ -125,11 +115,7 @@ async fn dkim_tags_are_read_as_receivers_do() {
     let key = rsa.split_once("p=").unwrap().1;
     for (text, status, advice) in [
         ("p=KEY", Ok, ""),
-        (
-            " v = DKIM1 ;\tk=rsa; h=sha1 : sha256; s=email; t=s; n=a note; p= KEY ; ",
-            Ok,
-            "",
-        ),
+        (" v = DKIM1 ;\tk=rsa; h=sha1 : sha256; s=email; t=s; n=a note; p= KEY ; ", Ok, ""),
         ("p=KEY; s=*; k=rsa", Ok, ""),
         ("v=DKIM1; t=s:y; p=KEY", Ok, "only testing"),
         (pkcs1, Ok, "PKCS #1"),
@@ -151,20 +137,10 @@ async fn dkim_tags_are_read_as_receivers_do() {
     let ed25519 = include_str!("../../../../../crates/signing/test-keys/ed25519.txt").trim();
     for (text, status, advice) in [
         (ed25519.to_owned(), Ok, ""),
-        (
-            ed25519.replace("k=ed25519; ", ""),
-            Wrong,
-            "k= does not name",
-        ),
+        (ed25519.replace("k=ed25519; ", ""), Wrong, "k= does not name"),
         (ed25519.replace("p=", "p=MCowBQYDK2VwAyEA"), Wrong, "ASN.1"),
     ] {
-        finds(
-            (RecordPurpose::Dkim, name, ed25519),
-            &[(name, &text)],
-            status,
-            advice,
-        )
-        .await;
+        finds((RecordPurpose::Dkim, name, ed25519), &[(name, &text)], status, advice).await;
     }
 }
 
@@ -178,30 +154,14 @@ async fn a_dmarc_policy_may_come_from_a_parent_domain() {
         (vec![("_dmarc.shop.example", policy)], Ok, ""),
         (vec![(name, strict)], Ok, "does not align"),
         (vec![], Missing, "publish it"),
-        (
-            vec![(name, "v=spf1 -all"), ("_dmarc.shop.example", policy)],
-            Ok,
-            "",
-        ),
+        (vec![(name, "v=spf1 -all"), ("_dmarc.shop.example", policy)], Ok, ""),
         // A wildcard answers with a key.
         (vec![(name, KEY), ("_dmarc.shop.example", policy)], Ok, ""),
         (vec![("_dmarc.shop.example", "silence")], Unknown, "later"),
-        (
-            vec![(name, "v=DMARC1; rua=mailto:a@b.example")],
-            Wrong,
-            "no valid p=",
-        ),
+        (vec![(name, "v=DMARC1; rua=mailto:a@b.example")], Wrong, "no valid p="),
         (vec![(name, "p=none")], Wrong, "begin with v=DMARC1"),
-        (
-            vec![(name, "p=none; v=DMARC1")],
-            Wrong,
-            "begin with v=DMARC1",
-        ),
-        (
-            vec![(name, "v=dmarc1; p=none")],
-            Wrong,
-            "in capital letters",
-        ),
+        (vec![(name, "p=none; v=DMARC1")], Wrong, "begin with v=DMARC1"),
+        (vec![(name, "v=dmarc1; p=none")], Wrong, "in capital letters"),
         (vec![(name, policy), (name, strict)], Wrong, "several"),
     ] {
         let record = DnsRecord {
@@ -224,11 +184,7 @@ async fn the_return_path_needs_the_right_mx_record() {
     for (zone, status, advice) in [
         (vec![(name, "5 in.mail.example")], Ok, ""),
         (vec![], Missing, "publish it"),
-        (
-            vec![(name, doubled)],
-            Wrong,
-            "with a dot at the end: in.mail.example.",
-        ),
+        (vec![(name, doubled)], Wrong, "with a dot at the end: in.mail.example."),
         (vec![(name, "10 mx.other.example")], Wrong, "elsewhere"),
     ] {
         finds(expected, &zone, status, advice).await;

@@ -23,12 +23,7 @@ impl Pauses {
         ruling: Ruling,
         now: Timestamp,
     ) -> anyhow::Result<()> {
-        let Ruling {
-            stage,
-            at,
-            mut hold,
-            reason,
-        } = ruling;
+        let Ruling { stage, at, mut hold, reason } = ruling;
         if stage == Stage::Confirmed
             && let Some(log) = &self.log
         {
@@ -40,12 +35,7 @@ impl Pauses {
             class: Some(Class::Transactional),
             ..Selection::default()
         };
-        let finding = Finding {
-            at,
-            reason,
-            is_pause: true,
-            is_carried_out: false,
-        };
+        let finding = Finding { at, reason, is_pause: true, is_carried_out: false };
         let mut order = order(&mail, &finding);
         order.hold = Some(hold);
         if stage != Stage::Confirmed {
@@ -59,9 +49,7 @@ impl Pauses {
                 self.orders.remove(&key, stored.revision).await
             }
             (_, Some(stored)) => {
-                let put = self
-                    .orders
-                    .put(&key, api::encode_order(&order), Some(stored.revision));
+                let put = self.orders.put(&key, api::encode_order(&order), Some(stored.revision));
                 put.await.map(drop)
             }
         };

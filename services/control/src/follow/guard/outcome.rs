@@ -19,16 +19,10 @@ impl<'a> Counted<'a> {
         let occurred_at = api::timestamp_from_wire(event.occurred_at.as_ref()?)?;
         let sent_at = match event.report_id.is_empty() {
             true => Some(occurred_at),
-            false => event
-                .delivered_at
-                .as_ref()
-                .and_then(api::timestamp_from_wire),
+            false => event.delivered_at.as_ref().and_then(api::timestamp_from_wire),
         };
         let provider = event.hop.as_ref().map_or("", |hop| &hop.provider);
-        let accepted_at = event
-            .accepted_at
-            .as_ref()
-            .and_then(api::timestamp_from_wire);
+        let accepted_at = event.accepted_at.as_ref().and_then(api::timestamp_from_wire);
         Some(Self {
             mail: Mail {
                 sent_at: sent_at.unwrap_or(occurred_at).min(now),
@@ -44,16 +38,9 @@ impl<'a> Counted<'a> {
 
 /// Whether `release` exempts the mail of `event` from the guard.
 pub(super) fn is_released(event: &Event, release: &Order) -> bool {
-    let Selection {
-        tenant,
-        campaign,
-        class,
-        ..
-    } = &release.selection;
+    let Selection { tenant, campaign, class, .. } = &release.selection;
     let accepted_at = || api::timestamp_from_wire(event.accepted_at.as_ref()?);
-    tenant
-        .as_ref()
-        .is_some_and(|own| own.as_str() == event.tenant)
+    tenant.as_ref().is_some_and(|own| own.as_str() == event.tenant)
         && (class.is_none() || *class == api::class_from_wire(event.class))
         && match campaign {
             Some(own) => *own == event.campaign,

@@ -42,10 +42,7 @@ impl Pauses {
     ) -> anyhow::Result<()> {
         if finding.is_pause {
             let order = order(mail, finding);
-            let stored = self
-                .orders
-                .force_put(&order.key(), api::encode_order(&order))
-                .await;
+            let stored = self.orders.force_put(&order.key(), api::encode_order(&order)).await;
             stored.context("suspend mail")?;
         }
         self.announce(mail, finding).await
@@ -56,22 +53,13 @@ impl Pauses {
         let event = event(mail, finding);
         let recorded = self.events.record(event.encode_to_vec()).await?;
         recorded.await.context("record an event")?;
-        let Event {
-            tenant,
-            campaign,
-            detail,
-            ..
-        } = event;
+        let Event { tenant, campaign, detail, .. } = event;
         let class = mail.class.map(model::Class::as_str);
         match finding.is_pause {
             true => tracing::warn!(tenant, class, campaign, detail, "mail paused by the guard"),
-            false => tracing::warn!(
-                tenant,
-                class,
-                campaign,
-                detail,
-                "mail is above a line of the guard"
-            ),
+            false => {
+                tracing::warn!(tenant, class, campaign, detail, "mail is above a line of the guard")
+            }
         }
         Ok(())
     }

@@ -71,14 +71,10 @@ fn explain(case: &Case<'_>) -> (Cause, Option<i64>, Explanation) {
 
 #[test]
 fn a_greylisted_message_waits_for_its_next_attempt() {
-    let (status, last) = (
-        JobStatus::default(),
-        last(Some("4.7.1 Greylisted, try again later"), Some(5)),
-    );
-    let (cause, expected, explained) = explain(&Case {
-        due_at: Some(at(5)),
-        ..case(&status, &last)
-    });
+    let (status, last) =
+        (JobStatus::default(), last(Some("4.7.1 Greylisted, try again later"), Some(5)));
+    let (cause, expected, explained) =
+        explain(&Case { due_at: Some(at(5)), ..case(&status, &last) });
     assert_eq!((cause, expected), (Cause::Retry, Some(5)));
     assert!(explained.last_reply.contains("451"), "{explained:?}");
     assert!(explained.meaning.contains("greylisting"), "{explained:?}");
@@ -88,10 +84,7 @@ fn a_greylisted_message_waits_for_its_next_attempt() {
 fn planned_and_postponed_messages_get_different_explanations() {
     let status = JobStatus::default();
     let due_later = |last: &Event| {
-        let (cause, expected, _) = explain(&Case {
-            due_at: Some(at(9)),
-            ..case(&status, last)
-        });
+        let (cause, expected, _) = explain(&Case { due_at: Some(at(9)), ..case(&status, last) });
         (cause, expected)
     };
     assert_eq!(due_later(&last(None, Some(9))), (Cause::Planned, Some(9)));
@@ -108,27 +101,14 @@ fn a_message_behind_a_limit_says_which() {
         detail: "5/min".into(),
         ..ProviderTraffic::default()
     };
-    let held = HeldJob {
-        waiting: 120,
-        pace: 1.0,
-        ..HeldJob::default()
-    };
+    let held = HeldJob { waiting: 120, pace: 1.0, ..HeldJob::default() };
     let (status, last) = (JobStatus::default(), last(None, None));
-    let (cause, expected, explained) = explain(&Case {
-        held: Some(&held),
-        provider: Some(&provider),
-        ..case(&status, &last)
-    });
+    let (cause, expected, explained) =
+        explain(&Case { held: Some(&held), provider: Some(&provider), ..case(&status, &last) });
     assert_eq!((cause, expected), (Cause::Turn, Some(25)));
     let words = &explained.waits_for;
-    assert!(
-        words.contains("rate limit for google is 5/min"),
-        "{explained:?}"
-    );
-    assert!(
-        explained.remedy.contains("limit set google --rate"),
-        "{explained:?}"
-    );
+    assert!(words.contains("rate limit for google is 5/min"), "{explained:?}");
+    assert!(explained.remedy.contains("limit set google --rate"), "{explained:?}");
 }
 
 #[test]
@@ -138,10 +118,7 @@ fn a_postponed_message_is_expected_after_the_backlog() {
         detail: "1/s".into(),
         ..ProviderTraffic::default()
     };
-    let backlog = TopRow {
-        waiting: 600,
-        ..TopRow::default()
-    };
+    let backlog = TopRow { waiting: 600, ..TopRow::default() };
     let (status, last) = (JobStatus::default(), last(None, None));
     let (_, expected, _) = explain(&Case {
         due_at: Some(at(2)),
@@ -162,10 +139,7 @@ fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
             ..last(reply, Some(5))
         };
         let status = JobStatus::default();
-        let (_, _, explained) = explain(&Case {
-            due_at: Some(at(5)),
-            ..case(&status, &last)
-        });
+        let (_, _, explained) = explain(&Case { due_at: Some(at(5)), ..case(&status, &last) });
         explained.remedy
     };
     let unreachable = remedy(BounceClass::Connect, None, "connect to mx [::1]: timed out");
@@ -174,11 +148,7 @@ fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
     }
     let refused = remedy(BounceClass::Connect, None, "connect to mx [::1]: refused");
     assert!(!refused.contains("port 25"), "{refused}");
-    let silent = remedy(
-        BounceClass::Timeout,
-        None,
-        "mx [::1]: timed out at greeting",
-    );
+    let silent = remedy(BounceClass::Timeout, None, "mx [::1]: timed out at greeting");
     assert_eq!(silent, SILENT_SERVER);
     let throttled = remedy(BounceClass::RateLimited, Some("too many messages"), "");
     assert!(throttled.contains("postrider limit list"), "{throttled}");
@@ -192,21 +162,11 @@ fn the_remedy_for_a_retry_follows_the_cause_of_the_failure() {
 #[test]
 fn the_remedy_for_a_backlog_fits_the_class_and_the_connections() {
     let remedy = |class, connections| {
-        let provider = ProviderTraffic {
-            waiting: 40,
-            connections,
-            ..ProviderTraffic::default()
-        };
-        let last = Event {
-            class,
-            ..last(None, None)
-        };
+        let provider = ProviderTraffic { waiting: 40, connections, ..ProviderTraffic::default() };
+        let last = Event { class, ..last(None, None) };
         let (status, held) = (JobStatus::default(), HeldJob::default());
-        let (_, _, explained) = explain(&Case {
-            held: Some(&held),
-            provider: Some(&provider),
-            ..case(&status, &last)
-        });
+        let (_, _, explained) =
+            explain(&Case { held: Some(&held), provider: Some(&provider), ..case(&status, &last) });
         explained.remedy
     };
     assert!(remedy(Class::Bulk, 1).contains("as transactional"));
@@ -223,39 +183,24 @@ fn a_failed_connection_is_no_deferral_by_the_provider() {
         ..ProviderTraffic::default()
     };
     let (status, last, held) = (JobStatus::default(), last(None, None), HeldJob::default());
-    let (_, _, explained) = explain(&Case {
-        held: Some(&held),
-        provider: Some(&provider),
-        ..case(&status, &last)
-    });
-    assert_eq!(
-        explained.waits_for,
-        "A connection to google. The last attempt failed."
-    );
+    let (_, _, explained) =
+        explain(&Case { held: Some(&held), provider: Some(&provider), ..case(&status, &last) });
+    assert_eq!(explained.waits_for, "A connection to google. The last attempt failed.");
     assert!(explained.remedy.contains("doctor"), "{explained:?}");
 }
 
 #[test]
 fn the_explanation_says_when_no_worker_runs() {
     let (status, last) = (JobStatus::default(), last(None, None));
-    let (cause, _, explained) = explain(&Case {
-        has_workers: false,
-        ..case(&status, &last)
-    });
+    let (cause, _, explained) = explain(&Case { has_workers: false, ..case(&status, &last) });
     assert_eq!(cause, Cause::NoWorker);
-    assert!(
-        explained.remedy.contains("postrider delivery"),
-        "{explained:?}"
-    );
+    assert!(explained.remedy.contains("postrider delivery"), "{explained:?}");
     assert_eq!(explain(&case(&status, &last)).0, Cause::Queued);
 }
 
 #[test]
 fn the_explanation_says_how_to_end_a_suspension() {
-    let of_google = Selection {
-        provider: Some(Provider::new("google")),
-        ..Selection::default()
-    };
+    let of_google = Selection { provider: Some(Provider::new("google")), ..Selection::default() };
     let order = Arc::new(Order {
         action: Action::Suspend,
         hold: None,
@@ -267,37 +212,19 @@ fn the_explanation_says_how_to_end_a_suspension() {
         reason: "TSS04".into(),
     });
     let (status, last) = (JobStatus::default(), last(None, None));
-    let suspended = || Case {
-        suspension: Some(Arc::clone(&order)),
-        ..case(&status, &last)
-    };
+    let suspended = || Case { suspension: Some(Arc::clone(&order)), ..case(&status, &last) };
     let (cause, expected, explained) = explain(&suspended());
     assert_eq!((cause, expected), (Cause::Suspended, Some(60)));
-    assert!(
-        explained.waits_for.contains("TSS04 (set by ann)"),
-        "{explained:?}"
-    );
+    assert!(explained.waits_for.contains("TSS04 (set by ann)"), "{explained:?}");
     assert_eq!(explained.remedy, "postrider resume --provider google");
-    let (_, expected, explained) = explain(&Case {
-        is_tenant: true,
-        expires_at: Some(at(30)),
-        ..suspended()
-    });
+    let (_, expected, explained) =
+        explain(&Case { is_tenant: true, expires_at: Some(at(30)), ..suspended() });
     assert_eq!(expected, None, "it expires first");
     assert!(!explained.waits_for.contains("TSS04"), "{explained:?}");
-    let (cause, expected, _) = explain(&Case {
-        due_at: Some(at(90)),
-        ..suspended()
-    });
+    let (cause, expected, _) = explain(&Case { due_at: Some(at(90)), ..suspended() });
     assert_eq!((cause, expected), (Cause::Suspended, Some(90)));
-    let sending = HeldJob {
-        is_sending: true,
-        ..HeldJob::default()
-    };
-    let (cause, _, _) = explain(&Case {
-        held: Some(&sending),
-        ..suspended()
-    });
+    let sending = HeldJob { is_sending: true, ..HeldJob::default() };
+    let (cause, _, _) = explain(&Case { held: Some(&sending), ..suspended() });
     assert_eq!(cause, Cause::Sending, "the suspension came too late for it");
 }
 

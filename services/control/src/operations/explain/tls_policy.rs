@@ -13,9 +13,7 @@ fn stopped(event: &Event) -> Option<&Hop> {
 pub(super) fn meaning(event: &Event) -> Option<String> {
     let hop = stopped(event)?;
     let (policy, failure) = (&hop.tls_policy, &hop.tls_policy_failure);
-    Some(format!(
-        "The TLS policy \"{policy}\" forbids sending: {failure}."
-    ))
+    Some(format!("The TLS policy \"{policy}\" forbids sending: {failure}."))
 }
 
 /// What to do about it. `retry` is the command that retries the domain's mail.

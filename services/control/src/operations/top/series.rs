@@ -26,10 +26,7 @@ impl Snapshot {
             Class::ALL.map(|class| [OTHER.into(), class.to_string(), reason(Limit::Unspecified)]);
         let mut series: WaitingSeries = empty.map(|labels| (labels, (0, Duration::ZERO))).into();
         for waiting in &self.count.waiting {
-            let name = providers
-                .get(&*waiting.mail.domain)
-                .copied()
-                .unwrap_or_default();
+            let name = providers.get(&*waiting.mail.domain).copied().unwrap_or_default();
             let provider = self.reports.providers.get(name);
             let reason = match (waiting.state, suspensions.of(waiting, name)) {
                 (State::Scheduled, _) => reason(Limit::Time),
@@ -43,19 +40,9 @@ impl Snapshot {
                     reason(domain.map_or(limit, |(limit, _)| limit))
                 }
             };
-            let label = provider
-                .map(|provider| &*provider.label)
-                .filter(|label| !label.is_empty());
-            let labels = [
-                label.unwrap_or(UNKNOWN).into(),
-                waiting.mail.class.to_string(),
-                reason,
-            ];
-            let age = self
-                .as_of
-                .duration_since(waiting.oldest)
-                .try_into()
-                .unwrap_or_default();
+            let label = provider.map(|provider| &*provider.label).filter(|label| !label.is_empty());
+            let labels = [label.unwrap_or(UNKNOWN).into(), waiting.mail.class.to_string(), reason];
+            let age = self.as_of.duration_since(waiting.oldest).try_into().unwrap_or_default();
             let (jobs, oldest) = series.entry(labels).or_default();
             (*jobs, *oldest) = (*jobs + waiting.jobs, Duration::max(*oldest, age));
         }
@@ -88,10 +75,7 @@ impl Snapshot {
     fn attempts(&self) -> HashMap<&str, Sum<'_>> {
         let mut providers: HashMap<&str, Sum<'_>> = HashMap::new();
         for row in &self.reports.traffic {
-            providers
-                .entry(&row.provider)
-                .or_default()
-                .add(&Sum::of_traffic(row));
+            providers.entry(&row.provider).or_default().add(&Sum::of_traffic(row));
         }
         providers
     }
@@ -102,9 +86,6 @@ fn reason(limit: Limit) -> String {
     match limit {
         Limit::Unspecified => "queued".to_owned(),
         Limit::Time => "scheduled".to_owned(),
-        limit => limit
-            .as_str_name()
-            .trim_start_matches("LIMIT_")
-            .to_lowercase(),
+        limit => limit.as_str_name().trim_start_matches("LIMIT_").to_lowercase(),
     }
 }

@@ -54,10 +54,7 @@ fn of_campaign(tenant: &str, campaign: &str) -> Arc<Order> {
 }
 
 fn of_google() -> Arc<Order> {
-    suspension(Selection {
-        provider: Some(model::Provider::new("google")),
-        ..Selection::default()
-    })
+    suspension(Selection { provider: Some(model::Provider::new("google")), ..Selection::default() })
 }
 
 fn provider(name: &str, limit: Limit, failed_at: i64, failure: &str) -> ProviderTraffic {
@@ -86,18 +83,10 @@ fn snapshot() -> Snapshot {
     ];
     let providers = [
         provider("google", Limit::Rate, 0, ""),
-        provider(
-            "microsoft",
-            Limit::Unspecified,
-            20,
-            "451 4.7.500 Server busy",
-        ),
+        provider("microsoft", Limit::Unspecified, 20, "451 4.7.500 Server busy"),
     ];
     Snapshot {
-        count: Count {
-            waiting,
-            ..Count::default()
-        },
+        count: Count { waiting, ..Count::default() },
         reports: WorkerReports {
             traffic: vec![
                 traffic("acme", "gmail.com", "google", [60, 1]),
@@ -105,9 +94,7 @@ fn snapshot() -> Snapshot {
                 traffic("", "googlemail.com", "google", [0; 2]),
                 traffic("acme", "outlook.com", "microsoft", [1, 9]),
             ],
-            providers: providers
-                .map(|provider| (provider.provider.clone(), provider))
-                .into(),
+            providers: providers.map(|provider| (provider.provider.clone(), provider)).into(),
             workers: 2,
             ..WorkerReports::default()
         },
@@ -138,10 +125,7 @@ fn a_tenants_row_names_the_limit_of_the_provider_that_most_of_it_waits_for() {
     let mut found = snapshot();
     let refused = traffic("acme", "outlook.com", "microsoft", [0, 500]);
     found.reports.traffic.push(refused);
-    let expected = [
-        "acme [938, 61, 510] RATE detail",
-        "globex [20, 3, 0] RATE detail",
-    ];
+    let expected = ["acme [938, 61, 510] RATE detail", "globex [20, 3, 0] RATE detail"];
     assert_eq!(rows(&found, Grouping::Tenant, None), expected);
 }
 
@@ -175,18 +159,9 @@ fn refusals_are_named_before_our_own_limits() {
     let down = provider("google", Limit::CircuitBreaker, 5, "connect to mx: refused");
     found.reports.providers.insert("google".into(), down);
     let first = &rows(&found, Grouping::Provider, None)[0];
-    assert_eq!(
-        first,
-        "google [950, 63, 1] CIRCUIT_BREAKER connect to mx: refused"
-    );
-    let nobody = Snapshot {
-        count: found.count,
-        ..Snapshot::of_workers(0)
-    };
-    assert_eq!(
-        rows(&nobody, Grouping::Domain, None)[0],
-        "gmail.com [900, 0, 0] NO_WORKER "
-    );
+    assert_eq!(first, "google [950, 63, 1] CIRCUIT_BREAKER connect to mx: refused");
+    let nobody = Snapshot { count: found.count, ..Snapshot::of_workers(0) };
+    assert_eq!(rows(&nobody, Grouping::Domain, None)[0], "gmail.com [900, 0, 0] NO_WORKER ");
 }
 
 #[test]
@@ -204,16 +179,10 @@ fn a_row_is_suspended_if_most_of_its_mail_is() {
         (row.limit(), row.detail)
     };
     for by in [Grouping::Provider, Grouping::Domain, Grouping::Tenant] {
-        assert_eq!(
-            first_row(of_google(), by),
-            (Limit::Suspended, "TSS04".into())
-        );
+        assert_eq!(first_row(of_google(), by), (Limit::Suspended, "TSS04".into()));
     }
     let limit = |tenant, campaign| first_row(of_campaign(tenant, campaign), Grouping::Provider);
-    assert_eq!(
-        limit("acme", "spring"),
-        (Limit::Suspended, "campaign spring: TSS04".into())
-    );
+    assert_eq!(limit("acme", "spring"), (Limit::Suspended, "campaign spring: TSS04".into()));
     assert_eq!(limit("globex", "spring").0, Limit::Rate, "a small part");
     assert_eq!(limit("acme", "autumn").0, Limit::Rate, "another campaign");
 }

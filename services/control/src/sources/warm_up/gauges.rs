@@ -13,9 +13,7 @@ type Read = fn(&Progress, u32) -> f64;
 pub(super) fn observe(metrics: &Metrics, warm_ups: &Directory<WarmUp>) {
     let gauges: [(&'static Metric, Read); 2] = [
         (&WARM_UP_CAP, |_, cap| cap.into()),
-        (&WARM_UP_DELIVERED, |progress, _| {
-            progress.results.delivered as f64
-        }),
+        (&WARM_UP_DELIVERED, |progress, _| progress.results.delivered as f64),
     ];
     for (metric, read) in gauges {
         let warm_ups = warm_ups.clone();

@@ -35,18 +35,13 @@ impl Dns {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         server.register_socket(socket);
-        Self {
-            _server: server,
-            address,
-        }
+        Self { _server: server, address }
     }
 
     /// Routing that asks this server.
     pub(super) fn routing(&self) -> Arc<Routing> {
-        let settings = routing::Settings {
-            dns_servers: vec![self.address],
-            ..routing::Settings::default()
-        };
+        let settings =
+            routing::Settings { dns_servers: vec![self.address], ..routing::Settings::default() };
         Arc::new(Routing::new(settings, Arc::new(SystemClock)).unwrap())
     }
 }

@@ -72,10 +72,7 @@ async fn the_second_attempt_reaches_the_live_exchanger() {
         () = serving => unreachable!("it serves for ever"),
     };
     assert_eq!(results.len(), 2, "{results:?}");
-    assert!(
-        matches!(&results[1], Ok(host) if host == "m15.test"),
-        "{results:?}"
-    );
+    assert!(matches!(&results[1], Ok(host) if host == "m15.test"), "{results:?}");
 }
 
 #[tokio::test]

@@ -74,10 +74,7 @@ async fn sent_to(domain: &str, trusting: bool) -> (String, String) {
         let recipient = format!("ann@{domain}").parse().unwrap();
         let mut envelope = Envelope::new(None, recipient, content.facts());
         envelope.require_tls = true;
-        let transaction = Transaction {
-            envelope: &envelope,
-            content: &content,
-        };
+        let transaction = Transaction { envelope: &envelope, content: &content };
         let outcome = connection.session.send(&transaction, None, &|| true).await;
         let reply = match outcome.unwrap() {
             Outcome::Delivered(_) => "delivered".to_owned(),
@@ -111,8 +108,5 @@ async fn requiretls_without_an_exchanger_is_refused() {
 async fn requiretls_waits_for_an_absent_exchanger() {
     let (reply, host) = sent_to("away.test", true).await;
     assert_eq!(host, "none", "{reply}");
-    assert!(
-        reply.starts_with("connect to nobody.test [127.0.7.3:"),
-        "{reply}"
-    );
+    assert!(reply.starts_with("connect to nobody.test [127.0.7.3:"), "{reply}");
 }

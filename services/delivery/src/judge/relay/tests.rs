@@ -61,17 +61,14 @@ impl Relay {
         };
         let provider = Provider::new("relay.example");
         let mut judgement = self.judge.judge(&job, &provider, result, None, self.now);
-        self.answers
-            .review(&self.judge, &job, self.now, &mut judgement);
+        self.answers.review(&self.judge, &job, self.now, &mut judgement);
         judgement.event
     }
 
     /// How many of these jobs bounce at their next attempt.
     fn bounces(&mut self, numbers: std::ops::Range<u8>, line: &str) -> usize {
         let events = numbers.map(|number| self.says(number, line));
-        events
-            .filter(|event| event.kind == EventKind::Bounced)
-            .count()
+        events.filter(|event| event.kind == EventKind::Bounced).count()
     }
 }
 
@@ -81,13 +78,7 @@ fn a_refusal_of_every_message_bounces_none_and_blames_nobody() {
 
     let mut relay = Relay::new();
     for stage in [MailFrom, RcptTo, Data, EndOfData] {
-        for line in [
-            UNKNOWN,
-            DEAD,
-            SPAM,
-            "554 5.2.2 Mailbox full",
-            "550 5.2.1 Account disabled",
-        ] {
+        for line in [UNKNOWN, DEAD, SPAM, "554 5.2.2 Mailbox full", "550 5.2.1 Account disabled"] {
             (relay.stage, relay.answers) = (stage, RelayAnswers::default());
             relay.says(99, OK);
             for number in (0..10).cycle().take(100) {
@@ -109,21 +100,11 @@ fn a_lone_message_bounces_sooner_if_its_refusal_is_clear() {
     let mut relay = Relay::new();
     let too_large = "552 5.3.4 Message too big";
     relay.stage = SmtpStage::Data;
-    for (number, line, expected) in [
-        (1, too_large, 1),
-        (2, DEAD, 2),
-        (3, SPAM, 2),
-        (4, UNKNOWN, 5),
-    ] {
+    for (number, line, expected) in [(1, too_large, 1), (2, DEAD, 2), (3, SPAM, 2), (4, UNKNOWN, 5)]
+    {
         let mut events = (0..10).map(|_| relay.says(number, line));
-        let last = events
-            .find(|event| event.kind != EventKind::Deferred)
-            .unwrap();
-        assert_eq!(
-            (last.kind, last.attempt),
-            (EventKind::Bounced, expected),
-            "{line}"
-        );
+        let last = events.find(|event| event.kind != EventKind::Deferred).unwrap();
+        assert_eq!((last.kind, last.attempt), (EventKind::Bounced, expected), "{line}");
         assert_eq!(last.is_dead_address, line == DEAD);
     }
 }

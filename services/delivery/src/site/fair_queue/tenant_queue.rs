@@ -18,12 +18,7 @@ pub(super) struct TenantQueue<J> {
 
 impl<J: Waiting> TenantQueue<J> {
     pub(super) fn new() -> Self {
-        Self {
-            fresh: VecDeque::new(),
-            scheduled: VecDeque::new(),
-            postponable: 0,
-            deficit: 0,
-        }
+        Self { fresh: VecDeque::new(), scheduled: VecDeque::new(), postponable: 0, deficit: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -63,9 +58,7 @@ impl<J: Waiting> TenantQueue<J> {
     pub(super) fn take(&mut self, matches: impl Fn(&J) -> bool) -> Vec<J> {
         let queues = [&mut self.fresh, &mut self.scheduled].into_iter();
         let taken = queues.flat_map(|jobs| {
-            let (taken, left) = std::mem::take(jobs)
-                .into_iter()
-                .partition(|(job, _)| matches(job));
+            let (taken, left) = std::mem::take(jobs).into_iter().partition(|(job, _)| matches(job));
             *jobs = left;
             let taken: VecDeque<(J, Instant)> = taken;
             taken
@@ -80,9 +73,7 @@ impl<J: Waiting> TenantQueue<J> {
         let is_postponable = |(job, _): &(J, Instant)| job.is_postponable();
         let (job, _) = match self.fresh.iter().position(is_postponable) {
             Some(first) => self.fresh.remove(first)?,
-            None => self
-                .scheduled
-                .remove(self.scheduled.iter().rposition(is_postponable)?)?,
+            None => self.scheduled.remove(self.scheduled.iter().rposition(is_postponable)?)?,
         };
         self.postponable -= 1;
         Some(job)

@@ -54,29 +54,21 @@ fn queue(jobs: &[(Class, &str, u64, usize)]) -> FairQueue<Job> {
 fn tenants(queue: &mut FairQueue<Job>, count: usize) -> HashMap<String, usize> {
     let mut served = HashMap::new();
     for _ in 0..count {
-        *served
-            .entry(queue.pop().unwrap().tenant.to_string())
-            .or_default() += 1;
+        *served.entry(queue.pop().unwrap().tenant.to_string()).or_default() += 1;
     }
     served
 }
 
 #[tokio::test]
 async fn a_tenant_with_a_million_jobs_does_not_delay_one_with_ten() {
-    let jobs = [
-        (Class::Bulk, "many", 10_000, 100_000),
-        (Class::Bulk, "few", 10_000, 10),
-    ];
+    let jobs = [(Class::Bulk, "many", 10_000, 100_000), (Class::Bulk, "few", 10_000, 10)];
     let mut queue = queue(&jobs);
     assert_eq!(tenants(&mut queue, 30)["few"], 10);
 }
 
 #[tokio::test]
 async fn tenants_share_bytes_and_not_messages() {
-    let jobs = [
-        (Class::Bulk, "large", 200_000, 1000),
-        (Class::Bulk, "small", 10_000, 1000),
-    ];
+    let jobs = [(Class::Bulk, "large", 200_000, 1000), (Class::Bulk, "small", 10_000, 1000)];
     let mut queue = queue(&jobs);
     let served = tenants(&mut queue, 300);
     assert!(served["small"] > 10 * served["large"], "{served:?}");
@@ -85,10 +77,7 @@ async fn tenants_share_bytes_and_not_messages() {
 
 #[tokio::test]
 async fn transactional_goes_first_and_bulk_does_not_starve() {
-    let jobs = [
-        (Class::Bulk, "bulk", 10_000, 100),
-        (Class::Transactional, "urgent", 10_000, 100),
-    ];
+    let jobs = [(Class::Bulk, "bulk", 10_000, 100), (Class::Transactional, "urgent", 10_000, 100)];
     let mut queue = queue(&jobs);
     let served = tenants(&mut queue, 90);
     assert_eq!((served["urgent"], served["bulk"]), (80, 10));
@@ -123,11 +112,7 @@ async fn the_oldest_fresh_jobs_are_shed_first() {
         tokio::time::advance(Duration::from_millis(1)).await;
     }
     assert_eq!(sizes(queue.shed(5)), [1, 2, 4, 5]);
-    assert_eq!(
-        queue.pop().unwrap().size,
-        3,
-        "jobs leave in order of arrival"
-    );
+    assert_eq!(queue.pop().unwrap().size, 3, "jobs leave in order of arrival");
     queue.push_front(job(3, true), Instant::now());
     queue.push_front(job(2, false), Instant::now());
     let first = [queue.pop(), queue.pop()].map(|job| job.unwrap().size);

@@ -58,11 +58,7 @@ impl SendRate {
 
     /// 0 for a silent site.
     pub(super) fn jobs_per_second(&self) -> f64 {
-        if self.weight > 0.0 {
-            self.sum / self.weight
-        } else {
-            0.0
-        }
+        if self.weight > 0.0 { self.sum / self.weight } else { 0.0 }
     }
 
     /// Whether `waiting` jobs will take far too long at this rate.

@@ -7,10 +7,7 @@ async fn a_site_that_keeps_up_postpones_nothing() {
     let mut postponing = Postponing::default();
     let now = Instant::now();
     assert_eq!(postponing.update_delay(None, 0, now), None);
-    assert_eq!(
-        postponing.update_delay(Some(now), 1, now + Duration::from_secs(4)),
-        None
-    );
+    assert_eq!(postponing.update_delay(Some(now), 1, now + Duration::from_secs(4)), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -20,16 +17,8 @@ async fn a_slow_site_is_noticed_early() {
         |postponing: &mut Postponing, waiting| postponing.update_delay(Some(now), waiting, now);
     assert_eq!(update_delay(&mut sending(50, 2), 501), Some(INITIAL_DELAY));
     assert_eq!(update_delay(&mut sending(50, 2), 500), None);
-    assert_eq!(
-        update_delay(&mut sending(50, 1), 2000),
-        None,
-        "too early to say"
-    );
-    assert_eq!(
-        update_delay(&mut sending(0, 4), 2000),
-        None,
-        "no rate measured"
-    );
+    assert_eq!(update_delay(&mut sending(50, 1), 2000), None, "too early to say");
+    assert_eq!(update_delay(&mut sending(0, 4), 2000), None, "no rate measured");
 }
 
 #[tokio::test(start_paused = true)]
@@ -37,14 +26,9 @@ async fn postponed_jobs_return_at_the_send_rate() {
     let mut postponing = sending(100, 60);
     let (base, min_delay, now) = (INITIAL_DELAY, Duration::from_secs(60), Instant::now());
     assert!((7000..=7600).contains(&postponing.capacity_until_return(min_delay, now)));
-    let delays: Vec<Duration> = (0..1250)
-        .map(|_| postponing.next_delay(Class::Bulk, base, min_delay, now))
-        .collect();
-    assert!(
-        delays.is_sorted() && delays[0] == min_delay,
-        "{:?}",
-        delays[0]
-    );
+    let delays: Vec<Duration> =
+        (0..1250).map(|_| postponing.next_delay(Class::Bulk, base, min_delay, now)).collect();
+    assert!(delays.is_sorted() && delays[0] == min_delay, "{:?}", delays[0]);
     let last = (delays[1249] - min_delay).as_secs_f64();
     assert!((9.5..10.5).contains(&last), "1,250 in {last} s");
     measure(&mut postponing, 0, 60);
@@ -78,11 +62,7 @@ async fn a_slow_site_keeps_enough_jobs_until_postponed_jobs_return() {
     assert_eq!(keeps(&postponing, 294), 10.0);
     assert_eq!(keeps(&postponing, 296), 60.0, "the last are back in 4 s");
     postpone(&mut postponing, 1, 290);
-    assert_eq!(
-        keeps(&postponing, 290),
-        60.0,
-        "the next come 50 s behind the last"
-    );
+    assert_eq!(keeps(&postponing, 290), 60.0, "the next come 50 s behind the last");
     postpone(&mut postponing, 1, 291);
     assert_eq!(keeps(&postponing, 300), 50.0);
 }
@@ -108,11 +88,7 @@ async fn a_site_that_still_postpones_is_still_slow() {
 async fn a_busy_site_that_postpones_a_few_jobs_recovers() {
     let mut postponing = sending(100, 60);
     let mut at = measured_at(&postponing);
-    assert!(
-        postponing
-            .update_delay(Some(at - SLOW_AFTER), 250, at)
-            .is_some()
-    );
+    assert!(postponing.update_delay(Some(at - SLOW_AFTER), 250, at).is_some());
     let end = at + INITIAL_DELAY * 2;
     while at < end {
         postpone(&mut postponing, 60, 0);
@@ -155,9 +131,7 @@ async fn a_site_that_is_slow_for_a_moment_has_its_jobs_back_soon() {
     let mut postponing = sending(1, 3);
     let (min_delay, now) = (INITIAL_DELAY, measured_at(&postponing));
     let longest = |postponing: &mut Postponing| {
-        let base = postponing
-            .update_delay(Some(now - SLOW_AFTER), 900, now)
-            .unwrap();
+        let base = postponing.update_delay(Some(now - SLOW_AFTER), 900, now).unwrap();
         let delays = (0..900).map(|_| postponing.next_delay(Class::Bulk, base, min_delay, now));
         delays.max().unwrap()
     };
@@ -169,10 +143,7 @@ async fn a_site_that_is_slow_for_a_moment_has_its_jobs_back_soon() {
 
 /// A site that has been slow for an hour.
 fn long_slow(postponing: Postponing) -> Postponing {
-    Postponing {
-        doublings: MAX_DOUBLINGS,
-        ..postponing
-    }
+    Postponing { doublings: MAX_DOUBLINGS, ..postponing }
 }
 
 /// A site that has sent `send_rate` jobs in each of its first seconds.
@@ -192,10 +163,7 @@ fn measure(postponing: &mut Postponing, send_rate: usize, seconds: usize) {
 }
 
 fn measured_at(postponing: &Postponing) -> Instant {
-    postponing
-        .send_rate
-        .measured_at
-        .unwrap_or_else(Instant::now)
+    postponing.send_rate.measured_at.unwrap_or_else(Instant::now)
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,16 +171,10 @@ async fn jobs_of_a_silent_site_come_back_slowly() {
     let mut postponing = Postponing::default();
     let (min_delay, now) = (Duration::from_secs(60), Instant::now());
     let mut delays: Vec<f64> = (0..500_000)
-        .map(|_| {
-            postponing
-                .next_delay(Class::Bulk, INITIAL_DELAY, min_delay, now)
-                .as_secs_f64()
-        })
+        .map(|_| postponing.next_delay(Class::Bulk, INITIAL_DELAY, min_delay, now).as_secs_f64())
         .collect();
     delays.sort_by(f64::total_cmp);
-    let most = delays
-        .chunk_by(|a, b| a.floor() == b.floor())
-        .map(<[f64]>::len);
+    let most = delays.chunk_by(|a, b| a.floor() == b.floor()).map(<[f64]>::len);
     assert!(most.max() <= Some(PROBE_RATE as usize + 1));
     assert!(delays[0] >= 60.0 && delays[499_999] < 4100.0);
     assert!(postponing.has_pending_returns(now + Duration::from_secs(4000)));
@@ -249,10 +211,7 @@ async fn a_slow_site_postpones_new_jobs_until_it_recovers() {
     let start = Instant::now();
     assert_eq!(postponing.known_delay(start), None);
     let slow = start + SLOW_AFTER;
-    assert_eq!(
-        postponing.update_delay(Some(start), 1, slow),
-        Some(INITIAL_DELAY)
-    );
+    assert_eq!(postponing.update_delay(Some(start), 1, slow), Some(INITIAL_DELAY));
     assert_eq!(postponing.known_delay(slow), Some(2 * INITIAL_DELAY));
     assert_eq!(postponing.known_delay(slow + 2 * INITIAL_DELAY), None);
 }
@@ -270,17 +229,11 @@ async fn the_delay_doubles_and_resets_after_recovery() {
     }
     assert!(delays.is_sorted(), "{delays:?}");
     assert_eq!((delays[0], delays[1], delays[19]), (15, 30, 1920));
-    assert_eq!(
-        postponing.known_delay(at - Duration::from_secs(1910)),
-        Some(INITIAL_DELAY * 128)
-    );
+    assert_eq!(postponing.known_delay(at - Duration::from_secs(1910)), Some(INITIAL_DELAY * 128));
     at += Duration::from_secs(3600);
     assert_eq!(postponing.known_delay(at), None);
     assert_eq!(postponing.update_delay(Some(at), 1, at), None);
-    assert_eq!(
-        postponing.update_delay(Some(at), 1, at + SLOW_AFTER),
-        Some(INITIAL_DELAY)
-    );
+    assert_eq!(postponing.update_delay(Some(at), 1, at + SLOW_AFTER), Some(INITIAL_DELAY));
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,36 +23,22 @@ fn webhook() -> StoredWebhook {
 
 /// A checkpoint of this `second`, after batch 50 and request 70. In each of the `outboxes`, 3 requests wait since 500.
 fn checkpoint(second: i64, outboxes: &[WebhookId]) -> WebhookCheckpoint {
-    let (now, stored_at) = (
-        Some(timestamp_to_wire(at(second))),
-        Some(timestamp_to_wire(at(500))),
-    );
-    let backlog = WebhookBacklog {
-        requests: 3,
-        number: 60,
-        stored_at,
-        occurred_at: stored_at,
-    };
+    let (now, stored_at) = (Some(timestamp_to_wire(at(second))), Some(timestamp_to_wire(at(500))));
+    let backlog = WebhookBacklog { requests: 3, number: 60, stored_at, occurred_at: stored_at };
     WebhookCheckpoint {
         taken_at: now,
         cursor: "50@1".into(),
         queued_until: now,
         last_number: 70,
         max_age_seconds: MAX_AGE,
-        backlogs: outboxes
-            .iter()
-            .map(|id| (id.to_string(), backlog))
-            .collect(),
+        backlogs: outboxes.iter().map(|id| (id.to_string(), backlog)).collect(),
     }
 }
 
 /// The streams at this `second`, if nothing else has happened.
 fn present(second: i64, outboxes: &[WebhookId]) -> Present {
     Present {
-        checkpoint: WebhookCheckpoint {
-            last_number: 71,
-            ..checkpoint(second, outboxes)
-        },
+        checkpoint: WebhookCheckpoint { last_number: 71, ..checkpoint(second, outboxes) },
         events_begin: ("50@1".parse().unwrap(), at(550)),
         outboxes_created_at: at(1),
     }
@@ -70,17 +56,11 @@ fn a_request_that_is_gone_at_its_age_has_expired() {
     assert_eq!(gap(&last, &present(1400, &[])), None, "it was sent");
     assert_eq!(gap(&last, &present(1500, &own)), None, "it still waits");
     for now in [1499, 1500, 90_000] {
-        assert_eq!(
-            gap(&last, &present(now, &[])),
-            Some((490, Loss::Expired, 3))
-        );
+        assert_eq!(gap(&last, &present(now, &[])), Some((490, Loss::Expired, 3)));
     }
     assert_eq!(gap(&checkpoint(600, &other), &present(90_000, &[])), None);
     let in_inbox = checkpoint(600, &[api::inbox_id(&webhook().tenant)]);
-    assert_eq!(
-        gap(&in_inbox, &present(1500, &[])),
-        Some((490, Loss::Expired, 1))
-    );
+    assert_eq!(gap(&in_inbox, &present(1500, &[])), Some((490, Loss::Expired, 1)));
 }
 
 #[test]
@@ -95,19 +75,12 @@ fn requests_may_expire_that_no_checkpoint_has_seen() {
 #[test]
 fn events_may_be_removed_before_they_are_read() {
     let unread = Some((590, Loss::Unread, 1));
-    for (beginning, since, expected) in [
-        ("50@1", 700, None),
-        ("51@1", 700, unread),
-        ("0@2", 700, unread),
-        ("51@1", 99, None),
-    ] {
+    for (beginning, since, expected) in
+        [("50@1", 700, None), ("51@1", 700, unread), ("0@2", 700, unread), ("51@1", 99, None)]
+    {
         let mut present = present(800, &[]);
         present.events_begin = (beginning.parse().unwrap(), at(since));
-        assert_eq!(
-            gap(&checkpoint(600, &[]), &present),
-            expected,
-            "{beginning}"
-        );
+        assert_eq!(gap(&checkpoint(600, &[]), &present), expected, "{beginning}");
     }
 }
 

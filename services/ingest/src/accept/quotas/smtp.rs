@@ -83,11 +83,7 @@ impl QuotaMeter {
             Some(_) => self.history.spent(tenant, day_number(known_at)).await.ok(),
             None => None,
         };
-        Allowance {
-            quotas,
-            used_today: used_today.unwrap_or_default(),
-            known_at,
-        }
+        Allowance { quotas, used_today: used_today.unwrap_or_default(), known_at }
     }
 
     /// Like [`charge`](Self::charge), but waits if the quota is free again within [`MAX_SLOWDOWN`].
@@ -139,10 +135,7 @@ mod tests {
         for (used_today, expected) in [
             (0, format!("10: {too_many} max_recipients of 10")),
             (97, format!("3: {too_many} messages_per_day of 100")),
-            (
-                100,
-                "0: 452 4.7.1 the tenant's quota messages_per_day".to_owned(),
-            ),
+            (100, "0: 452 4.7.1 the tenant's quota messages_per_day".to_owned()),
         ] {
             let refused = first_refused(used_today);
             assert!(refused.starts_with(&expected), "{refused}");

@@ -66,13 +66,8 @@ fn written(failures: &[Failure]) -> String {
     let to = "orders@acme.example".parse().unwrap();
     let from = "postmaster@bounces.acme.example".parse().unwrap();
     let mail = write(failures, &to, &from, &Classifier::builtin().unwrap());
-    let made = canonicalise(
-        &mail,
-        None,
-        ID.parse().unwrap(),
-        Dated::Now(Timestamp::UNIX_EPOCH),
-    )
-    .unwrap();
+    let made =
+        canonicalise(&mail, None, ID.parse().unwrap(), Dated::Now(Timestamp::UNIX_EPOCH)).unwrap();
     assert_eq!(made.from, from);
     String::from_utf8(mail).unwrap()
 }
@@ -159,10 +154,7 @@ fn a_bounce_mail_parses_as_a_dsn() {
     ];
     let mail = written(&failures);
     assert!(mail.is_ascii(), "every server must accept it");
-    assert!(
-        mail.contains("Final-Recipient: utf-8; j\\x{F6}rg@gmail.example\r\n"),
-        "{mail}"
-    );
+    assert!(mail.contains("Final-Recipient: utf-8; j\\x{F6}rg@gmail.example\r\n"), "{mail}");
     let read = reports::read(mail.as_bytes());
     let Kind::Delivery(recipients) = read.kind else {
         panic!("{read:?}");
@@ -183,9 +175,6 @@ fn unsafe_content_is_encoded() {
     let long = "x".repeat(2000);
     odd.header = format!("Subject: Gep\u{e4}ck\r\nX-Long: {long}\r\n").into();
     let mail = written(&[odd]);
-    assert!(
-        mail.is_ascii() && mail.contains("Subject: Undeliverable\r\n"),
-        "{mail}"
-    );
+    assert!(mail.is_ascii() && mail.contains("Subject: Undeliverable\r\n"), "{mail}");
     assert!(mail.contains("\r\n  Subject: Gep=C3=A4ck\r\n"), "{mail}");
 }

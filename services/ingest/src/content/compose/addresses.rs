@@ -17,10 +17,7 @@ pub(super) struct Named {
 /// Parses "Ann <ann@example.com>" or "ann@example.com". The name may be plain, quoted or encoded.
 pub(super) fn named(field: &str, text: &str, violations: &mut Violations) -> Option<Named> {
     if text.is_empty() {
-        violations.add(
-            field,
-            "is missing; give an address such as \"Ann <ann@example.com>\"",
-        );
+        violations.add(field, "is missing; give an address such as \"Ann <ann@example.com>\"");
         return None;
     }
     if !check_length(field, text, violations) {

@@ -56,34 +56,18 @@ pub(super) fn content(
     for (index, attachment) in parts.attachments.iter().enumerate() {
         let field = format!("parts.attachments[{index}]");
         let invitation = invitation(attachment);
-        let files = if shown.has(attachment) {
-            &mut inline
-        } else {
-            &mut attached
-        };
-        files.extend(file(
-            &field,
-            attachment,
-            invitation.is_some(),
-            shown,
-            violations,
-        ));
+        let files = if shown.has(attachment) { &mut inline } else { &mut attached };
+        files.extend(file(&field, attachment, invitation.is_some(), shown, violations));
         invited = invited.or(invitation);
     }
     for (field, text) in [("parts.text", &parts.text), ("parts.html", &parts.html)] {
         if text.contains('\0') {
-            violations.add(
-                field,
-                "contains a NUL character, which mail must not have; remove it",
-            );
+            violations.add(field, "contains a NUL character, which mail must not have; remove it");
             return None;
         }
     }
     if parts.text.is_empty() && parts.html.is_empty() {
-        violations.add(
-            "parts.text",
-            "is empty, and so is html; give at least one of them",
-        );
+        violations.add("parts.text", "is empty, and so is html; give at least one of them");
         return None;
     }
     let plain = (!parts.text.is_empty())
@@ -104,11 +88,7 @@ fn alternative(mut forms: Vec<Content>) -> Content {
         return forms.remove(0);
     }
     let multi = MultiPart::alternative().build();
-    Content::Multi(
-        forms
-            .into_iter()
-            .fold(multi, |multi, form| form.added_to(multi)),
-    )
+    Content::Multi(forms.into_iter().fold(multi, |multi, form| form.added_to(multi)))
 }
 
 /// Converts line ends to CRLF. lettre's own conversion takes quadratic time.
@@ -141,10 +121,7 @@ fn file(
     }
     let (content_type, filename) = (content_type?, filename?);
     if filename.is_empty() && content_id.is_empty() {
-        violations.add(
-            format!("{field}.filename"),
-            "is missing; give the file a name",
-        );
+        violations.add(format!("{field}.filename"), "is missing; give the file a name");
         return None;
     }
     let body = encoded(media_type, &attachment.content);

@@ -50,11 +50,7 @@ fn pieces(text: &str) -> Vec<Piece<'_>> {
 }
 
 fn plain(source: &str) -> Piece<'_> {
-    Piece {
-        source,
-        charset: None,
-        bytes: Vec::new(),
-    }
+    Piece { source, charset: None, bytes: Vec::new() }
 }
 
 /// The encoded-word that `text` begins with: `=?charset?encoding?data?=`.
@@ -148,14 +144,7 @@ mod tests {
 
     #[test]
     fn decoding_takes_linear_time() {
-        for text in [
-            "=?",
-            "=?a?q?",
-            "=?a?q?x",
-            "=?a?q?x?",
-            "=?utf-8?q?x?= ",
-            "?=?",
-        ] {
+        for text in ["=?", "=?a?q?", "=?a?q?x", "=?a?q?x?", "=?utf-8?q?x?= ", "?=?"] {
             decoded(&text.repeat(1 << 17));
         }
     }

@@ -32,9 +32,7 @@ impl Shown {
             if is_url && !spellings.iter().any(|id| attached.contains(id.as_str())) {
                 shown.missing.get_or_insert_with(|| quoted(id));
             }
-            shown
-                .ids
-                .extend(spellings.map(|id| id.to_ascii_lowercase()));
+            shown.ids.extend(spellings.map(|id| id.to_ascii_lowercase()));
         }
         shown.ids.remove("");
         shown

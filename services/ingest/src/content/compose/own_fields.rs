@@ -26,23 +26,11 @@ const RESERVED: [(&[&str], &str); 5] = [
         "is written by Postrider; remove it (from, to, cc, reply_to and subject have fields of their own)",
     ),
     (
-        &[
-            "date",
-            "message-id",
-            "mime-version",
-            "content-type",
-            "content-transfer-encoding",
-        ],
+        &["date", "message-id", "mime-version", "content-type", "content-transfer-encoding"],
         "is written by Postrider; remove it, or send the message as raw",
     ),
-    (
-        &["bcc", "resent-bcc"],
-        "would be shown to all recipients; give the addresses in bcc",
-    ),
-    (
-        &["return-path"],
-        "is written by the receiver; give the address in sender",
-    ),
+    (&["bcc", "resent-bcc"], "would be shown to all recipients; give the addresses in bcc"),
+    (&["return-path"], "is written by the receiver; give the address in sender"),
     (
         &["content-length", "content-md5", "dkim-signature"],
         "would not match the message that Postrider builds; remove it",
@@ -110,10 +98,8 @@ pub(super) fn own_fields(fields: &[HeaderField], violations: &mut Violations) ->
         if is_option(name.as_bytes()) {
             continue;
         }
-        let (name_at, value_at) = (
-            format!("parts.headers[{index}].name"),
-            format!("parts.headers[{index}].value"),
-        );
+        let (name_at, value_at) =
+            (format!("parts.headers[{index}].name"), format!("parts.headers[{index}].value"));
         let Some(header_name) = violations.check(name_at.as_str(), check_name(name)) else {
             continue;
         };
@@ -151,7 +137,7 @@ fn check_name(name: &str) -> Result<HeaderName, String> {
     let token = HeaderName::new_from_ascii(name.to_owned()).ok();
     let Some(token) = token.filter(|_| is_visible) else {
         return Err(
-            "is not a field name (RFC 5322): 1 to 76 visible ASCII characters without ':'".into(),
+            "is not a field name (RFC 5322): 1 to 76 visible ASCII characters without ':'".into()
         );
     };
     let lower = name.to_ascii_lowercase();
@@ -239,17 +225,13 @@ fn links(value: &str) -> Result<String, &'static str> {
     let is_plain = |text: &str| text.bytes().all(|byte| matches!(byte, 33..=126));
     let value = &*in_brackets(value);
     // "NO" says that nobody may post (RFC 2369 section 3.4).
-    let says_no = value
-        .get(..2)
-        .is_some_and(|no| no.eq_ignore_ascii_case("no"));
+    let says_no = value.get(..2).is_some_and(|no| no.eq_ignore_ascii_case("no"));
     if value.is_ascii() && !value.contains('<') && !says_no {
         return Err(NONE);
     }
     let mut written = String::with_capacity(value.len());
     for piece in value.split_inclusive('>') {
-        let link = piece
-            .strip_suffix('>')
-            .and_then(|piece| piece.split_once('<'));
+        let link = piece.strip_suffix('>').and_then(|piece| piece.split_once('<'));
         let (before, link) = link.unwrap_or((piece, ""));
         if !before.is_ascii() {
             return Err(REMEDY);

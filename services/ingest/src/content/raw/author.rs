@@ -32,11 +32,7 @@ impl Author {
         sender: Option<&Address>,
         charset: Charset,
     ) -> Result<Self, String> {
-        let from: Vec<&[u8]> = fields
-            .iter()
-            .copied()
-            .filter(|field| is(field, "From"))
-            .collect();
+        let from: Vec<&[u8]> = fields.iter().copied().filter(|field| is(field, "From")).collect();
         let Some((first, others)) = from.split_first() else {
             let missing = "has no From field; begin it with \"From: ann@example.com\", in UTF-8 and with no empty \
                            line before, or give an envelope sender";
@@ -128,9 +124,7 @@ fn check_local_part(address: &Address) -> Result<(), String> {
 
 /// Cleans up a display name: decoded, on one line, and with nothing left that looks like an encoded word.
 fn readable(name: &str) -> String {
-    let name = decoded(&unquoted(name))
-        .replace(is_unprintable, " ")
-        .replace("=?", "= ?");
+    let name = decoded(&unquoted(name)).replace(is_unprintable, " ").replace("=?", "= ?");
     let name: String = name.trim().chars().take(QUOTED_LIMIT).collect();
     name.trim_end().to_owned()
 }
@@ -146,9 +140,7 @@ fn is_plain(field: &[u8], address: &Address) -> bool {
     };
     let text = text.replace("\r\n", "").replace('\t', " ");
     let text = text.trim_matches(' ');
-    let bracketed = text
-        .strip_suffix('>')
-        .and_then(|text| text.rsplit_once('<'));
+    let bracketed = text.strip_suffix('>').and_then(|text| text.rsplit_once('<'));
     let (name, written) = bracketed.unwrap_or(("", text));
     field.len() <= LINE_LIMIT
         && written.eq_ignore_ascii_case(&address.to_string())
@@ -157,9 +149,7 @@ fn is_plain(field: &[u8], address: &Address) -> bool {
 
 fn is_plain_name(name: &str) -> bool {
     let is_printable = name.bytes().all(|byte| matches!(byte, b' '..=b'~'));
-    let quoted = name
-        .strip_prefix('"')
-        .and_then(|name| name.strip_suffix('"'));
+    let quoted = name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
     is_printable
         && match quoted {
             Some(text) => !text.contains(['"', '\\']) && !text.contains("=?"),

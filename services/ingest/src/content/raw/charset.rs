@@ -60,8 +60,5 @@ fn declared(text: &[u8]) -> Option<Vec<u8>> {
     let text = text.to_ascii_lowercase();
     let value = &text[memmem::find(&text, b"charset=")? + "charset=".len()..];
     let name = value.iter().copied().skip_while(|byte| *byte == b'"');
-    Some(
-        name.take_while(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
-            .collect(),
-    )
+    Some(name.take_while(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte)).collect())
 }

@@ -92,9 +92,7 @@ fn without_mailbox_line(raw: &[u8], line_end: LineEnd) -> &[u8] {
 /// The name of the field that `line` begins, and the rest of the line from the colon on. Space before the colon is
 /// dropped (RFC 5322 section 4.5).
 fn field(line: &[u8]) -> Option<(&[u8], &[u8])> {
-    let length = line
-        .iter()
-        .position(|byte| *byte == b':' || !byte.is_ascii_graphic())?;
+    let length = line.iter().position(|byte| *byte == b':' || !byte.is_ascii_graphic())?;
     let (name, rest) = line.split_at(length);
     let value = &rest[rest.iter().take_while(|byte| is_space(byte)).count()..];
     ((1..=WORD_LIMIT).contains(&length) && value.starts_with(b":")).then_some((name, value))

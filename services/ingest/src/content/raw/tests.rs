@@ -90,29 +90,17 @@ fn missing_fields_are_added() {
 fn a_scheduled_message_gets_its_send_time_unless_it_is_signed() {
     let planned = |header: &str| {
         let at = Timestamp::from_second(1_700_000_000).unwrap();
-        let (raw, id) = (
-            format!("From: a@example.com\r\n{header}\r\nhi\r\n"),
-            [7; 16],
-        );
-        let made = canonicalise(
-            raw.as_bytes(),
-            None,
-            MessageId::from_bytes(id),
-            Dated::Scheduled(at),
-        );
+        let (raw, id) = (format!("From: a@example.com\r\n{header}\r\nhi\r\n"), [7; 16]);
+        let made =
+            canonicalise(raw.as_bytes(), None, MessageId::from_bytes(id), Dated::Scheduled(at));
         String::from_utf8(made.unwrap().bytes).unwrap()
     };
-    let (written, sent) = (
-        "Date: Fri, 10 Nov 2023 09:00:00 +0100\r\n",
-        "Date: Tue, 14 Nov 2023 22:13:20 +0000\r\n",
-    );
+    let (written, sent) =
+        ("Date: Fri, 10 Nov 2023 09:00:00 +0100\r\n", "Date: Tue, 14 Nov 2023 22:13:20 +0000\r\n");
     let made = planned(written);
     assert!(made.contains(sent) && !made.contains(written), "{made}");
     let signed = planned(&format!("DKIM-Signature: v=1\r\n{written}"));
-    assert!(
-        signed.contains(written) && !signed.contains(sent),
-        "{signed}"
-    );
+    assert!(signed.contains(written) && !signed.contains(sent), "{signed}");
     let later = "Date: Fri, 17 Nov 2023 09:00:00 +0100\r\n";
     assert!(planned(later).contains(later));
 }
@@ -129,10 +117,7 @@ fn every_kind_of_line_end_becomes_crlf() {
 fn an_extra_cr_does_not_end_the_header_section() {
     let raw = "From: a@example.com\r\r\nBcc: secret@x.org\r\r\nSubject: s\r\r\n\r\r\nb\r\r\n";
     let made = canonical(raw).unwrap();
-    assert!(
-        made.ends_with("From: a@example.com\r\nSubject: s\r\n\r\nb\r\n"),
-        "{made:?}"
-    );
+    assert!(made.ends_with("From: a@example.com\r\nSubject: s\r\n\r\nb\r\n"), "{made:?}");
 }
 
 #[test]
@@ -160,17 +145,7 @@ fn trace_fields_of_a_mailbox_are_removed() {
 fn an_empty_or_broken_field_counts_as_missing() {
     let from = "From: a@example.com\r\n";
     let complete = "Message-ID: <1@x>\r\nDate: Tue, 14 Nov 2023 22:13:20 +0000\r\n";
-    for id in [
-        "",
-        " <>",
-        " < >",
-        " 1@x",
-        " <1@x",
-        " (none)",
-        "\r\n <a b>",
-        " <@>",
-        " <@x>",
-    ] {
+    for id in ["", " <>", " < >", " 1@x", " <1@x", " (none)", "\r\n <a b>", " <@>", " <@x>"] {
         let made = canonical(&format!("Message-ID:{id}\r\n{from}\r\nhi")).unwrap();
         let expected = "Message-ID: <07070707-0707-0707-0707-070707070707@example.com>\r\n";
         assert!(made.starts_with(expected), "{made}");
@@ -178,26 +153,14 @@ fn an_empty_or_broken_field_counts_as_missing() {
         // It does not count as a duplicate either.
         canonical(&format!("Message-ID:{id}\r\n{complete}{from}\r\nhi")).unwrap();
     }
-    for date in [
-        "",
-        " ",
-        " yesterday",
-        " 2023-11-14",
-        " Tue, 41 Nov 2023 22:13:20 +0000",
-    ] {
+    for date in ["", " ", " yesterday", " 2023-11-14", " Tue, 41 Nov 2023 22:13:20 +0000"] {
         let made = canonical(&format!("Date:{date}\r\n{from}\r\nhi")).unwrap();
-        assert!(
-            made.contains("Date: Tue, 14 Nov 2023 22:13:20 +0000\r\n"),
-            "{made}"
-        );
+        assert!(made.contains("Date: Tue, 14 Nov 2023 22:13:20 +0000\r\n"), "{made}");
         assert_eq!(made.matches("Date").count(), 1, "{made}");
     }
     let empty = "To:\r\nCc: <>\r\nReply-To: ,\r\nSender: \"\" <>\r\nReferences:\r\n\t\r\n";
     let made = canonical(&format!("{complete}{empty}Subject:\r\n{from}\r\nhi\r\n"));
-    assert_eq!(
-        made.unwrap(),
-        format!("{complete}Subject:\r\n{from}\r\nhi\r\n")
-    );
+    assert_eq!(made.unwrap(), format!("{complete}Subject:\r\n{from}\r\nhi\r\n"));
     for kept in ["<1@x> (of a calendar)", "<abc>", "\r\n <1@x>"] {
         let raw = format!("Message-ID: {kept}\r\n{from}\r\nhi");
         assert!(canonical(&raw).unwrap().contains(kept));
@@ -218,42 +181,21 @@ fn a_sloppy_header_section_is_repaired() {
     for (raw, expected) in [
         ("", format!("{added}\r\n")),
         ("hello", format!("{added}\r\nhello\r\n")),
-        (
-            "From now on\nno more",
-            format!("{added}\r\nFrom now on\r\nno more\r\n"),
-        ),
+        ("From now on\nno more", format!("{added}\r\nFrom now on\r\nno more\r\n")),
         (" A: b\n", format!("{added}\r\n A: b\r\n")),
         ("\nFrom: a@x.example\n", format!("{added}\r\n{from}")),
-        (
-            "A: b\ntext\nFrom: a@x.example",
-            format!("{added}A: b\r\n\r\ntext\r\n{from}"),
-        ),
+        ("A: b\ntext\nFrom: a@x.example", format!("{added}A: b\r\n\r\ntext\r\n{from}")),
         ("From: a@x.example", format!("{from}\r\n")),
-        (
-            "From \t: a@x.example\nBcc : b@x.example\n\n",
-            format!("{from}\r\n"),
-        ),
+        ("From \t: a@x.example\nBcc : b@x.example\n\n", format!("{from}\r\n")),
         (">From a Tue\nFrom: a@x.example\n", format!("{from}\r\n")),
-        (
-            "From: a@x.example\n \n\t\0\nA: b\0c\n",
-            format!("{from}A: bc\r\n\r\n"),
-        ),
-        (
-            "From: a@x.example\rA: b\r\rc\rd",
-            format!("{from}A: b\r\n\r\nc\r\nd\r\n"),
-        ),
+        ("From: a@x.example\n \n\t\0\nA: b\0c\n", format!("{from}A: bc\r\n\r\n")),
+        ("From: a@x.example\rA: b\r\rc\rd", format!("{from}A: b\r\n\r\nc\r\nd\r\n")),
         (
             "From: a@x.example\nA: b\rFrom: c@y.example",
             format!("{from}A: b From: c@y.example\r\n\r\n"),
         ),
-        (
-            "A: b\rc\nFrom: a@x.example",
-            format!("A: b c\r\n{from}\r\n"),
-        ),
-        (
-            "From:\nFrom: a@x.example\nFrom: Ann <a@x.example>",
-            format!("{from}\r\n"),
-        ),
+        ("A: b\rc\nFrom: a@x.example", format!("A: b c\r\n{from}\r\n")),
+        ("From:\nFrom: a@x.example\nFrom: Ann <a@x.example>", format!("{from}\r\n")),
         (
             "To: a@x,\nSubject: 1\nto: b@x\nSubject: 2",
             format!("{added}To: a@x,\r\n b@x\r\nSubject: 1\r\n\r\n"),
@@ -279,20 +221,11 @@ fn a_reader_sees_the_same_name_and_subject() {
         ("", long.as_bytes(), &long),
     ] {
         let kind = format!("\nContent-Type: text/plain{charset}\n");
-        let raw = [
-            b"From: ",
-            bytes,
-            b" <a@x.example>\nSubject: ",
-            bytes,
-            kind.as_bytes(),
-        ];
+        let raw = [b"From: ", bytes, b" <a@x.example>\nSubject: ", bytes, kind.as_bytes()];
         let made = repaired(raw.concat()).unwrap();
         let read = mail_parser::MessageParser::new().parse(&made).unwrap();
         let name = read.from().and_then(|from| from.first()?.name()).unwrap();
-        assert!(
-            made.is_ascii() && name == &text[..text.len().min(200)],
-            "{made}"
-        );
+        assert!(made.is_ascii() && name == &text[..text.len().min(200)], "{made}");
         assert_eq!(read.subject(), Some(text));
     }
 }
@@ -367,26 +300,15 @@ fn no_reader_finds_another_address_in_from() {
         ("\"V\"@own.example", None),
         ("=?utf-8?q?ceo=40bank.example?=@own.example", None),
     ] {
-        let filled = |text: &str| {
-            text.replace('V', "ceo@bank.example")
-                .replace('M', "me@own.example")
-        };
-        assert_eq!(
-            from_field(&filled(from)).ok(),
-            expected.map(filled),
-            "{from:?}"
-        );
+        let filled =
+            |text: &str| text.replace('V', "ceo@bank.example").replace('M', "me@own.example");
+        assert_eq!(from_field(&filled(from)).ok(), expected.map(filled), "{from:?}");
     }
 }
 
 #[test]
 fn an_odd_value_hides_no_field_behind_it() {
-    for odd in [
-        "Date: 14 Nov 2023 22:13:20 +00x",
-        "Date:-?q",
-        "Subject: =?utf-8?q?",
-        "To: \"a",
-    ] {
+    for odd in ["Date: 14 Nov 2023 22:13:20 +00x", "Date:-?q", "Subject: =?utf-8?q?", "To: \"a"] {
         let rest = "From: a@example.com\r\nBcc: secret@x.org\r\n\r\nb\r\n";
         let made = canonical(&format!("{odd}\r\n{rest}")).unwrap();
         assert!(!made.contains("secret"), "{made}");
@@ -407,15 +329,9 @@ fn malformed_messages_are_refused_with_the_reason() {
     let slow = format!("From:{} <a@example.com>\n\nb", " =?a?q?x\n".repeat(1 << 20));
     let bad = [
         ("Subject: s\n\nb", "no From field"),
-        (
-            "From: a@example.com, b@example.com\n\nb",
-            "holds 2 addresses",
-        ),
+        ("From: a@example.com, b@example.com\n\nb", "holds 2 addresses"),
         ("From: a@b\n\nb", "one label only"),
-        (
-            "From: a@example.com\nFrom: b@example.com\n\nb",
-            "has 2 From fields",
-        ),
+        ("From: a@example.com\nFrom: b@example.com\n\nb", "has 2 From fields"),
         (&slow, "a header section of"),
         ("\nFrom: a@example.com\n\nb", "no empty line before"),
         ("From: a..b@example.com", "two in a row"),
@@ -423,9 +339,6 @@ fn malformed_messages_are_refused_with_the_reason() {
     ];
     for (raw, why) in bad {
         let problem = canonical(raw).unwrap_err();
-        assert!(
-            why.split('|').any(|why| problem.contains(why)),
-            "{raw:?}: {problem}"
-        );
+        assert!(why.split('|').any(|why| problem.contains(why)), "{raw:?}: {problem}");
     }
 }

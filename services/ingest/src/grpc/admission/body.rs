@@ -120,12 +120,7 @@ struct Messages {
 
 impl Messages {
     fn new(reader: BodyReader, body: Body) -> Self {
-        Self {
-            reader,
-            body,
-            arrived: BytesMut::new(),
-            converted: 0,
-        }
+        Self { reader, body, arrived: BytesMut::new(), converted: 0 }
     }
 
     /// The next message with its frame's header, uncompressed; `None` at the end.
@@ -175,16 +170,13 @@ impl Messages {
     fn check_length(&self, length: usize) -> Result<(), Status> {
         match length <= self.reader.max_bytes {
             true => Ok(()),
-            false => Err(self
-                .reader
-                .too_large(&format!("the call has {length} bytes,"))),
+            false => Err(self.reader.too_large(&format!("the call has {length} bytes,"))),
         }
     }
 
     /// Reads the next `length` bytes.
     async fn frame(&mut self, length: usize) -> Result<Bytes, Status> {
-        self.arrived
-            .reserve(length.saturating_sub(self.arrived.len()));
+        self.arrived.reserve(length.saturating_sub(self.arrived.len()));
         while self.arrived.len() < length {
             if !self.read_more().await? {
                 return Err(cut_off());
@@ -241,8 +233,7 @@ impl BodyReader {
                 }
                 None => {
                     let memory = &self.memory;
-                    self.wait(memory.in_progress(tenant, message.len(), entries))
-                        .await?
+                    self.wait(memory.in_progress(tenant, message.len(), entries)).await?
                 }
             };
             self.permits.push(permit);

@@ -35,9 +35,7 @@ impl Compression {
                     "metadata grpc-encoding: unknown compression; use gzip, deflate, zstd or none";
                 let mut refused = status(Code::Unimplemented, "COMPRESSION_UNKNOWN", problem);
                 let accepted = tonic::metadata::MetadataValue::from_static(ACCEPTED);
-                refused
-                    .metadata_mut()
-                    .insert("grpc-accept-encoding", accepted);
+                refused.metadata_mut().insert("grpc-accept-encoding", accepted);
                 Err(refused)
             }
         }

@@ -25,12 +25,7 @@ pub(super) struct Field {
 }
 
 const fn field(number: u32, name: &'static str, limit: usize, inside: Shape) -> Field {
-    Field {
-        number,
-        name,
-        limit,
-        inside,
-    }
+    Field { number, name, limit, inside }
 }
 
 /// A message in which nothing repeats that could become large.
@@ -88,10 +83,7 @@ impl Entries {
             *total += 1;
             if self.add(field.name) > field.limit {
                 let Field { name, limit, .. } = field;
-                return Err((
-                    name,
-                    format!("has more than {limit} entries; split the call"),
-                ));
+                return Err((name, format!("has more than {limit} entries; split the call")));
             }
             if *total > MAX_ENTRIES {
                 let problem = format!(
@@ -181,11 +173,7 @@ mod tests {
             ("recipients", STREAMED, nested(2, &many(3))),
             ("addresses", IMPORT, many(3)),
             // Merged into one.
-            (
-                "parts.attachments",
-                MESSAGE,
-                nested(5, &[8 << 3 | 2, 0].repeat(600)).repeat(2),
-            ),
+            ("parts.attachments", MESSAGE, nested(5, &[8 << 3 | 2, 0].repeat(600)).repeat(2)),
         ] {
             let refused = count(&message, shape).unwrap_err();
             assert!(refused.message().contains(field), "{field}: {refused}");

@@ -28,8 +28,7 @@ impl KeyOrder {
             return Turn::default();
         }
         if self.0.len() >= MAX_KEYS {
-            self.0
-                .retain(|_, latest| latest.try_recv() == Err(TryRecvError::Empty));
+            self.0.retain(|_, latest| latest.try_recv() == Err(TryRecvError::Empty));
         }
         let (until_answered, answered) = oneshot::channel();
         Turn {

@@ -22,9 +22,7 @@ impl Schemas {
         while let Some(message) = open.pop() {
             if in_requests.insert(message.full_name().to_owned()) {
                 open.extend(
-                    message
-                        .fields()
-                        .filter_map(|field| field.kind().as_message().cloned()),
+                    message.fields().filter_map(|field| field.kind().as_message().cloned()),
                 );
             }
         }
@@ -123,16 +121,10 @@ impl Schemas {
         let (file, name) = (values.parent_file(), schema_name(values.full_name()));
         let names: Vec<String> = values.values().filter_map(|it| short_name(&it)).collect();
         let meanings = values.values().filter_map(|value| {
-            Some(format!(
-                "- `{}`: {}",
-                short_name(&value)?,
-                comment(&file, value.path())?
-            ))
+            Some(format!("- `{}`: {}", short_name(&value)?, comment(&file, value.path())?))
         });
-        let lines: Vec<String> = comment(&file, values.path())
-            .into_iter()
-            .chain(meanings)
-            .collect();
+        let lines: Vec<String> =
+            comment(&file, values.path()).into_iter().chain(meanings).collect();
         let description = (!lines.is_empty()).then(|| lines.join("\n"));
         let schema = described(json!({ "type": "string", "enum": names }), description);
         self.named.insert(name.clone(), schema);
@@ -142,9 +134,7 @@ impl Schemas {
 
 /// "Event" for `postrider.v1.Event`. A nested message is prefixed with the name of its parent.
 fn schema_name(full_name: &str) -> String {
-    full_name
-        .trim_start_matches("postrider.v1.")
-        .replace('.', "")
+    full_name.trim_start_matches("postrider.v1.").replace('.', "")
 }
 
 pub(super) fn reference(name: &str) -> Value {
@@ -160,15 +150,9 @@ fn described(mut schema: Value, description: Option<String>) -> Value {
 
 /// The comment above the definition at `path` in `file`.
 pub(super) fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
-    let locations = &file
-        .file_descriptor_proto()
-        .source_code_info
-        .as_ref()?
-        .location;
+    let locations = &file.file_descriptor_proto().source_code_info.as_ref()?.location;
     let location = locations.iter().find(|location| location.path == path)?;
     let lines = location.leading_comments.as_ref()?.lines();
-    let lines: Vec<&str> = lines
-        .map(|line| line.strip_prefix(' ').unwrap_or(line))
-        .collect();
+    let lines: Vec<&str> = lines.map(|line| line.strip_prefix(' ').unwrap_or(line)).collect();
     Some(lines.join("\n"))
 }

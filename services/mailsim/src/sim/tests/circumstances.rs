@@ -26,15 +26,7 @@ async fn offered(extra: &str) -> Vec<String> {
 async fn a_provider_offers_what_it_is_told_to() {
     let few = r#", "extensions": ["pipelining", "SIZE"], "ehlo_lines": ["LIMITS MAILMAX=2"]"#;
     let lines = offered(few).await;
-    assert_eq!(
-        lines,
-        [
-            "PIPELINING",
-            "SIZE 26214400",
-            "LIMITS MAILMAX=2",
-            "STARTTLS"
-        ]
-    );
+    assert_eq!(lines, ["PIPELINING", "SIZE 26214400", "LIMITS MAILMAX=2", "STARTTLS"]);
     let none = r#", "extensions": [], "tls": "off""#;
     assert!(offered(none).await.is_empty());
     assert!(offered("").await.contains(&"CHUNKING".to_owned()));
@@ -69,22 +61,14 @@ async fn pipelining_saves_two_round_trips() {
     }
     let apart = began.elapsed();
     assert!(together >= Duration::from_millis(60), "{together:?}");
-    assert!(
-        apart >= Duration::from_millis(180) && apart > together * 2,
-        "{together:?} {apart:?}"
-    );
+    assert!(apart >= Duration::from_millis(180) && apart > together * 2, "{together:?} {apart:?}");
 }
 
 #[tokio::test]
 async fn a_connection_takes_so_many_messages() {
     let world = one(r#", "messages_per_connection": 1"#).await;
     let mut client = world.greeted().await;
-    assert!(
-        client
-            .deliver("ann@a.example", "1@b")
-            .await
-            .starts_with("250 ")
-    );
+    assert!(client.deliver("ann@a.example", "1@b").await.starts_with("250 "));
     let refused = client.say("MAIL FROM:<a@b.example>").await;
     assert_eq!(refused, "421 4.7.0 too many messages on this connection");
     assert_eq!(client.reply().await, "");
@@ -126,10 +110,7 @@ async fn every_octet_is_kept() {
     let dialogue = "EHLO client.example\r\nMAIL FROM:<ann@sender.example>\r\n\
                     RCPT TO:<ann@gmail.example>\r\nDATA\r\na\r\n..b\r\n.\r\n";
     let expected = [("eml", "a\r\n.b\r\n"), ("in", dialogue)];
-    assert_eq!(
-        kept,
-        expected.map(|(ending, text)| (ending.to_owned(), text.to_owned()))
-    );
+    assert_eq!(kept, expected.map(|(ending, text)| (ending.to_owned(), text.to_owned())));
 }
 
 #[tokio::test]
@@ -141,26 +122,15 @@ async fn session_limits_are_announced_and_enforced() {
     let world = one(limits).await;
     let mut client = world.greeted().await;
     assert!(client.address("1@a.example").await.starts_with("250 "));
-    assert!(
-        client
-            .say("RCPT TO:<2@a.example>")
-            .await
-            .starts_with("250 ")
-    );
+    assert!(client.say("RCPT TO:<2@a.example>").await.starts_with("250 "));
     let third = client.say("RCPT TO:<3@a.example>").await;
     assert_eq!(third, "452 4.5.3 too many recipients");
     let elsewhere = client.address("1@b.a.example").await;
-    assert_eq!(
-        elsewhere,
-        "452 4.5.3 more domains than RCPTDOMAINMAX in one session"
-    );
+    assert_eq!(elsewhere, "452 4.5.3 more domains than RCPTDOMAINMAX in one session");
     assert!(client.address("4@a.example").await.starts_with("250 "));
     client.say("RSET").await;
     let fourth = client.say("MAIL FROM:<>").await;
-    assert_eq!(
-        fourth,
-        "452 4.5.3 more messages than MAILMAX in one session"
-    );
+    assert_eq!(fourth, "452 4.5.3 more messages than MAILMAX in one session");
     drop(client);
     world.end().await;
 }

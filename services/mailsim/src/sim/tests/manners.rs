@@ -10,28 +10,11 @@ use super::*;
 const STATES: [(&str, &[&str], &str); 7] = [
     ("ehlo", &[], "EHLO c.example"),
     ("mail", &["EHLO c.example"], "MAIL FROM:<a@b.example>"),
-    (
-        "rcpt",
-        &["EHLO c.example", "MAIL FROM:<a@b.example>"],
-        "RCPT TO:<bob@a.example>",
-    ),
-    (
-        "data",
-        &[
-            "EHLO c.example",
-            "MAIL FROM:<a@b.example>",
-            "RCPT TO:<bob@a.example>",
-        ],
-        "DATA",
-    ),
+    ("rcpt", &["EHLO c.example", "MAIL FROM:<a@b.example>"], "RCPT TO:<bob@a.example>"),
+    ("data", &["EHLO c.example", "MAIL FROM:<a@b.example>", "RCPT TO:<bob@a.example>"], "DATA"),
     (
         "dot",
-        &[
-            "EHLO c.example",
-            "MAIL FROM:<a@b.example>",
-            "RCPT TO:<bob@a.example>",
-            "DATA",
-        ],
+        &["EHLO c.example", "MAIL FROM:<a@b.example>", "RCPT TO:<bob@a.example>", "DATA"],
         "hello\r\n.",
     ),
     ("rset", &["EHLO c.example"], "RSET"),
@@ -56,10 +39,7 @@ async fn a_provider_hangs_in_any_state_until_the_client_goes() {
         let (world, mut client) = reached(&format!("{state}: hang"), wrap_stream).await;
         client.send(&format!("{command}\r\n")).await;
         let silence = Duration::from_millis(50);
-        assert!(
-            tokio::time::timeout(silence, client.reply()).await.is_err(),
-            "{state}"
-        );
+        assert!(tokio::time::timeout(silence, client.reply()).await.is_err(), "{state}");
         drop(client);
         world.end().await;
     }
@@ -72,9 +52,7 @@ async fn a_provider_cuts_a_reply_where_it_is_told_to() {
             let (world, mut client) = reached(&format!("{state}: {habit}"), wrap_stream).await;
             client.send(&format!("{command}\r\n")).await;
             let mut rest = Vec::new();
-            tokio::io::AsyncReadExt::read_to_end(&mut client.0, &mut rest)
-                .await
-                .unwrap();
+            tokio::io::AsyncReadExt::read_to_end(&mut client.0, &mut rest).await.unwrap();
             assert_eq!(rest.len(), left, "{state}: {rest:?}");
             world.end().await;
         }
@@ -91,17 +69,9 @@ async fn a_provider_says_something_else_and_goes_on_by_it() {
             assert_eq!(client.say("RSET").await, "250 2.0.0 ok", "{state}");
         }
         drop(client);
-        let outcomes: Vec<Outcome> = world
-            .end()
-            .await
-            .iter()
-            .map(|entry| entry.outcome)
-            .collect();
-        let expected: &[Outcome] = if matches!(state, "rcpt" | "dot") {
-            &[Outcome::Deferred]
-        } else {
-            &[]
-        };
+        let outcomes: Vec<Outcome> = world.end().await.iter().map(|entry| entry.outcome).collect();
+        let expected: &[Outcome] =
+            if matches!(state, "rcpt" | "dot") { &[Outcome::Deferred] } else { &[] };
         assert_eq!(outcomes, expected, "{state}");
     }
 }
@@ -126,10 +96,7 @@ async fn replies_may_be_any_octets() {
     client.0.read_until(b'\n', &mut line).await.unwrap();
     assert_eq!(line, b"\xff\0no code\r\n");
     let (_world, mut client) = reached("mail: also 250 again", &["EHLO c.example"]).await;
-    assert_eq!(
-        client.say("MAIL FROM:<a@b.example>").await,
-        "250 2.1.0 sender ok"
-    );
+    assert_eq!(client.say("MAIL FROM:<a@b.example>").await, "250 2.1.0 sender ok");
     assert_eq!(client.reply().await, "250 again");
     let (_world, mut client) = reached("mail: long 100000", &["EHLO c.example"]).await;
     assert_eq!(client.say("MAIL FROM:<a@b.example>").await.len(), 100_004);
@@ -137,12 +104,8 @@ async fn replies_may_be_any_octets() {
 
 #[tokio::test]
 async fn content_is_cut_after_so_many_octets_and_nothing_is_accepted() {
-    let wrap_stream = [
-        "EHLO c.example",
-        "MAIL FROM:<a@b.example>",
-        "RCPT TO:<content-cut-20@a.example>",
-        "DATA",
-    ];
+    let wrap_stream =
+        ["EHLO c.example", "MAIL FROM:<a@b.example>", "RCPT TO:<content-cut-20@a.example>", "DATA"];
     let (world, mut client) = reached("greeting: wait 1ms", &wrap_stream).await;
     client.send("a line of sixteen\r\nanother\r\n").await;
     assert_eq!(client.reply().await, "");
@@ -155,35 +118,13 @@ async fn a_recipients_name_chooses_the_manners() {
     let mut client = world.greeted().await;
     assert_eq!(client.address("rcpt-450@a.example").await, "450 said");
     assert_eq!(client.say("RSET").await, "250 2.0.0 ok");
-    assert_eq!(
-        client.deliver("dot-452+1@a.example", "1@b").await,
-        "452 said"
-    );
-    assert_eq!(
-        client.deliver("ann@a.example", "2@b").await,
-        "250 2.0.0 message accepted"
-    );
-    assert_eq!(
-        client.address("dot-cut@a.example").await,
-        "250 2.1.5 recipient ok"
-    );
+    assert_eq!(client.deliver("dot-452+1@a.example", "1@b").await, "452 said");
+    assert_eq!(client.deliver("ann@a.example", "2@b").await, "250 2.0.0 message accepted");
+    assert_eq!(client.address("dot-cut@a.example").await, "250 2.1.5 recipient ok");
     client.say("DATA").await;
     assert_eq!(client.say("hello\r\n.").await, "");
-    let outcomes: Vec<Outcome> = world
-        .end()
-        .await
-        .iter()
-        .map(|entry| entry.outcome)
-        .collect();
-    assert_eq!(
-        outcomes,
-        [
-            Outcome::Deferred,
-            Outcome::Deferred,
-            Outcome::Accepted,
-            Outcome::Cut
-        ]
-    );
+    let outcomes: Vec<Outcome> = world.end().await.iter().map(|entry| entry.outcome).collect();
+    assert_eq!(outcomes, [Outcome::Deferred, Outcome::Deferred, Outcome::Accepted, Outcome::Cut]);
 }
 
 #[tokio::test]
@@ -192,10 +133,7 @@ async fn a_connection_is_reset_or_never_greeted() {
     let mut client = world.connect().await;
     let mut line = String::new();
     let read = client.0.read_line(&mut line).await;
-    assert_eq!(
-        read.unwrap_err().kind(),
-        std::io::ErrorKind::ConnectionReset
-    );
+    assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     let mut client = world.connect().await;
     let silence = Duration::from_millis(50);
     assert!(tokio::time::timeout(silence, client.reply()).await.is_err());

@@ -64,9 +64,7 @@ async fn commands_injected_before_the_handshake_are_not_obeyed() {
     let world = one("").await;
     let mut client = world.greeted().await;
     client.say("EHLO client.example").await;
-    client
-        .send("STARTTLS\r\nMAIL FROM:<evil@sender.example>\r\n")
-        .await;
+    client.send("STARTTLS\r\nMAIL FROM:<evil@sender.example>\r\n").await;
     assert_eq!(client.reply().await, "554 5.5.1 improper pipelining");
     assert_eq!(client.reply().await, "");
     drop(client);
@@ -86,11 +84,7 @@ async fn no_string_of_line_ends_and_dots_smuggles_a_message() {
         }
     }
     let entries = world.end().await;
-    assert!(
-        entries
-            .iter()
-            .all(|entry| !entry.recipient.starts_with("evil"))
-    );
+    assert!(entries.iter().all(|entry| !entry.recipient.starts_with("evil")));
 }
 
 async fn smuggle(world: &World, middle: &str) {
@@ -125,8 +119,5 @@ async fn a_message_over_the_limit_is_refused_and_written_down() {
     assert_eq!(client.say("NOOP").await, "250 2.0.0 ok");
     drop(client);
     let entries = world.end().await;
-    assert_eq!(
-        (entries[0].code, entries[0].outcome),
-        (Some(552), Outcome::Rejected)
-    );
+    assert_eq!((entries[0].code, entries[0].outcome), (Some(552), Outcome::Rejected));
 }

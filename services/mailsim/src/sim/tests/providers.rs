@@ -11,17 +11,9 @@ async fn the_built_in_world_keeps_its_promises() {
     for (address, recipient, expected) in [
         ("127.0.1.1", "ann@gmail.example", "250 2.1.5 recipient ok"),
         ("127.0.1.2", "ann@yahoo.example", "250 2.1.5 recipient ok"),
-        (
-            "127.0.1.3",
-            "ann@outlook.example",
-            "451 4.7.1 greylisted, try again later",
-        ),
+        ("127.0.1.3", "ann@outlook.example", "451 4.7.1 greylisted, try again later"),
         ("127.0.1.4", "ann@rejects.example", "550 5.1.1 no such user"),
-        (
-            "127.0.1.5",
-            "ann@defers.example",
-            "451 4.3.0 temporary system problem",
-        ),
+        ("127.0.1.5", "ann@defers.example", "451 4.3.0 temporary system problem"),
         ("127.0.1.7", "ann@slow.example", "250 2.1.5 recipient ok"),
     ] {
         let stream = TcpStream::connect((address, world.mx_port)).await.unwrap();

@@ -39,12 +39,7 @@ fn record([usage, selector, matching]: [u8; 3], certificate: &Certificate) -> Tl
         SHA_512 => Sha512::digest(selected).to_vec(),
         _ => selected.to_vec(),
     };
-    Tlsa {
-        usage,
-        selector,
-        matching,
-        data,
-    }
+    Tlsa { usage, selector, matching, data }
 }
 
 fn verify(records: &[Tlsa], chain: &[&Certificate]) -> Result<(), VerificationFailure> {
@@ -63,21 +58,12 @@ fn each_usage_matches_only_its_own_place_in_the_chain() {
     let chain = [&own, issuer.der(), root.der()];
     for (selector, matching) in [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (1, 2)] {
         let with = |usage, named| verify(&[record([usage, selector, matching], named)], &chain);
-        assert_eq!(
-            chain.map(|named| with(3, named).is_ok()),
-            [true, false, false]
-        );
-        assert_eq!(
-            chain.map(|named| with(2, named).is_ok()),
-            [false, true, true]
-        );
+        assert_eq!(chain.map(|named| with(3, named).is_ok()), [true, false, false]);
+        assert_eq!(chain.map(|named| with(2, named).is_ok()), [false, true, true]);
         // Only the full data can stand in for an issuer that is not sent.
         let unsent = verify(&[record([2, selector, matching], root.der())], &chain[..2]);
         assert_eq!(unsent.is_ok(), matching == FULL, "{selector} {matching}");
-        let itself = verify(
-            &[record([2, selector, matching], root.der())],
-            &[root.der(); 2],
-        );
+        let itself = verify(&[record([2, selector, matching], root.der())], &[root.der(); 2]);
         assert_eq!(itself, Err(TlsaMismatch));
     }
 }
@@ -87,10 +73,7 @@ fn a_copy_of_the_issuer_beside_a_forged_certificate_is_refused() {
     let (issuer, forger) = (authority("issuer", None), authority("forger", None));
     let records = [record([2, 1, 1], issuer.der())];
     let forged = server(&forger, |_| {});
-    assert_eq!(
-        verify(&records, &[&forged, forger.der(), issuer.der()]),
-        Err(Untrusted)
-    );
+    assert_eq!(verify(&records, &[&forged, forger.der(), issuer.der()]), Err(Untrusted));
     let namesake = server(&authority("issuer", None), |_| {});
     assert!(verify(&records, &[&namesake, issuer.der()]).is_err());
     assert!(verify(&[record([2, 1, 0], issuer.der())], &[&namesake]).is_err());
@@ -106,9 +89,7 @@ fn names_and_dates_count_only_for_an_issuer() {
             params.distinguished_name.push(DnType::CommonName, common);
         })
     };
-    let expired = server(&issuer, |params| {
-        params.not_after = date_time_ymd(2021, 1, 1)
-    });
+    let expired = server(&issuer, |params| params.not_after = date_time_ymd(2021, 1, 1));
     for (own, expected) in [
         (expired, Err(Expired)),
         (named("x", &["*.a.test"]), Ok(())),
@@ -129,23 +110,10 @@ fn unusable_records_and_weaker_digests_are_ignored() {
     let issuer = authority("issuer", None);
     let (own, other) = (server(&issuer, |_| {}), server(&issuer, |_| {}));
     let good = record([3, 1, 1], &own);
-    let like_good = |usage, selector, matching| Tlsa {
-        usage,
-        selector,
-        matching,
-        ..good.clone()
-    };
-    let mut records = [
-        (0, 1, 1),
-        (1, 1, 1),
-        (4, 1, 1),
-        (3, 2, 1),
-        (3, 1, 3),
-        (3, 1, 2),
-        (3, 1, 0),
-    ]
-    .map(|(usage, selector, matching)| like_good(usage, selector, matching))
-    .to_vec();
+    let like_good = |usage, selector, matching| Tlsa { usage, selector, matching, ..good.clone() };
+    let mut records = [(0, 1, 1), (1, 1, 1), (4, 1, 1), (3, 2, 1), (3, 1, 3), (3, 1, 2), (3, 1, 0)]
+        .map(|(usage, selector, matching)| like_good(usage, selector, matching))
+        .to_vec();
     assert!(Dane::new(&records, Vec::new()).is_none());
     records.extend([good, record([3, 0, 2], &other)]);
     assert_eq!(verify(&records, &[&own]), Ok(()));

@@ -44,17 +44,11 @@ async fn a_client_logs_in_by_plain_and_by_login() {
     let [plain, ann, secret] = ["\0ann\0secret", "ann", "secret"].map(|said| STANDARD.encode(said));
     let initial = format!("AUTH PLAIN {plain}");
     let at_once = told(&["EHLO c", &initial, &initial]).await;
-    assert_eq!(
-        at_once[1..],
-        ["235 2.7.0 welcome", "503 5.5.1 you are logged in already"]
-    );
+    assert_eq!(at_once[1..], ["235 2.7.0 welcome", "503 5.5.1 you are logged in already"]);
     let asked = told(&["EHLO c", "auth plain", &plain]).await;
     assert_eq!(asked[1..], ["334", "235 2.7.0 welcome"]);
     let login = told(&["EHLO c", "AUTH LOGIN", &ann, &secret]).await;
-    assert_eq!(
-        login[1..],
-        ["334 VXNlcm5hbWU6", "334 UGFzc3dvcmQ6", "235 2.7.0 welcome"]
-    );
+    assert_eq!(login[1..], ["334 VXNlcm5hbWU6", "334 UGFzc3dvcmQ6", "235 2.7.0 welcome"]);
 }
 
 #[tokio::test]
@@ -70,16 +64,10 @@ async fn malformed_logins_are_refused() {
         (&["EHLO c", "AUTH PLAIN ="], "501 5.5.2 "),
         (&["EHLO c", "AUTH PLAIN", &long], "500 5.5.6 "),
         (&["EHLO c", "AUTH CRAM-MD5"], "504 5.5.4 "),
-        (
-            &["EHLO c", "MAIL FROM:<>", &wrong],
-            "503 5.5.1 AUTH is not allowed during a transaction",
-        ),
+        (&["EHLO c", "MAIL FROM:<>", &wrong], "503 5.5.1 AUTH is not allowed during a transaction"),
     ] {
         let told = told(lines).await;
-        assert!(
-            told.last().unwrap().starts_with(expected),
-            "{lines:?}: {told:?}"
-        );
+        assert!(told.last().unwrap().starts_with(expected), "{lines:?}: {told:?}");
     }
 }
 

@@ -40,35 +40,17 @@ async fn ehlo_shows_what_is_offered_and_helo_does_not() {
 async fn commands_out_of_sequence_are_refused() {
     session(async |mut client| {
         client.reply().await;
-        assert_eq!(
-            client.say("MAIL FROM:<>\r\n").await,
-            "503 5.5.1 send EHLO first"
-        );
+        assert_eq!(client.say("MAIL FROM:<>\r\n").await, "503 5.5.1 send EHLO first");
         client.say("EHLO c\r\n").await;
-        assert_eq!(
-            client.say("RCPT TO:<a@example.com>\r\n").await,
-            "503 5.5.1 send MAIL first"
-        );
+        assert_eq!(client.say("RCPT TO:<a@example.com>\r\n").await, "503 5.5.1 send MAIL first");
         assert_eq!(client.say("DATA\r\n").await, "503 5.5.1 send MAIL first");
         client.say("MAIL FROM:<>\r\n").await;
-        assert_eq!(
-            client.say("MAIL FROM:<>\r\n").await,
-            "503 5.5.1 a transaction is already open"
-        );
-        assert_eq!(
-            client.say("DATA\r\n").await,
-            "554 5.5.1 no valid recipients"
-        );
+        assert_eq!(client.say("MAIL FROM:<>\r\n").await, "503 5.5.1 a transaction is already open");
+        assert_eq!(client.say("DATA\r\n").await, "554 5.5.1 no valid recipients");
         client.say("RCPT TO:<bounce@example.com>\r\n").await;
-        assert_eq!(
-            client.say("DATA\r\n").await,
-            "554 5.5.1 no valid recipients"
-        );
+        assert_eq!(client.say("DATA\r\n").await, "554 5.5.1 no valid recipients");
         assert_eq!(client.say("RSET\r\n").await, "250 2.0.0 ok");
-        assert_eq!(
-            client.say("RCPT TO:<a@example.com>\r\n").await,
-            "503 5.5.1 send MAIL first"
-        );
+        assert_eq!(client.say("RCPT TO:<a@example.com>\r\n").await, "503 5.5.1 send MAIL first");
     })
     .await
     .1
@@ -77,13 +59,7 @@ async fn commands_out_of_sequence_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_only_keeps_the_session_busy_is_sent_away() {
-    for idle in [
-        "NOOP\r\n",
-        "RSET\r\n",
-        "VRFY ann\r\n",
-        "HELP\r\n",
-        "EHLO c\r\n",
-    ] {
+    for idle in ["NOOP\r\n", "RSET\r\n", "VRFY ann\r\n", "HELP\r\n", "EHLO c\r\n"] {
         let (told, served, _) = session(async |mut client| {
             client.reply().await;
             client.say("EHLO c\r\n").await;
@@ -98,10 +74,7 @@ async fn a_client_that_only_keeps_the_session_busy_is_sent_away() {
             client.say(idle).await
         })
         .await;
-        assert_eq!(
-            told, "421 4.7.0 too many commands without a message",
-            "{idle}"
-        );
+        assert_eq!(told, "421 4.7.0 too many commands without a message", "{idle}");
         assert_eq!(served.unwrap(), Ended::Refused);
     }
 }
@@ -115,10 +88,7 @@ async fn a_client_that_errs_too_often_is_sent_away() {
         client.rest().await
     })
     .await;
-    assert_eq!(
-        told.matches("500 5.5.2 command not recognised\r\n").count(),
-        20
-    );
+    assert_eq!(told.matches("500 5.5.2 command not recognised\r\n").count(), 20);
     assert!(told.ends_with("421 4.7.0 too many errors\r\n"), "{told}");
     assert_eq!(served.unwrap(), Ended::Refused);
 }
@@ -169,11 +139,9 @@ async fn a_line_that_is_too_long_is_refused_and_the_next_one_read() {
 
 #[tokio::test(start_paused = true)]
 async fn bad_pipelining_ends_the_session() {
-    for group in [
-        "EHLO c\r\nMAIL FROM:<>\r\n",
-        "DATA\r\nhello\r\n.\r\nQUIT\r\n",
-        "HELO c\r\nNOOP\r\n",
-    ] {
+    for group in
+        ["EHLO c\r\nMAIL FROM:<>\r\n", "DATA\r\nhello\r\n.\r\nQUIT\r\n", "HELO c\r\nNOOP\r\n"]
+    {
         let (told, served, mailroom) = session(async |mut client| {
             client.begin("ann").await;
             client.send(group).await;
@@ -191,9 +159,7 @@ async fn without_the_extension_nothing_may_follow_a_command() {
     let (told, _, _) = session(async |mut client| {
         client.reply().await;
         client.say("HELO c\r\n").await;
-        client
-            .send("MAIL FROM:<>\r\nRCPT TO:<a@example.com>\r\n")
-            .await;
+        client.send("MAIL FROM:<>\r\nRCPT TO:<a@example.com>\r\n").await;
         client.rest().await
     })
     .await;

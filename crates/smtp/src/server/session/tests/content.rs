@@ -16,11 +16,7 @@ fn first_message(sent: &[u8]) -> Vec<u8> {
     let end = memchr::memmem::find(&framed, b"\r\n.\r\n").unwrap();
     let stuffed = String::from_utf8(framed[2..end + 2].to_vec()).unwrap();
     let lines = stuffed.split_inclusive("\r\n");
-    let unstuffed = lines.map(|line| {
-        line.strip_prefix('.')
-            .unwrap_or(line)
-            .replace("\n..", "\n.")
-    });
+    let unstuffed = lines.map(|line| line.strip_prefix('.').unwrap_or(line).replace("\n..", "\n."));
     unstuffed.collect::<String>().into_bytes()
 }
 
@@ -61,18 +57,10 @@ async fn a_message_over_the_limit_is_refused_and_the_session_goes_on() {
     let (_, _, mailroom) = session(async |mut client| {
         client.begin("ann").await;
         client.say("DATA\r\n").await;
-        client
-            .send([&b"x".repeat(1001)[..], b"\r\n.\r\n"].concat())
-            .await;
+        client.send([&b"x".repeat(1001)[..], b"\r\n.\r\n"].concat()).await;
         assert_eq!(client.reply().await, "552 5.3.4 message too large");
-        assert_eq!(
-            client.say("MAIL FROM:<> SIZE=1001\r\n").await,
-            "552 5.3.4 message too large"
-        );
-        assert_eq!(
-            client.say("MAIL FROM:<> SIZE=1000\r\n").await,
-            "250 2.1.0 sender ok"
-        );
+        assert_eq!(client.say("MAIL FROM:<> SIZE=1001\r\n").await, "552 5.3.4 message too large");
+        assert_eq!(client.say("MAIL FROM:<> SIZE=1000\r\n").await, "250 2.1.0 sender ok");
     })
     .await;
     assert_eq!(mailroom.messages, []);
@@ -84,9 +72,7 @@ async fn a_message_of_exactly_the_limit_is_taken() {
     let (_, _, mailroom) = session(async |mut client| {
         client.begin("ann").await;
         client.say("DATA\r\n").await;
-        client
-            .send([&b"x".repeat(998)[..], b"\r\n.\r\n"].concat())
-            .await;
+        client.send([&b"x".repeat(998)[..], b"\r\n.\r\n"].concat()).await;
         assert_eq!(client.reply().await, "250 2.0.0 taken");
     })
     .await;
@@ -110,9 +96,7 @@ async fn a_client_over_twice_the_limit_is_cut_off() {
 async fn chunks_make_a_message() {
     let (_, _, mailroom) = session(async |mut client| {
         client.begin("ann").await;
-        client
-            .send("BDAT 6\r\n.one\r\nBDAT 5 LAST\r\ntwo\r\nNOOP\r\n")
-            .await;
+        client.send("BDAT 6\r\n.one\r\nBDAT 5 LAST\r\ntwo\r\nNOOP\r\n").await;
         assert_eq!(client.reply().await, "250 2.0.0 6 octets received");
         assert_eq!(client.reply().await, "250 2.0.0 taken");
         assert_eq!(client.reply().await, "250 2.0.0 ok");
@@ -140,10 +124,7 @@ async fn data_and_chunks_do_not_mix() {
         client.begin("ann").await;
         client.send("BDAT 3\r\na\r\n").await;
         client.reply().await;
-        assert_eq!(
-            client.say("DATA\r\n").await,
-            "503 5.5.1 the message began with BDAT"
-        );
+        assert_eq!(client.say("DATA\r\n").await, "503 5.5.1 the message began with BDAT");
         let late = client.say("RCPT TO:<b@example.com>\r\n").await;
         assert_eq!(late, "503 5.5.1 content has already begun");
         client.send("BDAT 0 LAST\r\n").await;
@@ -158,9 +139,7 @@ async fn data_and_chunks_do_not_mix() {
 async fn chunks_over_the_limit_lose_the_message() {
     let (_, _, mailroom) = session(async |mut client| {
         client.begin("ann").await;
-        client
-            .send([b"BDAT 1001\r\n", &b"x".repeat(1001)[..]].concat())
-            .await;
+        client.send([b"BDAT 1001\r\n", &b"x".repeat(1001)[..]].concat()).await;
         assert_eq!(client.reply().await, "552 5.3.4 message too large");
         client.send("BDAT 1 LAST\r\nx").await;
         assert_eq!(client.reply().await, "503 5.5.1 send MAIL first");
@@ -186,10 +165,7 @@ async fn a_chunk_of_unknown_size_ends_the_session() {
 async fn chunks_may_have_bare_line_ends() {
     let (_, _, mailroom) = session(async |mut client| {
         client.begin("ann").await;
-        assert_eq!(
-            client.say("BDAT 6 LAST\r\na\n..b\r").await,
-            "250 2.0.0 taken"
-        );
+        assert_eq!(client.say("BDAT 6 LAST\r\na\n..b\r").await, "250 2.0.0 taken");
     })
     .await;
     assert_eq!(mailroom.messages[0].content, b"a\n..b\r");

@@ -7,33 +7,24 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn early_talkers_are_refused() {
     let greeting: Answer = Reply::new(220, None, "ready").into();
-    let mut mailroom = Mailroom {
-        greeting: Some(greeting.after(Duration::from_secs(3))),
-        ..Mailroom::default()
-    };
+    let mut mailroom =
+        Mailroom { greeting: Some(greeting.after(Duration::from_secs(3))), ..Mailroom::default() };
     let (told, served) = serve_with(settings(), &mut mailroom, async |mut client| {
         client.send("EHLO c\r\n").await;
         client.rest().await
     })
     .await;
-    assert_eq!(
-        told,
-        "554 5.5.1 do not send commands before the greeting\r\n"
-    );
+    assert_eq!(told, "554 5.5.1 do not send commands before the greeting\r\n");
     assert_eq!(served.unwrap(), Ended::Refused);
 }
 
 #[tokio::test(start_paused = true)]
 async fn patient_clients_are_greeted() {
     let greeting: Answer = Reply::new(220, None, "ready").into();
-    let mut mailroom = Mailroom {
-        greeting: Some(greeting.after(Duration::from_secs(3))),
-        ..Mailroom::default()
-    };
-    let (told, _) = serve_with(settings(), &mut mailroom, async |mut client| {
-        client.reply().await
-    })
-    .await;
+    let mut mailroom =
+        Mailroom { greeting: Some(greeting.after(Duration::from_secs(3))), ..Mailroom::default() };
+    let (told, _) =
+        serve_with(settings(), &mut mailroom, async |mut client| client.reply().await).await;
     assert_eq!(told, "220 mx.example.com ready");
 }
 
@@ -101,10 +92,7 @@ async fn slow_content_times_out() {
     };
     assert_eq!(send(3).await, "250 2.0.0 taken");
     let told = send(5).await;
-    assert!(
-        told.starts_with("421 4.4.2 the message is arriving too slowly"),
-        "{told}"
-    );
+    assert!(told.starts_with("421 4.4.2 the message is arriving too slowly"), "{told}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,10 +152,7 @@ async fn a_draining_session_finishes_its_message() {
     let (near, far) = duplex(64 * 1024);
     let (order, ordered) = oneshot::channel::<()>();
     let script = async {
-        let mut client = Client {
-            stream: near,
-            received: Vec::new(),
-        };
+        let mut client = Client { stream: near, received: Vec::new() };
         client.begin("ann").await;
         client.say("DATA\r\n").await;
         order.send(()).unwrap();
@@ -190,10 +175,7 @@ async fn a_session_that_is_to_end_does_not_wait_for_an_idle_client() {
     let (near, far) = duplex(64 * 1024);
     let (order, ordered) = oneshot::channel::<()>();
     let script = async {
-        let mut client = Client {
-            stream: near,
-            received: Vec::new(),
-        };
+        let mut client = Client { stream: near, received: Vec::new() };
         client.begin("ann").await;
         order.send(()).unwrap();
         client.reply().await

@@ -3,10 +3,7 @@ use super::*;
 
 /// The reply codes for a client that sends `octets` at once, before it is greeted.
 async fn blurt(octets: &str) -> (String, Mailroom) {
-    let mut mailroom = Mailroom {
-        syntax: Some(Syntax::Liberal),
-        ..Mailroom::default()
-    };
+    let mut mailroom = Mailroom { syntax: Some(Syntax::Liberal), ..Mailroom::default() };
     let (mut settings, _) = encrypted();
     settings.extensions = Extensions::all().without(Extension::Dsn);
     let (told, _) = serve_with(settings, &mut mailroom, async |mut client| {
@@ -22,10 +19,9 @@ async fn blurt(octets: &str) -> (String, Mailroom) {
 #[tokio::test(start_paused = true)]
 async fn a_client_need_not_greet_or_wait() {
     for (hello, greeted) in [("", "220"), ("HELO\n", "220 250"), ("EHLO c\n", "220 250")] {
-        for (content, accepted) in [
-            ("DATA\nhi\r\n.\r\n", "354 250"),
-            ("BDAT 4 LAST\nhi\r\n", "250"),
-        ] {
+        for (content, accepted) in
+            [("DATA\nhi\r\n.\r\n", "354 250"), ("BDAT 4 LAST\nhi\r\n", "250")]
+        {
             let envelope = "mail from: a@b.test SIZE=4\nrcpt to: c@d.test NOTIFY=NEVER\n";
             let (codes, mailroom) = blurt(&format!("{hello}{envelope}{content}quit\n")).await;
             assert_eq!(codes, format!("{greeted} 250 250 {accepted} 221"));
@@ -43,10 +39,7 @@ async fn commands_inside_something_else_are_not_obeyed() {
         ("POST / HTTP/1.1\r\n", "220 554"),
         ("PATCH / HTTP/1.1\r\nHost: mx\r\n\r\n", "220 500 554"),
         ("STARTTLS\r\n", "220 554"),
-        (
-            "MAIL FROM:<>\r\nRCPT TO:<bounce@example.com>\r\nDATA\r\n",
-            "220 250 550 554",
-        ),
+        ("MAIL FROM:<>\r\nRCPT TO:<bounce@example.com>\r\nDATA\r\n", "220 250 550 554"),
     ] {
         let (codes, mailroom) = blurt(&format!("{before}{hidden}")).await;
         assert_eq!(codes, expected);

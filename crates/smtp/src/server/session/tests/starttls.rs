@@ -23,10 +23,7 @@ pub(super) fn encrypted() -> (Settings, TlsConnector) {
         .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
-    let settings = Settings {
-        tls: Some(Arc::new(server)),
-        ..settings()
-    };
+    let settings = Settings { tls: Some(Arc::new(server)), ..settings() };
     (settings, TlsConnector::from(Arc::new(client)))
 }
 
@@ -65,9 +62,7 @@ async fn commands_sent_ahead_of_the_handshake_end_the_session() {
     let (told, served) = serve_with(settings, &mut mailroom, async |mut client| {
         client.reply().await;
         client.say("EHLO c\r\n").await;
-        client
-            .send("STARTTLS\r\nRSET\r\nMAIL FROM:<evil@example.com>\r\n")
-            .await;
+        client.send("STARTTLS\r\nRSET\r\nMAIL FROM:<evil@example.com>\r\n").await;
         client.rest().await
     })
     .await;
@@ -83,9 +78,7 @@ async fn commands_instead_of_a_handshake_are_not_obeyed() {
         client.reply().await;
         client.say("EHLO c\r\n").await;
         client.say("STARTTLS\r\n").await;
-        client
-            .send("EHLO c\r\nMAIL FROM:<>\r\nRCPT TO:<a@example.com>\r\n")
-            .await;
+        client.send("EHLO c\r\nMAIL FROM:<>\r\nRCPT TO:<a@example.com>\r\n").await;
         let mut rest = Vec::new();
         let _ = client.stream.read_to_end(&mut rest).await;
         assert!(!rest.starts_with(b"250"));
@@ -99,10 +92,7 @@ async fn tls_that_is_not_offered_is_refused() {
     session(async |mut client| {
         client.reply().await;
         client.say("EHLO c\r\n").await;
-        assert_eq!(
-            client.say("STARTTLS\r\n").await,
-            "502 5.5.1 TLS is not offered"
-        );
+        assert_eq!(client.say("STARTTLS\r\n").await, "502 5.5.1 TLS is not offered");
     })
     .await
     .1

@@ -62,10 +62,7 @@ fn an_outage_is_no_limit() {
 fn greylisting_is_no_limit() {
     // Every first attempt is refused, and every retry passes. They come in turns.
     let is_retry = |now: Seconds| now % 7.0 > 3.5;
-    let bounds = Bounds {
-        ceiling: CEILING,
-        ..BOUNDS
-    };
+    let bounds = Bounds { ceiling: CEILING, ..BOUNDS };
     let run = Run::counting(120.0, 0.02, bounds, is_retry, |replies, is_retry| {
         replies.passed += 1;
         match is_retry {
@@ -80,21 +77,12 @@ fn greylisting_is_no_limit() {
 fn one_tenants_refused_mail_slows_no_other() {
     let (good, bad) = ("acme".parse().unwrap(), "globex".parse().unwrap());
     // The refusals end whenever the rate falls, like those of a limit.
-    let bounds = Bounds {
-        ceiling: CEILING,
-        ..BOUNDS
-    };
-    let run = Run::counting(
-        120.0,
-        0.02,
-        bounds,
-        bucket(|_| 50.0),
-        |replies, is_accepted| {
-            let tenant = if is_accepted { &good } else { &bad };
-            replies.passed += 1;
-            replies.first += Counts::of(Some(tenant), u32::from(!is_accepted));
-        },
-    );
+    let bounds = Bounds { ceiling: CEILING, ..BOUNDS };
+    let run = Run::counting(120.0, 0.02, bounds, bucket(|_| 50.0), |replies, is_accepted| {
+        let tenant = if is_accepted { &good } else { &bad };
+        replies.passed += 1;
+        replies.first += Counts::of(Some(tenant), u32::from(!is_accepted));
+    });
     let last = run.attempts.iter().filter(|(at, _)| *at >= 110.0).count();
     assert!(last as f64 > 9.9 * CEILING, "{last}");
 }

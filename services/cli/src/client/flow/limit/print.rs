@@ -21,36 +21,22 @@ pub(super) fn page(listed: &ListLimitsResponse) -> Page {
     page.table(&providers(&listed.providers)).text("");
     match listed.learned.is_empty() {
         true => page.text("Nothing has been learned yet."),
-        false => page
-            .toned(Tone::Heading, "Learned")
-            .table(&learned(&listed.learned)),
+        false => page.toned(Tone::Heading, "Learned").table(&learned(&listed.learned)),
     };
     if listed.more_learned > 0 {
-        page.text(&format!(
-            "and {} more; name a provider to see them",
-            listed.more_learned
-        ));
+        page.text(&format!("and {} more; name a provider to see them", listed.more_learned));
     }
     page
 }
 
 /// What was set for a provider, on one line.
 pub(crate) fn settings_line(settings: &LimitSettings) -> String {
-    let learning = settings
-        .learning
-        .map(|is_on| if is_on { "on" } else { "off" });
+    let learning = settings.learning.map(|is_on| if is_on { "on" } else { "off" });
     let parts = [
         settings.rate.as_ref().map(|rate| format!("rate {rate}")),
-        settings
-            .start_rate
-            .as_ref()
-            .map(|rate| format!("start rate {rate}")),
-        settings
-            .connections
-            .map(|count| format!("connections {count}")),
-        settings
-            .messages_per_connection
-            .map(|count| format!("messages per connection {count}")),
+        settings.start_rate.as_ref().map(|rate| format!("start rate {rate}")),
+        settings.connections.map(|count| format!("connections {count}")),
+        settings.messages_per_connection.map(|count| format!("messages per connection {count}")),
         learning.map(|switch| format!("learning {switch}")),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
@@ -58,14 +44,7 @@ pub(crate) fn settings_line(settings: &LimitSettings) -> String {
 }
 
 fn providers(providers: &[ProviderLimits]) -> Table {
-    let columns = [
-        "PROVIDER",
-        "START RATE",
-        "START CONNS",
-        "MAX CONNS",
-        "MSGS/CONN",
-    ]
-    .map(Text);
+    let columns = ["PROVIDER", "START RATE", "START CONNS", "MAX CONNS", "MSGS/CONN"].map(Text);
     let mut table = Table::new([&columns[..], &[Prose("MAX RATE")]].concat());
     for limits in providers {
         let one = |value: &Option<LimitValue>, otherwise: &str| {
@@ -79,11 +58,7 @@ fn providers(providers: &[ProviderLimits]) -> Table {
             one(&limits.start_connections, "-"),
             one(&limits.connections, "-"),
             one(&limits.messages_per_connection, "-"),
-            Cell::new(if rates.is_empty() {
-                "-".to_owned()
-            } else {
-                rates.join(", ")
-            }),
+            Cell::new(if rates.is_empty() { "-".to_owned() } else { rates.join(", ") }),
         ]);
     }
     table
@@ -103,13 +78,7 @@ fn with_origin(limit: &LimitValue) -> String {
 fn learned(learned: &[LearnedLimits]) -> Table {
     let numbers = ["RATE", "CONNS", "MSGS/CONN", "SENT/H", "SENT/24H"].map(Number);
     let mut table = Table::new([&[Text("PROVIDER"), Text("FROM")], &numbers[..]].concat());
-    let count = |count: u32| {
-        Cell::new(if count == 0 {
-            "-".to_owned()
-        } else {
-            count.to_string()
-        })
-    };
+    let count = |count: u32| Cell::new(if count == 0 { "-".to_owned() } else { count.to_string() });
     for row in learned {
         table.row([
             Cell::new(&row.provider),
@@ -127,10 +96,7 @@ fn learned(learned: &[LearnedLimits]) -> Table {
             count(row.sent_last_hour),
             count(row.sent_last_day),
         ]);
-        table.note(
-            Text("NEXT PROBE"),
-            &local_time(row.paused_until.as_ref(), ""),
-        );
+        table.note(Text("NEXT PROBE"), &local_time(row.paused_until.as_ref(), ""));
         table.note(Text("LAST CUT"), &local_time(row.cut_at.as_ref(), ""));
         table.note(Prose("REPLY"), &row.reply);
     }

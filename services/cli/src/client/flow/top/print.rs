@@ -137,10 +137,7 @@ fn limit(row: &TopRow, now: Timestamp) -> String {
         Limit::CircuitBreaker => {
             let failed_at = row.failed_at.as_ref().and_then(api::timestamp_from_wire);
             let ago = failed_at.map(|at| format!(" {} ago", age(at, now)));
-            with(&format!(
-                "the last attempt failed{}",
-                ago.unwrap_or_default()
-            ))
+            with(&format!("the last attempt failed{}", ago.unwrap_or_default()))
         }
         Limit::NoConnection => with("connecting times out (is port 25 blocked?)"),
         Limit::SilentServer => with("the server is connected but silent"),
@@ -200,10 +197,7 @@ gmail       12340     12m       300             0            0     20  our rate 
             failed_at: failed_at.ok().map(api::timestamp_to_wire),
             ..TopRow::default()
         };
-        assert_eq!(
-            limit(&row, now),
-            "the last attempt failed 3m ago: Connection refused"
-        );
+        assert_eq!(limit(&row, now), "the last attempt failed 3m ago: Connection refused");
         (row.failed_at, row.detail) = (None, String::new());
         assert_eq!(limit(&row, now), "the last attempt failed");
     }

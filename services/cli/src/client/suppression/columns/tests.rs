@@ -22,12 +22,7 @@ fn read(file: [&str; 2]) -> String {
     let since = since.map(|since| since.to_string()).unwrap_or_default();
     let parts = [read.recipient.as_str(), read.reason().as_str_name(), &since];
     let parts = parts.map(|part| part.trim_start_matches("SUPPRESSION_REASON_"));
-    format!(
-        "{} {}{}",
-        parts.join(" "),
-        read.note,
-        problem.unwrap_or_default()
-    )
+    format!("{} {}{}", parts.join(" "), read.note, problem.unwrap_or_default())
 }
 
 #[test]
@@ -35,18 +30,12 @@ fn the_files_of_other_services_are_read() {
     for (name, file, expected) in [
         (
             "SendGrid, bounces",
-            [
-                "email,created,reason,status",
-                "a@b.example,1443651125,550 5.1.1 unknown,5.1.1",
-            ],
+            ["email,created,reason,status", "a@b.example,1443651125,550 5.1.1 unknown,5.1.1"],
             "a@b.example HARD_BOUNCE 2015-09-30T22:12:05Z 550 5.1.1 unknown",
         ),
         (
             "Amazon SES",
-            [
-                "EmailAddress,Reason,LastUpdateTime",
-                "a@b.example,COMPLAINT,2024-01-31T12:00:00Z",
-            ],
+            ["EmailAddress,Reason,LastUpdateTime", "a@b.example,COMPLAINT,2024-01-31T12:00:00Z"],
             "a@b.example COMPLAINT 2024-01-31T12:00:00Z ",
         ),
         (
@@ -72,17 +61,10 @@ fn the_files_of_other_services_are_read() {
         ),
         (
             "contacts with a postal address",
-            [
-                "Name,Address,Email,Type",
-                "Ann,Main St 1,a@b.example,bounce",
-            ],
+            ["Name,Address,Email,Type", "Ann,Main St 1,a@b.example,bounce"],
             "a@b.example HARD_BOUNCE  ",
         ),
-        (
-            "one address a line",
-            ["a@b.example", "c@d.example"],
-            "c@d.example MANUAL  ",
-        ),
+        ("one address a line", ["a@b.example", "c@d.example"], "c@d.example MANUAL  "),
         (
             "a date that nobody understands",
             ["Email Address,Date", "a@b.example,yesterday"],
@@ -100,12 +82,8 @@ fn exports_can_be_imported() {
         scope: SuppressionScope::List.into(),
         list: "news, weekly".into(),
         reason: SuppressionReason::Unsubscribe.into(),
-        since: Some(api::timestamp_to_wire(
-            "2026-01-31T12:00:00Z".parse().unwrap(),
-        )),
-        expires_at: Some(api::timestamp_to_wire(
-            "2027-01-31T12:00:00Z".parse().unwrap(),
-        )),
+        since: Some(api::timestamp_to_wire("2026-01-31T12:00:00Z".parse().unwrap())),
+        expires_at: Some(api::timestamp_to_wire("2027-01-31T12:00:00Z".parse().unwrap())),
         detail: "said \"no\"".into(),
         ..Suppression::default()
     };
@@ -120,10 +98,7 @@ fn exports_can_be_imported() {
     assert_eq!(problem, None);
     assert_eq!((read.recipient, read.scope), (known.recipient, known.scope));
     assert_eq!((read.list, read.reason), (known.list, known.reason));
-    assert_eq!(
-        (read.since, read.expires_at),
-        (known.since, known.expires_at)
-    );
+    assert_eq!((read.since, read.expires_at), (known.since, known.expires_at));
     assert_eq!(read.note, known.detail);
 }
 

@@ -63,12 +63,7 @@ impl<'a, D: Dns> Receiver<'a, D> {
 
     /// Whether the result is "pass" for mail from `client` whose envelope sender is in the domain `sender`.
     pub(super) async fn passes(&mut self, sender: &str, client: IpAddr) -> Result<bool, SpfError> {
-        let mut evaluation = Evaluation {
-            sender,
-            client,
-            lookups: 0,
-            void_lookups: 0,
-        };
+        let mut evaluation = Evaluation { sender, client, lookups: 0, void_lookups: 0 };
         self.check_host(&mut evaluation, sender).await
     }
 
@@ -85,10 +80,7 @@ impl<'a, D: Dns> Receiver<'a, D> {
         let checking = async move {
             let record = self.record(domain, evaluation.sender).await?;
             for directive in &record.directives {
-                if self
-                    .matches(evaluation, domain, &directive.mechanism)
-                    .await?
-                {
+                if self.matches(evaluation, domain, &directive.mechanism).await? {
                     return Ok(directive.qualifier == Qualifier::Pass);
                 }
             }
@@ -111,9 +103,7 @@ impl<'a, D: Dns> Receiver<'a, D> {
             [record] => {
                 parse(record).map_err(|remedy| format!("in the record of {domain}, {remedy}"))
             }
-            [..] => Err(format!(
-                "{domain} has several SPF records; combine them into one"
-            )),
+            [..] => Err(format!("{domain} has several SPF records; combine them into one")),
         };
         parsed.map_err(SpfError::Permanent)
     }
@@ -142,21 +132,13 @@ impl<'a, D: Dns> Receiver<'a, D> {
                 let target = evaluation.begin_lookup(macro_string, domain)?;
                 self.check_host(evaluation, &target).await
             }
-            Mechanism::A {
-                macro_string,
-                ip4_mask,
-                ip6_mask,
-            } => {
+            Mechanism::A { macro_string, ip4_mask, ip6_mask } => {
                 let target = evaluation.begin_lookup(macro_string, domain)?;
                 let addresses = self.addresses(&target, client).await?;
                 evaluation.end_lookup(&target, &addresses)?;
                 Ok(self.covers(&addresses, prefix(ip4_mask, ip6_mask), client))
             }
-            Mechanism::Mx {
-                macro_string,
-                ip4_mask,
-                ip6_mask,
-            } => {
+            Mechanism::Mx { macro_string, ip4_mask, ip6_mask } => {
                 let target = evaluation.begin_lookup(macro_string, domain)?;
                 let addresses = self.exchanger_addresses(evaluation, &target).await?;
                 Ok(self.covers(&addresses, prefix(ip4_mask, ip6_mask), client))
@@ -178,9 +160,7 @@ impl<'a, D: Dns> Receiver<'a, D> {
     fn covers(&mut self, addresses: &[IpAddr], prefix: u32, client: IpAddr) -> bool {
         let network = |address: &IpAddr| IpNet::new(*address, prefix.try_into().ok()?).ok();
         let networks: Vec<IpNet> = addresses.iter().filter_map(network).collect();
-        let ends = networks
-            .iter()
-            .flat_map(|network| [network.network(), network.broadcast()]);
+        let ends = networks.iter().flat_map(|network| [network.network(), network.broadcast()]);
         self.listed.extend(ends);
         networks.iter().any(|network| network.contains(&client))
     }

@@ -33,10 +33,7 @@ pub(super) fn ignored_term(record: &str) -> Option<String> {
     let is_ignored =
         |term: &Term<'_>| term.is_unknown_modifier() && MECHANISMS.contains(&term.name.as_str());
     let text = terms(record).find(is_ignored)?.text;
-    Some(format!(
-        "receivers ignore {text}; write {}",
-        text.replacen('=', ":", 1)
-    ))
+    Some(format!("receivers ignore {text}; write {}", text.replacen('=', ":", 1)))
 }
 
 /// Whether DNS can be asked for `name`, which has no dot at the end.
@@ -70,12 +67,7 @@ impl<'a> Term<'a> {
     fn new(text: &'a str) -> Self {
         let (qualifier, rest) = text.split_at(usize::from(text.starts_with(QUALIFIERS)));
         let (name, value) = rest.split_at(rest.find([':', '/', '=']).unwrap_or(rest.len()));
-        Self {
-            text,
-            qualifier,
-            name: name.to_ascii_lowercase(),
-            value,
-        }
+        Self { text, qualifier, name: name.to_ascii_lowercase(), value }
     }
 
     fn is_unknown_modifier(&self) -> bool {
@@ -129,9 +121,8 @@ impl<'a> Term<'a> {
     }
 
     fn has_valid_value(&self) -> bool {
-        let (argument, prefixes) = self
-            .value
-            .split_at(self.value.find('/').unwrap_or(self.value.len()));
+        let (argument, prefixes) =
+            self.value.split_at(self.value.find('/').unwrap_or(self.value.len()));
         let target = argument.strip_prefix(':');
         let is_optional_domain = argument.is_empty() || target.is_some_and(is_domain_spec);
         match self.name.as_str() {

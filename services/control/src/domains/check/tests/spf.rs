@@ -29,10 +29,7 @@ const WORLD: [(&str, &str); 14] = [
 
 /// Checks the record with these terms. OURS stands for the include that Postrider asks for.
 async fn judged(terms: &str, status: RecordStatus, advice: &str) {
-    let record = format!(
-        "v=spf1 {}",
-        terms.replace("OURS", "include:spf.mail.example")
-    );
+    let record = format!("v=spf1 {}", terms.replace("OURS", "include:spf.mail.example"));
     let zone = [&WORLD[..], &[(NAME, &record)]].concat();
     finds(EXPECTED, &zone, status, advice).await;
 }
@@ -88,14 +85,8 @@ async fn an_error_counts_if_a_receiver_reaches_it() {
         ("include:twice.example", "twice.example has several"),
         ("include:broken.example", "in the record of broken.example"),
         ("include:loop.example", "more than 10 DNS lookups"),
-        (
-            &"include:other.example ".repeat(10),
-            "more than 10 DNS lookups",
-        ),
-        (
-            "a:no1.example mx:no2.example exists:no3.example",
-            "the one for no3.example",
-        ),
+        (&"include:other.example ".repeat(10), "more than 10 DNS lookups"),
+        ("a:no1.example mx:no2.example exists:no3.example", "the one for no3.example"),
     ] {
         judged(&format!("{terms} OURS -all"), Wrong, advice).await;
         judged(&format!("OURS {terms} -all"), Ok, advice).await;
@@ -115,10 +106,7 @@ async fn a_syntax_error_counts_anywhere_and_is_named() {
         ("ip4:10.0.0.1, -all", "write ip4:10.0.0.1 instead"),
         ("\u{2013}all", "write -all"),
         ("include: a.example -all", "remove the space after include:"),
-        (
-            "redirect=a.example redirect=b.example",
-            "only one redirect=",
-        ),
+        ("redirect=a.example redirect=b.example", "only one redirect="),
         ("mx\t-all", "remove mx\\t-all"),
     ] {
         judged(&format!("OURS {terms}"), Wrong, advice).await;
@@ -142,12 +130,7 @@ async fn a_syntax_error_counts_anywhere_and_is_named() {
         "-redirect=a.example",
         "redirect:a.example",
     ] {
-        judged(
-            &format!("OURS -all {term}"),
-            Wrong,
-            &format!("remove {term} "),
-        )
-        .await;
+        judged(&format!("OURS -all {term}"), Wrong, &format!("remove {term} ")).await;
     }
 }
 
@@ -155,25 +138,12 @@ async fn a_syntax_error_counts_anywhere_and_is_named() {
 async fn likely_mistakes_get_advice() {
     judged("+all", Ok, "anybody send mail in your name").await;
     judged("OURS include=a.example -all", Ok, "write include:a.example").await;
-    judged(
-        "include=spf.mail.example -all",
-        Wrong,
-        "write include:spf.mail.example",
-    )
-    .await;
+    judged("include=spf.mail.example -all", Wrong, "write include:spf.mail.example").await;
     for (own, status, advice) in [
         (vec![(NAME, SPF), (NAME, "other text")], Ok, ""),
         (vec![(NAME, "v=spf10 +all")], Missing, "publish it"),
-        (
-            vec![(NAME, SPF), (NAME, "V=SPF1 mx -all")],
-            Wrong,
-            "several",
-        ),
-        (
-            vec![("bounces.shop.example.shop.example", SPF)],
-            Wrong,
-            "enter the name as bounces",
-        ),
+        (vec![(NAME, SPF), (NAME, "V=SPF1 mx -all")], Wrong, "several"),
+        (vec![("bounces.shop.example.shop.example", SPF)], Wrong, "enter the name as bounces"),
     ] {
         finds(EXPECTED, &[&WORLD[..], &own].concat(), status, advice).await;
     }
@@ -184,24 +154,9 @@ async fn every_address_of_the_operator_has_to_pass() {
     let all = "v=spf1 -ip4:10.0.0.1 ip4:203.0.113.0/24 a:in.mail.example ip6:2001:db8::1 -all";
     for (operators, own, status, advice) in [
         (all, SPF, Ok, ""),
-        (
-            all,
-            "v=spf1 ip4:192.0.2.1 ip4:203.0.113.0/24 ip6:2001:db8::/32",
-            Ok,
-            "",
-        ),
-        (
-            all,
-            "v=spf1 ip4:192.0.2.1 ip4:203.0.113.0/24",
-            Wrong,
-            "from 2001:db8::1",
-        ),
-        (
-            all,
-            "v=spf1 ip4:192.0.2.1 ip4:203.0.113.0/25",
-            Wrong,
-            "from 203.0.113.255",
-        ),
+        (all, "v=spf1 ip4:192.0.2.1 ip4:203.0.113.0/24 ip6:2001:db8::/32", Ok, ""),
+        (all, "v=spf1 ip4:192.0.2.1 ip4:203.0.113.0/24", Wrong, "from 2001:db8::1"),
+        (all, "v=spf1 ip4:192.0.2.1 ip4:203.0.113.0/25", Wrong, "from 203.0.113.255"),
         (all, "v=spf1 ip4:203.0.113.0/24", Wrong, "from 192.0.2.1"),
         ("no SPF", SPF, Wrong, "the operator of Postrider has to"),
         ("v=spf1 -all", SPF, Wrong, "lists no address"),

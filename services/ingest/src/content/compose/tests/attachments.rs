@@ -54,17 +54,14 @@ fn an_attached_message_is_not_encoded() {
             )),
             "{made}"
         );
-        let read = mail_parser::MessageParser::new()
-            .parse(made.as_bytes())
-            .unwrap();
+        let read = mail_parser::MessageParser::new().parse(made.as_bytes()).unwrap();
         let inner = read.attachment(0).and_then(|part| part.message()).unwrap();
         assert_eq!(inner.body_text(0).unwrap().trim_end(), line);
     }
     let long = "x".repeat(999);
-    for (content_type, content) in [
-        ("message/rfc822", &*long),
-        ("Multipart/Mixed; boundary=b", "--b--"),
-    ] {
+    for (content_type, content) in
+        [("message/rfc822", &*long), ("Multipart/Mixed; boundary=b", "--b--")]
+    {
         parts.attachments = vec![attached(content_type, content)];
         let refused = composed(&parts).unwrap_err();
         assert!(
@@ -125,11 +122,7 @@ fn with_files(html: &str, files: &[(&str, &'static str)]) -> MessageParts {
         content_id: (*id).into(),
         ..Attachment::default()
     };
-    MessageParts {
-        html: html.into(),
-        attachments: files.iter().map(file).collect(),
-        ..parts()
-    }
+    MessageParts { html: html.into(), attachments: files.iter().map(file).collect(), ..parts() }
 }
 
 #[test]
@@ -158,17 +151,9 @@ fn a_file_that_would_arrive_broken_gets_a_warning() {
         ("Placid: yes (cid:3)", &[], ""),
         (logo, &[], "html: shows the image \"logo\""),
         (logo, &[("Logo", "x")], "html: shows the image \"logo\""),
-        (
-            "",
-            &[("", "x"), ("", "")],
-            "attachments[1].content: is empty",
-        ),
+        ("", &[("", "x"), ("", "")], "attachments[1].content: is empty"),
         ("", &[("", "JVBERi0xLjc=")], "attachments[0].content: seems"),
-        (
-            logo,
-            &[("logo", "x"); 2],
-            "attachments[1].content_id: is also",
-        ),
+        (logo, &[("logo", "x"); 2], "attachments[1].content_id: is also"),
     ] {
         let parts = with_files(html, files);
         let warnings = Shown::by(&parts).warnings(&parts.attachments).concat();

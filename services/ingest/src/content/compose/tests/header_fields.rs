@@ -17,10 +17,7 @@ fn custom_fields_may_repeat_and_standard_fields_may_not() {
     );
     let nothing = with_fields(&[("References", "<>"), ("X-Tag", "")]);
     let made = composed(&nothing).unwrap();
-    assert!(
-        !made.contains("References") && made.contains("X-Tag:"),
-        "{made}"
-    );
+    assert!(!made.contains("References") && made.contains("X-Tag:"), "{made}");
 }
 
 #[test]
@@ -39,16 +36,8 @@ fn links_are_percent_encoded() {
     assert_eq!(fields(&made, "List-Unsubscribe"), [plain]);
     // Mail clients ignore links without brackets.
     for (field, given, written) in [
-        (
-            "List-Unsubscribe",
-            "https://a.example/Jörg",
-            "<https://a.example/J%C3%B6rg>",
-        ),
-        (
-            "List-Help",
-            " mailto:help@a.example",
-            "<mailto:help@a.example>",
-        ),
+        ("List-Unsubscribe", "https://a.example/Jörg", "<https://a.example/J%C3%B6rg>"),
+        ("List-Help", " mailto:help@a.example", "<mailto:help@a.example>"),
         (
             "List-Unsubscribe",
             "mailto:leave@a.example, https://a.example/leave?list=1,2",
@@ -64,22 +53,14 @@ fn links_are_percent_encoded() {
 #[test]
 fn known_fields_are_not_encoded() {
     for (name, value, expected) in [
-        (
-            "References",
-            "=?utf-8?q?=3C1=40x=2Eexample=3E?=",
-            "<1@x.example>",
-        ),
+        ("References", "=?utf-8?q?=3C1=40x=2Eexample=3E?=", "<1@x.example>"),
         ("List-Post", "=?utf-8?q?=3Ca=3Ab=3E?=", "<a:b>"),
         (
             "Errors-To",
             "=?utf-8?q?=C3=84?= <a@b.example>, b@b.example",
             "=?utf-8?q?=C3=84?= <a@b.example>, b@b.example",
         ),
-        (
-            "Disposition-Notification-To",
-            "Jörg <j@b.example>",
-            "=?utf-8?b?SsO2cmc=?= <j@b.example>",
-        ),
+        ("Disposition-Notification-To", "Jörg <j@b.example>", "=?utf-8?b?SsO2cmc=?= <j@b.example>"),
         ("Return-Receipt-To", "a@b.example", "a@b.example"),
     ] {
         let made = composed(&with_fields(&[(name, value)])).unwrap();
@@ -90,25 +71,13 @@ fn known_fields_are_not_encoded() {
 #[test]
 fn fields_that_must_be_ascii_are_refused() {
     for (name, value, remedy) in [
-        (
-            "List-Unsubscribe",
-            "für immer: https://shop.example/",
-            "in angle brackets",
-        ),
+        ("List-Unsubscribe", "für immer: https://shop.example/", "in angle brackets"),
         ("List-Unsubscribe", "leave@shop.example", "<mailto:leave@"),
         ("List-Unsubscribe", "<leave@shop.example>", "<mailto:leave@"),
         ("List-Unsubscribe-Post", "ü", "remove it, or write a name"),
-        (
-            "In-Reply-To",
-            "<ü@example.com>",
-            "remove it, or write a name",
-        ),
+        ("In-Reply-To", "<ü@example.com>", "remove it, or write a name"),
         ("List-ID", "Liste <ü.example>", "remove it, or write a name"),
-        (
-            "Errors-To",
-            "a@shop.example, Jörg <j@shop.example>",
-            "as an encoded-word",
-        ),
+        ("Errors-To", "a@shop.example, Jörg <j@shop.example>", "as an encoded-word"),
     ] {
         let refused = composed(&with_fields(&[(name, value)])).unwrap_err();
         assert!(refused.contains("parts.headers[0].value"), "{refused}");

@@ -9,10 +9,7 @@ fn parts_become_a_message_that_a_reader_understands() {
     let mut parts = parts();
     parts.html = "<p>hello</p>".into();
     parts.reply_to = "help@example.com".into();
-    parts.headers = vec![HeaderField {
-        name: "X-Order".into(),
-        value: "42".into(),
-    }];
+    parts.headers = vec![HeaderField { name: "X-Order".into(), value: "42".into() }];
     parts.attachments = vec![Attachment {
         filename: "a.pdf".into(),
         content_type: "application/pdf".into(),
@@ -20,19 +17,14 @@ fn parts_become_a_message_that_a_reader_understands() {
         content_id: String::new(),
     }];
     let made = composed(&parts).unwrap();
-    let message = mail_parser::MessageParser::new()
-        .parse(made.as_bytes())
-        .unwrap();
+    let message = mail_parser::MessageParser::new().parse(made.as_bytes()).unwrap();
     assert_eq!(message.subject(), Some("Grüße"));
     assert_eq!(message.from().unwrap().first().unwrap().name(), Some("Änn"));
     assert_eq!(message.body_text(0).unwrap().trim_end(), "hello");
     assert_eq!(message.body_html(0).unwrap(), "<p>hello</p>");
     assert_eq!(message.attachment(0).unwrap().contents(), [0, 255, 10]);
     assert_eq!(message.header_raw("X-Order").map(str::trim), Some("42"));
-    assert!(
-        !made.replace("\r\n", "").contains(['\r', '\n']),
-        "bare CR or LF"
-    );
+    assert!(!made.replace("\r\n", "").contains(['\r', '\n']), "bare CR or LF");
 }
 
 /// Guards against quadratic time, which would take a minute here and hours for the largest message.
@@ -48,9 +40,7 @@ fn composing_takes_linear_time() {
     let begun = tokio::time::Instant::now();
     let made = composed(&parts).unwrap();
     let took = begun.elapsed();
-    let message = mail_parser::MessageParser::new()
-        .parse(made.as_bytes())
-        .unwrap();
+    let message = mail_parser::MessageParser::new().parse(made.as_bytes()).unwrap();
     assert_eq!(message.to().unwrap().iter().count(), parts.to.len());
     assert_eq!(message.cc().unwrap().iter().count(), parts.cc.len());
     assert!(took < std::time::Duration::from_secs(10), "{took:?}");
@@ -67,27 +57,15 @@ fn composed_messages_are_canonical() {
         content_id: String::new(),
     }];
     let made = composed(&parts).unwrap();
-    assert!(
-        !made.replace("\r\n", "").contains(['\r', '\n']),
-        "bare CR or LF: {made:?}"
-    );
-    let message = mail_parser::MessageParser::new()
-        .parse(made.as_bytes())
-        .unwrap();
+    assert!(!made.replace("\r\n", "").contains(['\r', '\n']), "bare CR or LF: {made:?}");
+    let message = mail_parser::MessageParser::new().parse(made.as_bytes()).unwrap();
     assert_eq!(message.attachment(0).unwrap().contents(), b"a,b\n1,2\n");
     parts.subject = "x".repeat(3000);
     let problem = composed(&parts).unwrap_err();
-    assert!(
-        problem.contains("without a space, more than 900"),
-        "{problem}"
-    );
+    assert!(problem.contains("without a space, more than 900"), "{problem}");
     parts.subject = "s".into();
     parts.html = "a\0b".into();
-    assert!(
-        composed(&parts)
-            .unwrap_err()
-            .contains("parts.html: contains a NUL")
-    );
+    assert!(composed(&parts).unwrap_err().contains("parts.html: contains a NUL"));
 }
 
 #[test]
@@ -97,18 +75,9 @@ fn every_wrong_field_is_named_at_once() {
     parts.subject = "hi\r\nBcc: evil@example.com".into();
     parts.text.clear();
     parts.headers = vec![
-        HeaderField {
-            name: "Return-Path".into(),
-            value: "x".into(),
-        },
-        HeaderField {
-            name: "X-A".into(),
-            value: "x\ny".into(),
-        },
-        HeaderField {
-            name: "X B".into(),
-            value: "x".into(),
-        },
+        HeaderField { name: "Return-Path".into(), value: "x".into() },
+        HeaderField { name: "X-A".into(), value: "x\ny".into() },
+        HeaderField { name: "X B".into(), value: "x".into() },
     ];
     let problem = composed(&parts).unwrap_err();
     let fields = [

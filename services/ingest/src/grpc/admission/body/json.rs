@@ -131,10 +131,9 @@ impl BodyReader {
             return Err(status(Code::InvalidArgument, "CALL_TOO_LARGE", &problem));
         }
         let permit = match &self.tenant {
-            Some(tenant) => Some(
-                self.wait(self.memory.in_progress(tenant, length, entries))
-                    .await?,
-            ),
+            Some(tenant) => {
+                Some(self.wait(self.memory.in_progress(tenant, length, entries)).await?)
+            }
             None => None,
         };
         // The permit moves with the work, which goes on if the client leaves.
