@@ -88,7 +88,7 @@ func call[Answer any](ctx context.Context, c *Client, method, path string, field
 		answer, err := once[Answer](ctx, c, method, path, fields)
 		// Other calls are repeated only if the server certainly did nothing.
 		var refused *APIError
-		isSafe := method == "GET" || method == "PUT" || errors.As(err, &refused) && refused.Status == 429
+		isSafe := method == "GET" || method == "PUT" || method == "PATCH" || errors.As(err, &refused) && refused.Status == 429
 		if err == nil || !isSafe || !c.waitAfter(ctx, err, retries) {
 			return answer, err
 		}

@@ -31,7 +31,7 @@ export class Transport {
         return await this._once(method, path, fields);
       } catch (error) {
         // Other calls are repeated only if the server certainly did nothing.
-        const isSafe = method === "GET" || method === "PUT" || error.status === 429;
+        const isSafe = method === "GET" || method === "PUT" || method === "PATCH" || error.status === 429;
         if (!(isSafe && (await this._waitAfter(error, retries)))) throw error;
       }
     }

@@ -35,6 +35,8 @@ pub enum Reason {
     QueueUnacknowledged,
     /// The queue is unavailable. Nothing was queued.
     QueueUnavailable,
+    /// This build cannot read the tenant's settings, so its quotas are unknown.
+    TenantUnreadable,
     /// No memory is available to the tenant.
     Busy,
     /// An internal error.
@@ -57,6 +59,7 @@ impl Reason {
             Self::QueueNotWritable => "QUEUE_NOT_WRITABLE",
             Self::QueueUnacknowledged => "QUEUE_UNACKNOWLEDGED",
             Self::QueueUnavailable => "QUEUE_UNAVAILABLE",
+            Self::TenantUnreadable => "TENANT_UNREADABLE",
             Self::Busy => "BUSY",
             Self::Internal => "INTERNAL",
         }

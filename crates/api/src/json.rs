@@ -8,11 +8,13 @@
 //! | 64-bit integer | a number |
 //! | `bytes` | base64. Input may have line breaks |
 //! | `Timestamp`, `Duration` | `"2026-01-31T12:00:00Z"`, `"1.500s"` |
+//! | `FieldMask` | `"keep_content,quotas.messages_per_day"` |
 //! | message that is not set | `null` |
 //!
 //! Output has every field, except the unused members of a `oneof`. Input may leave fields out, and may also use the
 //! standard mapping of protobuf (`messageId`, `"CLASS_BULK"`, integers as strings). It may give one
-//! string or enum value in place of a list, and the fields of `SubmitRequest.parts` at the top level of the request.
+//! string or enum value in place of a list, and the fields of `SubmitRequest.parts` and `UpdateTenantRequest.tenant` at the top
+//! level of the request.
 
 use std::sync::LazyLock;
 
@@ -26,8 +28,9 @@ use serde_json::Value;
 /// Errors may quote the input, so their text is cut off.
 const MAX_PROBLEM_CHARS: usize = 400;
 
-/// Input has the fields of this field's message in the enclosing object.
-const INLINED: &str = "postrider.v1.SubmitRequest.parts";
+/// Input has the fields of these fields' messages in the enclosing object.
+const INLINED: [&str; 2] = [PARTS, "postrider.v1.UpdateTenantRequest.tenant"];
+const PARTS: &str = "postrider.v1.SubmitRequest.parts";
 
 /// Lists for which forms and templates send `""` to mean none. Not all lists: an empty one may mean "no restriction".
 const MAY_BE_BLANK: [&str; 2] = ["postrider.v1.MessageParts.cc", "postrider.v1.MessageParts.bcc"];
@@ -98,12 +101,12 @@ pub fn descriptors() -> &'static DescriptorPool {
 /// The fields that input has at the top level of `message`.
 pub fn input_fields(message: &MessageDescriptor) -> Vec<FieldDescriptor> {
     let (inlined, own): (Vec<_>, Vec<_>) =
-        message.fields().partition(|it| it.full_name() == INLINED);
+        message.fields().partition(|it| INLINED.contains(&it.full_name()));
     let inner = inlined.iter().filter_map(|it| it.kind().as_message().map(input_fields));
     inner.flatten().chain(own).collect()
 }
 
-fn descriptor<M: Name>() -> Result<MessageDescriptor, JsonError> {
+pub(crate) fn descriptor<M: Name>() -> Result<MessageDescriptor, JsonError> {
     let name = M::full_name();
     descriptors()
         .get_message_by_name(&name)
@@ -169,7 +172,7 @@ pub fn read_message(
             && Some(&other) != parent.as_ref()
         {
             let other = match other.full_name() {
-                INLINED => "the parts of a message, such as from and to",
+                PARTS => "the parts of a message, such as from and to",
                 _ => other.name(),
             };
             let problem = format!("cannot be combined with {other}; give only one");
@@ -208,7 +211,7 @@ fn find_field(
         field.or_else(|| message.get_field_by_json_name(name))
     };
     let inlined = || {
-        let parent = message.fields().find(|it| it.full_name() == INLINED)?;
+        let parent = message.fields().find(|it| INLINED.contains(&it.full_name()))?;
         let field = find(parent.kind().as_message()?)?;
         Some((Some(parent), field))
     };
@@ -249,6 +252,11 @@ fn read_field(field: &FieldDescriptor, mut json: Value) -> Result<Option<Field>,
             let read = |item| read_message(&inner, item).map(Field::Message);
             read_items(field, json, read).map(Some)
         }
+        Kind::Message(mask) if mask.name() == "FieldMask" => {
+            let mut message = DynamicMessage::new(mask);
+            message.set_field_by_name("paths", read_paths(json.as_str().ok_or_else(wrong)?));
+            Ok(Some(Field::Message(message)))
+        }
         _ if field.is_list() && !json.is_array() => Err(JsonError::new("must be an array")),
         _ => {
             let alone = Value::from_iter([(field.name(), json)]);
@@ -256,6 +264,16 @@ fn read_field(field: &FieldDescriptor, mut json: Value) -> Result<Option<Field>,
             Ok(message.map_err(|_| wrong())?.take_field(field))
         }
     }
+}
+
+/// The paths of a field mask. Unlike the standard mapping, it also takes the names as the `.proto` files spell them.
+fn read_paths(text: &str) -> Field {
+    let mut spelled = String::new();
+    for letter in text.chars().filter(|letter| *letter != ' ') {
+        spelled.extend(letter.is_ascii_uppercase().then_some('_'));
+        spelled.push(letter.to_ascii_lowercase());
+    }
+    Field::List(spelled.split_terminator(',').map(|path| Field::String(path.to_owned())).collect())
 }
 
 /// What a value of this kind looks like.
@@ -275,6 +293,7 @@ fn expected(kind: &Kind) -> String {
         }
         Kind::Message(message) => match message.name() {
             "Timestamp" => "a time such as \"2026-01-31T12:00:00Z\" (RFC 3339)",
+            "FieldMask" => "a string with the names of fields, separated by commas",
             "Duration" => "a number of seconds such as \"3600s\"",
             _ => {
                 let names = message.fields().map(|it| it.name().to_owned());

@@ -55,9 +55,10 @@ pub use suppression::{
     decode_shard, encode_shard, reason_from_wire, reason_to_wire, recipient_event, scope_from_wire,
     soft_bounces_to_wire, suppression_to_wire,
 };
+pub use tenant::update::{FieldChange, TenantUpdate};
 pub use tenant::{
     encode_api_key, encode_removal, encode_tenant, key_scope_from_wire, key_scope_to_wire,
-    quotas_from_wire, quotas_to_wire,
+    quotas_to_wire, tenant_settings,
 };
 pub use tls::{check_tls_exemption, encode_tls_exemption, tls_exemption_to_wire};
 pub use tracking::tracking_to_wire;

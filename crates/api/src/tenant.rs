@@ -1,50 +1,40 @@
 //! Tenants and their API keys as the directory stores them.
 
+pub(crate) mod update;
+
 use bytes::Bytes;
 use model::{ApiKey, ByteSize, Quotas, Removal, Scope, TenantRecord, parse_network};
 use prost::Message as _;
 
 use crate::convert::{timestamp_from_wire, timestamp_to_wire};
 use crate::internal;
-use crate::tracking::{tracking_from_wire, tracking_to_wire};
+use crate::tracking::tracking_from_wire;
 use crate::{DecodeError, v1};
 
 /// The newest version of these records' schemas that this build writes and reads.
 const VERSION: u32 = 1;
 
-/// The bytes of a tenant for the directory.
-pub fn encode_tenant(tenant: &TenantRecord) -> Vec<u8> {
-    let wire = internal::TenantRecord {
-        version: VERSION,
-        name: tenant.name.to_string(),
-        added_at: Some(timestamp_to_wire(tenant.added_at)),
-        quotas: Some(quotas_to_wire(&tenant.quotas)),
-        keep_content: tenant.keep_content,
-        without_bounce_mail: tenant.without_bounce_mail,
-        without_subjects: tenant.without_subjects,
-        counted_tags: tenant.counted_tags.clone(),
-        tracking: Some(tracking_to_wire(&tenant.tracking)),
-        links_are_blocked: tenant.links_are_blocked,
-    };
-    wire.encode_to_vec()
+/// The bytes of a tenant for the directory. `settings` is an encoded [`v1::Tenant`].
+pub fn encode_tenant(settings: Vec<u8>) -> Vec<u8> {
+    internal::TenantRecord { version: VERSION, settings: settings.into() }.encode_to_vec()
 }
 
 /// The tenant in `bytes`.
 pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
-    let wire = internal::TenantRecord::decode(bytes)?;
-    DecodeError::check_version(wire.version, VERSION)?;
-    let added_at = wire.added_at.as_ref().and_then(timestamp_from_wire);
+    let internal::TenantRecord { version, settings } = internal::TenantRecord::decode(bytes)?;
+    DecodeError::check_version(version, VERSION)?;
+    let wire = v1::Tenant::decode(&settings[..])?;
     Ok(TenantRecord {
-        name: wire.name.parse().map_err(|_| DecodeError::Field("name"))?,
-        added_at: added_at.ok_or(DecodeError::Field("added_at"))?,
         quotas: quotas_from_wire(wire.quotas.unwrap_or_default()),
-        keep_content: wire.keep_content,
-        without_bounce_mail: wire.without_bounce_mail,
-        without_subjects: wire.without_subjects,
-        counted_tags: wire.counted_tags,
         tracking: tracking_from_wire(&wire.tracking.unwrap_or_default())?,
-        links_are_blocked: wire.links_are_blocked,
+        settings,
     })
+}
+
+/// The settings of a tenant, and when it was added.
+pub fn tenant_settings(record: &TenantRecord) -> v1::Tenant {
+    // `decode_tenant` has decoded the same bytes.
+    v1::Tenant::decode(&record.settings[..]).unwrap_or_default()
 }
 
 /// The bytes of a tenant's removal for the directory.
@@ -79,7 +69,7 @@ pub fn quotas_to_wire(quotas: &Quotas) -> v1::Quotas {
 }
 
 /// Converts quotas from the wire.
-pub fn quotas_from_wire(wire: v1::Quotas) -> Quotas {
+fn quotas_from_wire(wire: v1::Quotas) -> Quotas {
     let size = Some(wire.max_message_bytes).filter(|size| *size > 0);
     Quotas {
         messages_per_second: Some(wire.messages_per_second).filter(|count| *count > 0),
@@ -189,26 +179,28 @@ mod tests {
 
     #[test]
     fn a_tenant_is_read_as_it_was_written() {
-        let tenant = TenantRecord {
-            name: "acme".parse().unwrap(),
-            added_at: Timestamp::UNIX_EPOCH,
-            quotas: Quotas {
-                messages_per_day: Some(5),
-                max_message_size: Some(ByteSize(1 << 20)),
-                ..Quotas::default()
-            },
-            keep_content: true,
-            without_bounce_mail: true,
-            without_subjects: true,
-            counted_tags: vec!["plan".into()],
-            tracking: model::TrackingSettings {
-                opens: false,
-                clicks: true,
-                is_individual: true,
-                exempt_hosts: vec!["app.shop.example".parse().unwrap()],
-            },
-            links_are_blocked: true,
+        let quotas = Quotas {
+            messages_per_day: Some(5),
+            max_message_size: Some(ByteSize(1 << 20)),
+            ..Quotas::default()
         };
-        assert_eq!(decode_tenant(&encode_tenant(&tenant)).unwrap(), tenant);
+        let exempt_hosts = vec!["app.shop.example".parse().unwrap()];
+        let tracking = model::TrackingSettings {
+            opens: false,
+            clicks: true,
+            is_individual: true,
+            exempt_hosts,
+        };
+        let tenant = v1::Tenant {
+            quotas: Some(quotas_to_wire(&quotas)),
+            tracking: Some(crate::tracking_to_wire(&tracking)),
+            keep_content: true,
+            ..v1::Tenant::default()
+        };
+        let record = decode_tenant(&encode_tenant(tenant.encode_to_vec())).unwrap();
+        assert_eq!(
+            (tenant_settings(&record), record.quotas, record.tracking),
+            (tenant, quotas, tracking)
+        );
     }
 }

@@ -13,13 +13,14 @@ use api::v1::{
     CreateKeyResponse, GetDomainRequest, ListDomainsRequest, ListDomainsResponse, ListKeysRequest,
     ListKeysResponse, ListTenantsRequest, ListTenantsResponse, RemoveDomainRequest,
     RemoveDomainResponse, RemoveTenantRequest, RemoveTenantResponse, RevokeKeyRequest,
-    RevokeKeyResponse, RotateDkimRequest, SendingDomain, SetBounceMailRequest, SetQuotasRequest,
-    SetReturnPathRequest, VerifyDomainRequest,
+    RevokeKeyResponse, RotateDkimRequest, SendingDomain, SetReturnPathRequest, UpdateTenantRequest,
+    VerifyDomainRequest,
 };
-use model::{Domain, ReturnPathLabel, Tenant, TenantRecord};
+use model::{Domain, ReturnPathLabel, Tenant};
 use tonic::{Request, Response, Status};
 
 use crate::domains::Domains;
+use crate::tenants::settings::{self, Features};
 use crate::tenants::{Remover, Tenants};
 
 /// Validates and authorises requests. [`Domains`], [`Tenants`] and [`Remover`] do the work.
@@ -27,6 +28,7 @@ pub(crate) struct AdminService {
     pub(crate) domains: Arc<Domains>,
     pub(crate) tenants: Tenants,
     pub(crate) remover: Remover,
+    pub(crate) features: Features,
 }
 
 #[tonic::async_trait]
@@ -123,13 +125,8 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::Tenant>, Status> {
         Caller::of(&request).check_admin()?;
         let AddTenantRequest { name, quotas, without_bounce_mail } = request.into_inner();
-        let quotas = api::quotas_from_wire(quotas.unwrap_or_default());
-        let name = tenant_name("name", &name)?;
-        let set = |record: &mut TenantRecord| {
-            record.quotas = quotas;
-            record.without_bounce_mail = without_bounce_mail;
-        };
-        self.tenants.add(&name, set).await.map(Response::new)
+        let settings = v1::Tenant { quotas, without_bounce_mail, ..v1::Tenant::default() };
+        self.tenants.add(&tenant_name("name", &name)?, settings).await.map(Response::new)
     }
 
     async fn list_tenants(
@@ -143,50 +140,19 @@ impl Admin for AdminService {
         Ok(Response::new(ListTenantsResponse { tenants, next_page_token }))
     }
 
-    async fn set_quotas(
+    async fn update_tenant(
         &self,
-        request: Request<SetQuotasRequest>,
+        request: Request<UpdateTenantRequest>,
     ) -> Result<Response<v1::Tenant>, Status> {
-        Caller::of(&request).check_admin()?;
-        let SetQuotasRequest { tenant, quotas, revision } = request.into_inner();
-        let (tenant, quotas) = (tenant_name("tenant", &tenant)?, quotas.unwrap_or_default());
-        let quotas = api::quotas_from_wire(quotas);
-        let set = |record: &mut TenantRecord| record.quotas = quotas;
-        let changed = self.tenants.change(&tenant, set, revision);
-        changed.await.map(Response::new)
-    }
-
-    async fn set_bounce_mail(
-        &self,
-        request: Request<SetBounceMailRequest>,
-    ) -> Result<Response<v1::Tenant>, Status> {
-        Caller::of(&request).check_admin()?;
-        let SetBounceMailRequest { tenant, without_bounce_mail, revision } = request.into_inner();
-        let tenant = tenant_name("tenant", &tenant)?;
-        let set = |record: &mut TenantRecord| record.without_bounce_mail = without_bounce_mail;
-        let changed = self.tenants.change(&tenant, set, revision);
-        changed.await.map(Response::new)
-    }
-
-    async fn set_subjects(
-        &self,
-        request: Request<v1::SetSubjectsRequest>,
-    ) -> Result<Response<v1::Tenant>, Status> {
-        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
-        let without_subjects = request.get_ref().without_subjects;
-        let set = |record: &mut TenantRecord| record.without_subjects = without_subjects;
-        self.tenants.change(&tenant, set, 0).await.map(Response::new)
-    }
-
-    async fn set_counted_tags(
-        &self,
-        request: Request<v1::SetCountedTagsRequest>,
-    ) -> Result<Response<v1::Tenant>, Status> {
-        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
-        let tags = super::log::counted_tags(request.into_inner().tags)?;
-        let set = |record: &mut TenantRecord| record.counted_tags = tags;
-        let changed = self.tenants.change(&tenant, set, 0);
-        changed.await.map(Response::new)
+        let (caller, key) = (Caller::of(&request), self.calling_key(&request)?);
+        let request = request.into_inner();
+        let (name, revision) = request
+            .tenant
+            .as_ref()
+            .map_or(("", 0), |tenant| (tenant.name.as_str(), tenant.revision));
+        let name = caller.one_tenant(name)?;
+        let changes = settings::check(request, key.as_deref(), &self.features)?;
+        self.tenants.change(&name, &changes, revision).await.map(Response::new)
     }
 
     async fn remove_tenant(

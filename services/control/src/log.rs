@@ -6,6 +6,7 @@ mod requests;
 
 use std::time::Duration;
 
+use crate::answer::change::value;
 use access::caller::Caller;
 use access::refusal::violations;
 use api::v1::log_server::Log;
@@ -14,12 +15,12 @@ use api::v1::{
 };
 use message_log::{LogError, MessageLog};
 use model::day_number;
-use model::{JobDetails, Tenant, TenantRecord, Timestamp};
+use model::{DirectoryRecord, JobDetails, Tenant, TenantRecord, Timestamp};
 use queue::Erasures;
 use redis_state::History;
 use tonic::{Code, Request, Response, Status};
 
-pub(crate) use self::requests::counted_tags;
+pub(crate) use self::requests::check_counted_tags;
 pub(super) use self::requests::{page_token, place, range, size};
 use crate::tenants::Tenants;
 
@@ -72,7 +73,9 @@ impl Log for LogService {
             return Err(violations::status(Code::Unavailable, "LOG_UNAVAILABLE", problem));
         }
         let record = tenant.as_ref().map(|tenant| self.record(tenant));
-        let counted = record.map(|record| record.map(|it| it.counted_tags).unwrap_or_default());
+        let counted = record.map(|record| {
+            record.map(|it| api::tenant_settings(&it).counted_tags).unwrap_or_default()
+        });
         let (request, now) = (request.into_inner(), self.tenants.clock.now());
         let asked = requests::statistics(request, counted.as_deref(), now)?;
         let table = log.statistics(tenant.as_ref(), &asked).await;
@@ -85,7 +88,11 @@ impl Log for LogService {
         request: Request<GetUsageRequest>,
     ) -> Result<Response<Usage>, Status> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
-        let quotas = self.record(&tenant).map(|record| record.quotas);
+        let key = model::tenant_key(&tenant);
+        let stored = self.tenants.directory.get(&key);
+        let quotas = value(&key, stored.as_ref())?
+            .and_then(DirectoryRecord::tenant)
+            .map(|record| record.quotas);
         let alias = self.tenants.directory.alias(&tenant);
         let today = day_number(self.tenants.clock.now());
         let messages_today = self.history.spent(&alias, today).await.map_err(|error| {

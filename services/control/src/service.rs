@@ -44,6 +44,7 @@ use crate::reputation::{GuardRecords, ReputationService};
 use crate::sources::warm_up::WarmUpService;
 use crate::sources::{Checker, SourcesService};
 use crate::suppressions::SuppressionDeps;
+use crate::tenants::settings::Features;
 use crate::tenants::tracking::TrackingService;
 use crate::tenants::{Remover, Tenants};
 use crate::tls::TlsService;
@@ -108,6 +109,8 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     guard::start(queue, directory, deps.log.clone(), clock, tasks);
     let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
     let blocklists = BlocklistService::start(queue, clock, tasks).await;
+    let features =
+        Features { has_log: deps.log.is_some(), can_track: domains.tracking_url.is_some() };
     let dmarc = DmarcService { domains: Arc::clone(&domains), store: queue.dmarc() };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
     let services =
@@ -126,7 +129,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
             domains: Arc::clone(&domains),
             opt_outs: queue.opt_outs(),
         }))
-        .add_service(AdminServer::new(AdminService { domains, tenants, remover }))
+        .add_service(AdminServer::new(AdminService { domains, tenants, remover, features }))
         .add_service(OperationsServer::new(operations))
         .add_service(WebhooksServer::new(webhooks))
         .add_service(SuppressionsServer::new(suppressions)))

@@ -3,6 +3,7 @@
 //! A tenant also exists if it has an API key or an SMTP network in the configuration, or a domain.
 
 mod removal;
+pub(crate) mod settings;
 pub(crate) mod tracking;
 
 use std::collections::BTreeMap;
@@ -10,16 +11,17 @@ use std::sync::Arc;
 
 use access::keys::Keys;
 use access::refusal::violations::status;
+use api::TenantUpdate;
 use api::v1;
 use model::{
-    Clock, DirectoryRecord, Quotas, Tenant, TenantRecord, api_key_prefix, domain_prefix,
-    tenant_key, tenant_prefix,
+    Clock, DirectoryRecord, Tenant, api_key_prefix, domain_prefix, tenant_key, tenant_prefix,
 };
+use prost::Message as _;
 use queue::{Directory, Record};
 use tonic::{Code, Status};
 
 pub(crate) use self::removal::Remover;
-use crate::answer::change::{check_revision, not_changed, unreadable};
+use crate::answer::change::{check_revision, not_changed, unreadable, update, value};
 use crate::answer::page::Page;
 
 /// Changes tenants and their API keys in the directory.
@@ -31,33 +33,45 @@ pub(crate) struct Tenants {
 }
 
 impl Tenants {
-    /// Adds a tenant, unless it was added before.
+    /// Adds a tenant with these `settings`, unless it was added before.
     pub(crate) async fn add(
         &self,
         name: &Tenant,
-        change: impl FnOnce(&mut TenantRecord),
+        settings: v1::Tenant,
     ) -> Result<v1::Tenant, Status> {
-        if self.directory.get(&tenant_key(name)).is_none() {
-            self.store(name, change, None).await?;
+        let key = tenant_key(name);
+        if self.directory.get(&key).is_none() {
+            let stored =
+                self.directory.put(&key, api::encode_tenant(self.added_now(settings)), None).await;
+            stored.map_err(|error| not_changed(name, &error))?;
             tracing::info!(tenant = %name, "tenant added");
         }
         self.show(name)
     }
 
-    /// Changes the settings of a tenant if it is still at the revision that was `read`.
+    /// Changes the settings of a tenant if it is still at the revision that was `read`. Refuses a record that this
+    /// build cannot read.
     pub(crate) async fn change(
         &self,
         name: &Tenant,
-        change: impl FnOnce(&mut TenantRecord),
+        changes: &TenantUpdate,
         read: u64,
     ) -> Result<v1::Tenant, Status> {
-        self.check_exists(name)?;
-        let revision = self.directory.get(&tenant_key(name));
-        let revision = revision.map(|record| record.revision);
-        check_revision(name, read, revision.unwrap_or_default())?;
-        let set = self.store(name, change, revision).await?;
-        let (quotas, without_bounce_mail) = (set.quotas, set.without_bounce_mail);
-        tracing::info!(tenant = %name, ?quotas, without_bounce_mail, set.without_subjects, set.keep_content, ?set.tracking, set.links_are_blocked, "settings of a tenant changed");
+        let key = tenant_key(name);
+        update(&self.directory, &key, |stored| {
+            self.check_exists(name)?;
+            check_revision(name, read, stored.map_or(0, |stored| stored.revision))?;
+            let changed = match value(&key, stored)?.and_then(DirectoryRecord::tenant) {
+                Some(known) => changes.apply(&known.settings),
+                None => changes.apply(&self.added_now(v1::Tenant::default())),
+            };
+            Ok((api::encode_tenant(changed.map_err(|problem| unreadable(&key, &problem))?), ()))
+        })
+        .await?;
+        let fields = Vec::from_iter(
+            changes.changes().iter().map(|change| format!("{}: {}", change.path, change.value)),
+        );
+        tracing::info!(tenant = %name, ?fields, "settings of a tenant changed");
         self.show(name)
     }
 
@@ -81,32 +95,28 @@ impl Tenants {
         Ok(())
     }
 
-    /// One tenant, or all, with their keys and domains, sorted by name.
+    /// One tenant, or all, with their keys and domains, sorted by name. For one, it reads no record of another.
     pub(crate) fn list(&self, only: Option<&Tenant>) -> Vec<v1::Tenant> {
-        let mut tenants: BTreeMap<String, v1::Tenant> = BTreeMap::new();
-        for key in self.keys.configured() {
-            let tenant = tenants.entry(key.tenant.to_string()).or_default();
-            tenant.keys.push(key.name.to_string());
+        let own = match only.map(tenant_key) {
+            Some(key) => Vec::from_iter(self.directory.get(&key).map(|record| (key, record))),
+            None => self.directory.list(&tenant_prefix()),
+        };
+        let described = |(key, record): &(String, _)| {
+            Some((key.split_once('.')?.1.to_owned(), describe(record)))
+        };
+        let mut tenants: BTreeMap<String, v1::Tenant> = own.iter().filter_map(described).collect();
+        for key in
+            self.keys.configured().iter().filter(|key| only.is_none_or(|only| key.tenant == *only))
+        {
+            tenants.entry(key.tenant.to_string()).or_default().keys.push(key.name.to_string());
         }
-        for (key, record) in self.directory.list("") {
-            let mut parts = key.splitn(3, '.');
-            // The other kinds of record, such as limits, are not named after a tenant.
-            let (Some(kind @ ("domain" | "key" | "tenant")), Some(name)) =
-                (parts.next(), parts.next())
-            else {
-                continue;
-            };
-            let tenant = tenants.entry(name.to_owned()).or_default();
-            match (kind, parts.next()) {
-                ("domain", Some(domain)) => tenant.domains.push(domain.to_owned()),
-                ("key", Some(key)) => tenant.keys.push(key.to_owned()),
-                ("tenant", None) => describe(tenant, &record),
-                _ => {}
-            }
+        for (tenant, key) in self.names(&api_key_prefix(only)) {
+            tenants.entry(tenant).or_default().keys.push(key);
         }
-        let named = tenants.into_iter().map(|(name, tenant)| v1::Tenant { name, ..tenant });
-        let is_asked = |tenant: &v1::Tenant| only.is_none_or(|only| only.as_str() == tenant.name);
-        named.filter(is_asked).collect()
+        for (tenant, domain) in self.names(&domain_prefix(only)) {
+            tenants.entry(tenant).or_default().domains.push(domain);
+        }
+        tenants.into_iter().map(|(name, tenant)| v1::Tenant { name, ..tenant }).collect()
     }
 
     /// A page of that list, and the token of the next page.
@@ -143,34 +153,19 @@ impl Tenants {
         found.ok_or_else(|| unreadable(&tenant_key(name), "is gone"))
     }
 
-    /// Applies `change` to the record of a tenant, stores it, and returns it.
-    async fn store(
-        &self,
-        name: &Tenant,
-        change: impl FnOnce(&mut TenantRecord),
-        based_on: Option<u64>,
-    ) -> Result<TenantRecord, Status> {
-        let key = tenant_key(name);
-        let known = self.directory.get(&key).and_then(|record| record.value.ok());
-        let mut record = match known.as_deref() {
-            Some(DirectoryRecord::Tenant(known)) => known.clone(),
-            _ => TenantRecord {
-                name: name.clone(),
-                added_at: self.clock.now(),
-                quotas: Quotas::default(),
-                keep_content: false,
-                without_bounce_mail: false,
-                without_subjects: false,
-                counted_tags: Vec::new(),
-                tracking: model::TrackingSettings::default(),
-                links_are_blocked: false,
-            },
+    /// The tenant and the name of each record under `prefix`. Their keys are `<kind>.<tenant>.<name>`.
+    fn names(&self, prefix: &str) -> Vec<(String, String)> {
+        let split = |(key, _): (String, _)| {
+            let (tenant, name) = key.split_once('.')?.1.split_once('.')?;
+            Some((tenant.to_owned(), name.to_owned()))
         };
-        change(&mut record);
-        let bytes = api::encode_tenant(&record);
-        let stored = self.directory.put(&key, bytes, based_on).await;
-        stored.map_err(|error| not_changed(name, &error))?;
-        Ok(record)
+        self.directory.list(prefix).into_iter().filter_map(split).collect()
+    }
+
+    /// Encodes the settings of a new tenant.
+    fn added_now(&self, settings: v1::Tenant) -> Vec<u8> {
+        v1::Tenant { added_at: Some(api::timestamp_to_wire(self.clock.now())), ..settings }
+            .encode_to_vec()
     }
 
     fn configured_keys(&self, tenant: &Tenant) -> impl Iterator<Item = &Arc<model::ApiKey>> {
@@ -217,18 +212,17 @@ fn belongings(tenant: &v1::Tenant) -> String {
     parts.join(" and ")
 }
 
-/// Copies the fields of `record` into `tenant`.
-fn describe(tenant: &mut v1::Tenant, record: &Record<DirectoryRecord>) {
-    tenant.revision = record.revision;
-    if let Ok(DirectoryRecord::Tenant(known)) = record.value.as_deref() {
-        tenant.added_at = Some(api::timestamp_to_wire(known.added_at));
-        tenant.quotas = Some(api::quotas_to_wire(&known.quotas));
-        tenant.keep_content = known.keep_content;
-        tenant.without_bounce_mail = known.without_bounce_mail;
-        tenant.without_subjects = known.without_subjects;
-        tenant.counted_tags.clone_from(&known.counted_tags);
-        tenant.tracking = Some(api::tracking_to_wire(&known.tracking));
-        tenant.links_are_blocked = known.links_are_blocked;
+/// A tenant as its own record describes it.
+fn describe(record: &Record<DirectoryRecord>) -> v1::Tenant {
+    let revision = record.revision;
+    match record.value.as_deref() {
+        Ok(DirectoryRecord::Tenant(known)) => v1::Tenant {
+            revision,
+            quotas: Some(api::quotas_to_wire(&known.quotas)),
+            tracking: Some(api::tracking_to_wire(&known.tracking)),
+            ..api::tenant_settings(known)
+        },
+        Ok(_) | Err(_) => v1::Tenant { revision, is_unreadable: true, ..v1::Tenant::default() },
     }
 }
 

@@ -216,7 +216,7 @@ impl Log {
 
     fn counted_tags(&self, tenant: &Tenant) -> Vec<String> {
         let directory = &self.forgotten.directory;
-        let tags = directory.tenant(tenant, |tenant| tenant.counted_tags.clone());
+        let tags = directory.tenant(tenant, |tenant| api::tenant_settings(tenant).counted_tags);
         tags.unwrap_or_default()
     }
 }

@@ -132,7 +132,8 @@ async fn answer(
 
 /// Whether the tenant of `mail` has been removed or blocked, by the last known directory.
 fn is_disabled(mail: &Mail, directory: &Directory<DirectoryRecord>) -> bool {
-    directory.tenant(&mail.tenant, |tenant| tenant.links_are_blocked) == Some(true)
+    directory.tenant(&mail.tenant, |tenant| api::tenant_settings(tenant).links_are_blocked)
+        == Some(true)
         || directory.was_removed_since(&mail.tenant, mail.due_at)
 }
 

@@ -191,7 +191,9 @@ impl Bouncer {
     /// Newsletter programs send a message for each reader, so their From address would get a mail for each bounce. A
     /// webhook replaces these.
     fn is_unwanted(&self, Event { tenant, class, .. }: &Event) -> bool {
-        let is_turned_off = self.directory.tenant(tenant, |tenant| tenant.without_bounce_mail);
+        let is_turned_off = self
+            .directory
+            .tenant(tenant, |tenant| api::tenant_settings(tenant).without_bounce_mail);
         is_turned_off == Some(true) || *class == Class::Bulk && self.has_bounce_webhook(tenant)
     }
 

@@ -96,7 +96,7 @@ pub const ACCEPT_DURATION: Metric = Metric {
 /// The maximum number of tenants with their own label.
 const MAX_TENANT_LABELS: usize = 200;
 /// Reasons whose series begin at zero.
-const REASONS: [Reason; 14] = [
+const REASONS: [Reason; 15] = [
     Reason::InvalidField,
     Reason::FromDomainUnverified,
     Reason::IdempotencyKeyReused,
@@ -110,6 +110,7 @@ const REASONS: [Reason; 14] = [
     Reason::QueueNotWritable,
     Reason::QueueUnacknowledged,
     Reason::QueueUnavailable,
+    Reason::TenantUnreadable,
     Reason::Internal,
 ];
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use api::v1::{SetKeepContentRequest, StatisticsRequest};
+use api::v1::{StatisticsRequest, UpdateTenantRequest};
 use cli::client::{ApiClient, ServerArgs};
 use model::{Clock as _, SystemClock};
 use postrider::local::PostgresServer;
@@ -76,8 +76,11 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Figures> {
         cell.start_service("events-service")?;
     }
     if mode == Mode::Content {
-        let request = SetKeepContentRequest { tenant: "bench".into(), keep_content: true };
-        admin.contents().set_keep_content(request).await?;
+        let settings = api::v1::Tenant { keep_content: true, ..Default::default() };
+        admin
+            .admin()
+            .update_tenant(UpdateTenantRequest::new("bench", &["keep_content"], settings))
+            .await?;
     }
     cell.start_worker("worker", &[])?;
     cell.warm_up(&sink, &dir, WARM_UP).await?;

@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
-use api::v1::{Event, EventKind, JobState, JobStatus, Quotas, SetQuotasRequest, SubmitRequest};
+use api::v1::{Event, EventKind, JobState, JobStatus, SubmitRequest};
 use futures_util::future::try_join_all;
 use ingest::config::ListenerTls;
 use prost::Message as _;
@@ -121,12 +121,7 @@ async fn cluster(workers: usize) -> anyhow::Result<Cluster> {
     let setup = Setup::new(PROGRAM).administered();
     let setup = setup.taking_smtp(&[ListenerTls::Starttls]);
     let cluster = setup.start_with(workers).await?;
-    let request = SetQuotasRequest {
-        tenant: "acme".into(),
-        quotas: Some(Quotas { messages_per_day: QUOTA, ..Quotas::default() }),
-        revision: 0,
-    };
-    cluster.admin()?.admin().set_quotas(request).await?;
+    cluster.administer(&format!("tenant quota acme --messages-per-day {QUOTA}")).await?;
     Ok(cluster)
 }
 

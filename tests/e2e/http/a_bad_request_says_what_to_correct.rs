@@ -72,7 +72,7 @@ async fn status_of_head(cluster: &Cluster, key: &str, length: usize) -> anyhow::
 async fn a_quota_says_when_to_retry(cluster: &Cluster, http: &Http) -> anyhow::Result<()> {
     let admin = Http::new(&cluster.url()?, ADMIN_KEY)?;
     let quotas = json!({ "quotas": { "messages_per_day": 1 } });
-    admin.call("PUT /v1/tenants/acme/quotas", &quotas).await?;
+    admin.call("PATCH /v1/tenants/acme", &quotas).await?;
     let message = json!({ "from": "a@acme.example", "to": "ann@gmail.example", "text": "Hi" });
     let refused = tests::eventually("the quota is used up", PATIENCE, async || {
         let answer = HttpAnswer::to(http.request(SEND)?.body(message.to_string())).await?;

@@ -35,8 +35,11 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
         &json!({ "tenant": "acme", "name": "trail", "settings": settings }),
     )
     .await?;
-    ann.call("PUT /v1/tenants/globex/quotas", &json!({ "quotas": { "messages_per_day": 9 } }))
-        .await?;
+    ann.call(
+        "PATCH /v1/tenants/globex",
+        &json!({ "quotas": { "messages_per_day": 9 }, "keep_content": false }),
+    )
+    .await?;
     cluster.api(0)?.submit(letter("bob@gmail.example")).await?;
     make_calls(&url, &ann, &shop).await?;
 
@@ -57,7 +60,7 @@ async fn changes_and_exports_are_audited() -> anyhow::Result<()> {
     let origin = receiver.url("");
     let expected = [
         format!("acme/ann 127.0.0.1 Webhooks.Add OK name=trail settings.kinds=audit settings.url={} tenant=acme", origin.trim_end_matches('/')),
-        "globex/ann 127.0.0.1 Admin.SetQuotas OK quotas.messages_per_day=9 tenant=globex".to_owned(),
+        "globex/ann 127.0.0.1 Admin.UpdateTenant OK keep_content=false quotas.messages_per_day=9 tenant=globex".to_owned(),
         "acme/ann 127.0.0.1 Contents.GetContent NOT_FOUND id=0193e0d5-8c4a-7b6e-9f3d-2a1b5c7d9e0f tenant=acme".to_owned(),
     ];
     assert_eq!(lines(&all, "ann")?, expected);

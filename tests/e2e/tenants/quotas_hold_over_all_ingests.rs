@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::v1::{ListTenantsRequest, Quotas, SetQuotasRequest};
+use api::v1::{ListTenantsRequest, Quotas, Tenant, UpdateTenantRequest};
 use rustix::process::Signal;
 use tests::{Api, PATIENCE, Setup, eventually, letter, letter_to};
 use tonic::{Code, Status};
@@ -23,8 +23,8 @@ async fn quotas_hold_over_all_ingests() -> anyhow::Result<()> {
     let admin = cluster.admin()?;
     let ingests = [cluster.api(0)?, other.with_key(cluster.key(0)?)?];
     let quotas = Quotas { messages_per_day: QUOTA, max_recipients: 3, ..Quotas::default() };
-    let request = SetQuotasRequest { tenant: "acme".into(), quotas: Some(quotas), revision: 0 };
-    admin.admin().set_quotas(request).await?;
+    let settings = Tenant { quotas: Some(quotas), ..Tenant::default() };
+    admin.admin().update_tenant(UpdateTenantRequest::new("acme", &["quotas"], settings)).await?;
     eventually("the other ingest knows the quota", PATIENCE, async || {
         let tenants = ingests[1].admin().list_tenants(ListTenantsRequest::default()).await?;
         let tenants = tenants.into_inner().tenants;

@@ -3,9 +3,9 @@
 use access::secret::key_sha256;
 use api::v1::{
     AddDomainRequest, AddTenantRequest, ChangeKeyRequest, CreateKeyRequest, GetDomainRequest,
-    ListDomainsRequest, ListKeysRequest, ListTenantsRequest, Quotas, RemoveDomainRequest,
-    RemoveTenantRequest, RevokeKeyRequest, RotateDkimRequest, Scope, SetBounceMailRequest,
-    SetQuotasRequest, VerifyDomainRequest,
+    ListDomainsRequest, ListKeysRequest, ListTenantsRequest, RemoveDomainRequest,
+    RemoveTenantRequest, RevokeKeyRequest, RotateDkimRequest, Scope, UpdateTenantRequest,
+    VerifyDomainRequest,
 };
 use tests::{Api, Setup};
 use tonic::Code::{
@@ -22,7 +22,7 @@ const YEAR_2100: i64 = 4_102_444_800;
 
 /// The expected status of each call about acme's resources, for: a stranger, another tenant, acme
 /// with a read-only key, acme with a full key, and the administrator.
-const TABLE: [(&str, [Code; 5]); 17] = [
+const TABLE: [(&str, [Code; 5]); 20] = [
     ("AddDomain", [Unknown, Denied, Denied, Done, Done]),
     ("GetDomain", [Unknown, Denied, Done, Done, Done]),
     ("ListDomains", [Unknown, Denied, Done, Done, Done]),
@@ -32,11 +32,14 @@ const TABLE: [(&str, [Code; 5]); 17] = [
     ("RemoveDomain", [Unknown, Denied, Denied, Done, Gone]),
     ("AddTenant", [Unknown, Denied, Denied, Denied, Done]),
     ("ListTenants", [Unknown, Done, Done, Done, Done]),
-    ("SetQuotas", [Unknown, Denied, Denied, Denied, Done]),
-    ("SetBounceMail", [Unknown, Denied, Denied, Denied, Done]),
-    // Keys in the configuration lack the scope `webhooks`.
-    ("SetSubjects", [Unknown, Denied, Denied, Denied, Done]),
-    ("SetCountedTags", [Unknown, Denied, Denied, Denied, Done]),
+    ("UpdateTenant quotas", [Unknown, Denied, Denied, Denied, Done]),
+    ("UpdateTenant without_bounce_mail", [Unknown, Denied, Denied, Denied, Done]),
+    ("UpdateTenant links_are_blocked", [Unknown, Denied, Denied, Denied, Done]),
+    ("UpdateTenant tracking", [Unknown, Denied, Denied, Done, Done]),
+    // Keys in the configuration lack the scopes `webhooks` and `content`.
+    ("UpdateTenant without_subjects", [Unknown, Denied, Denied, Denied, Done]),
+    ("UpdateTenant counted_tags", [Unknown, Denied, Denied, Denied, Done]),
+    ("UpdateTenant keep_content", [Unknown, Denied, Denied, Denied, Done]),
     ("CreateKey", [Unknown, Denied, Denied, Done, Done]),
     ("ChangeKey", [Unknown, Denied, Denied, Done, Done]),
     ("ListKeys", [Unknown, Denied, Denied, Done, Done]),
@@ -74,7 +77,8 @@ fn every_method_is_in_the_table() {
     let service = include_str!("../../../proto/postrider/v1/admin.proto");
     let methods = service.lines().filter_map(|line| line.trim().strip_prefix("rpc "));
     for method in methods.filter_map(|line| line.split('(').next()) {
-        let is_tried = TABLE.iter().any(|(tried, _)| *tried == method) || method == "RemoveTenant";
+        let is_tried = TABLE.iter().any(|(tried, _)| tried.split(' ').next() == Some(method))
+            || method == "RemoveTenant";
         assert!(is_tried, "add {method} to the table: who may call it?");
     }
 }
@@ -116,23 +120,16 @@ async fn call(api: &Api, method: &str, tenant: &str) -> Result<(), Status> {
             let request = ListTenantsRequest::default();
             admin.list_tenants(request).await.map(drop)
         }
-        "SetQuotas" => {
-            let quotas = Some(Quotas { max_recipients: 7, ..Quotas::default() });
-            let request = SetQuotasRequest { tenant, quotas, revision };
-            admin.set_quotas(request).await.map(drop)
-        }
-        "SetBounceMail" => {
-            let request = SetBounceMailRequest { tenant, without_bounce_mail: true, revision };
-            admin.set_bounce_mail(request).await.map(drop)
-        }
-        "SetSubjects" => {
-            let request = api::v1::SetSubjectsRequest { tenant, without_subjects: true };
-            admin.set_subjects(request).await.map(drop)
-        }
-        "SetCountedTags" => {
-            let tags = vec!["plan".to_owned()];
-            let request = api::v1::SetCountedTagsRequest { tenant, tags };
-            admin.set_counted_tags(request).await.map(drop)
+        _ if method.starts_with("UpdateTenant ") => {
+            let paths: Vec<&str> = method.split(' ').skip(1).collect();
+            admin
+                .update_tenant(UpdateTenantRequest::new(
+                    &tenant,
+                    &paths,
+                    api::v1::Tenant::default(),
+                ))
+                .await
+                .map(drop)
         }
         "RemoveTenant" => {
             let request = RemoveTenantRequest { name: tenant, with_everything: true, revision };

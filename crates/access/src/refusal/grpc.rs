@@ -20,7 +20,8 @@ fn code(reason: Reason) -> Code {
         Reason::QueueNotDurable
         | Reason::QueueNotWritable
         | Reason::QueueUnacknowledged
-        | Reason::QueueUnavailable => Code::Unavailable,
+        | Reason::QueueUnavailable
+        | Reason::TenantUnreadable => Code::Unavailable,
         Reason::Internal => Code::Internal,
     }
 }

@@ -31,6 +31,7 @@ fn codes(reason: Reason) -> (u16, EnhancedCode) {
         | Reason::QueueNotWritable
         | Reason::QueueUnacknowledged
         | Reason::QueueUnavailable
+        | Reason::TenantUnreadable
         | Reason::Internal => (451, EnhancedCode(4, 3, 0)),
     }
 }

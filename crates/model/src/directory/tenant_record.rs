@@ -1,30 +1,18 @@
 //! The record of a tenant in the directory.
 
-use jiff::Timestamp;
+use bytes::Bytes;
 
-use crate::{ByteSize, Domain, Tenant};
+use crate::{ByteSize, Domain};
 
-/// A tenant that was added, as the directory keeps it.
+/// A tenant that was added, as the directory keeps it. Only the settings that need types of their own have fields here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantRecord {
-    /// Its name.
-    pub name: Tenant,
-    /// When it was added.
-    pub added_at: Timestamp,
     /// How much it may send.
     pub quotas: Quotas,
-    /// Whether the message log keeps the content of its messages.
-    pub keep_content: bool,
-    /// Whether bounce mail is turned off for this tenant.
-    pub without_bounce_mail: bool,
-    /// Whether its events leave out the subjects of messages.
-    pub without_subjects: bool,
-    /// The names of the tags that its statistics are counted by.
-    pub counted_tags: Vec<String>,
     /// What is tracked in its mail.
     pub tracking: TrackingSettings,
-    /// Whether the administrator has stopped its tracked links from redirecting.
-    pub links_are_blocked: bool,
+    /// All settings, in the wire format of the API. `api::tenant_settings` reads them (ADR 72).
+    pub settings: Bytes,
 }
 
 /// What is tracked in a tenant's HTML mail. The default is nothing.

@@ -10,4 +10,9 @@ impl Directory<DirectoryRecord> {
         let record = self.get(&tenant_key(tenant))?.value.ok()?;
         record.tenant().map(read)
     }
+
+    /// Whether the tenant has a record that this build cannot read. Its settings are then unknown.
+    pub fn is_unreadable(&self, tenant: &Tenant) -> bool {
+        self.get(&tenant_key(tenant)).is_some_and(|record| record.value.is_err())
+    }
 }

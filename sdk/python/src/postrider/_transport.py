@@ -43,7 +43,7 @@ class Transport:
                 return self._once(method, path, fields)
             except PostriderError as error:
                 # Other calls are repeated only if the server certainly did nothing.
-                is_safe = method in ("GET", "PUT") or (isinstance(error, ApiError) and error.status == 429)
+                is_safe = method in ("GET", "PUT", "PATCH") or (isinstance(error, ApiError) and error.status == 429)
                 if not (is_safe and self._wait_after(error, retries)):
                     raise
             retries += 1

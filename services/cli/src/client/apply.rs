@@ -6,6 +6,7 @@ mod guard;
 mod limits;
 mod sources;
 mod step;
+mod tenant;
 mod tls;
 mod tracking;
 mod warm_ups;

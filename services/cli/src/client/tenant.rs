@@ -1,12 +1,10 @@
-//! `postrider tenant`: manages tenants, their quotas and their bounce mail.
+//! `postrider tenant`: manages tenants, their quotas and their other settings.
 
+use std::fmt;
 use std::process::ExitCode;
 
 use api::json::to_json;
-use api::v1::{
-    AddTenantRequest, Quotas, RemoveTenantRequest, SetBounceMailRequest, SetCountedTagsRequest,
-    SetKeepContentRequest, SetQuotasRequest, SetSubjectsRequest, Tenant,
-};
+use api::v1::{AddTenantRequest, Quotas, RemoveTenantRequest, Tenant, UpdateTenantRequest};
 use clap::{Args, Subcommand, ValueEnum};
 use model::ByteSize;
 use serde_json::json;
@@ -15,6 +13,43 @@ use tonic::Status;
 use super::api_client::{ApiClient, report};
 use super::args::{Output, ServerArgs};
 use crate::print::{Cell, Column, Page, Table, print};
+
+/// A setting that is on or off, as the commands and the file of `apply` have it.
+#[derive(Debug)]
+pub(super) struct Toggle {
+    /// Its key in the file.
+    pub(super) key: &'static str,
+    /// Its name for people.
+    pub(super) label: &'static str,
+    /// Its field in the API, and the state in which that is true.
+    path: &'static str,
+    field: fn(&mut Tenant) -> &mut bool,
+    true_if: Switch,
+}
+
+pub(super) const TOGGLES: &[&Toggle] = &[&BOUNCE_MAIL, &CONTENT, &SUBJECTS];
+
+pub(super) const BOUNCE_MAIL: Toggle = Toggle {
+    key: "bounce_mail",
+    label: "bounce mail",
+    path: "without_bounce_mail",
+    field: |tenant| &mut tenant.without_bounce_mail,
+    true_if: Switch::Off,
+};
+const CONTENT: Toggle = Toggle {
+    key: "keep_content",
+    label: "kept content",
+    path: "keep_content",
+    field: |tenant| &mut tenant.keep_content,
+    true_if: Switch::On,
+};
+const SUBJECTS: Toggle = Toggle {
+    key: "subjects",
+    label: "subjects in events",
+    path: "without_subjects",
+    field: |tenant| &mut tenant.without_subjects,
+    true_if: Switch::Off,
+};
 
 /// Flags of `tenant`.
 #[derive(Debug, Args)]
@@ -143,16 +178,46 @@ fn size(text: &str) -> Result<u64, String> {
     }
 }
 
+impl fmt::Display for Switch {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(if *self == Self::On { "on" } else { "off" })
+    }
+}
+
+impl Toggle {
+    /// Whether the setting is on for `tenant`.
+    pub(super) fn state(&self, tenant: &Tenant) -> Switch {
+        let is_true = *(self.field)(&mut tenant.clone());
+        if is_true == (self.true_if == Switch::On) { Switch::On } else { Switch::Off }
+    }
+
+    /// The request that switches the setting of the tenant `name`.
+    pub(super) fn request(&self, name: &str, switch: Switch) -> UpdateTenantRequest {
+        let mut settings = Tenant::default();
+        *(self.field)(&mut settings) = switch == self.true_if;
+        UpdateTenantRequest::new(name, &[self.path], settings)
+    }
+}
+
 impl QuotaArgs {
-    /// Applies the given flags to `known`.
-    fn change(&self, known: Quotas) -> Quotas {
-        let per_day = self.messages_per_day.map(u64::from);
+    /// The quotas that the flags give. The others are 0.
+    fn quotas(&self) -> Quotas {
         Quotas {
-            messages_per_second: self.messages_per_second.unwrap_or(known.messages_per_second),
-            messages_per_day: per_day.unwrap_or(known.messages_per_day),
-            max_recipients: self.max_recipients.unwrap_or(known.max_recipients),
-            max_message_bytes: self.max_message_size.unwrap_or(known.max_message_bytes),
+            messages_per_second: self.messages_per_second.unwrap_or_default(),
+            messages_per_day: self.messages_per_day.unwrap_or_default().into(),
+            max_recipients: self.max_recipients.unwrap_or_default(),
+            max_message_bytes: self.max_message_size.unwrap_or_default(),
         }
+    }
+
+    /// The paths of the quotas that the flags give.
+    fn paths(&self) -> Vec<&'static str> {
+        given([
+            ("quotas.messages_per_second", self.messages_per_second.is_some()),
+            ("quotas.messages_per_day", self.messages_per_day.is_some()),
+            ("quotas.max_recipients", self.max_recipients.is_some()),
+            ("quotas.max_message_bytes", self.max_message_size.is_some()),
+        ])
     }
 }
 
@@ -170,10 +235,10 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
     let changed = match &args.command {
         TenantCommand::Add(args) => add(&client, args).await,
         TenantCommand::List(_) => client.tenants().await,
-        TenantCommand::Content(args) => set_keep_content(&client, args).await,
+        TenantCommand::Content(args) => switch(&client, &CONTENT, args).await,
         TenantCommand::Quota(args) => set_quotas(&client, args).await,
-        TenantCommand::BounceMail(args) => set_bounce_mail(&client, args).await,
-        TenantCommand::Subjects(args) => set_subjects(&client, args).await,
+        TenantCommand::BounceMail(args) => switch(&client, &BOUNCE_MAIL, args).await,
+        TenantCommand::Subjects(args) => switch(&client, &SUBJECTS, args).await,
         TenantCommand::CountedTags(args) => set_counted_tags(&client, args).await,
         TenantCommand::Remove(args) => remove(&client, args).await,
     };
@@ -193,7 +258,7 @@ pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
 async fn add(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>, Status> {
     let request = AddTenantRequest {
         name: args.name.clone(),
-        quotas: Some(args.change(Quotas::default())),
+        quotas: Some(args.quotas()),
         without_bounce_mail: false,
     };
     let added = client.admin().add_tenant(request).await?;
@@ -201,50 +266,55 @@ async fn add(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>, Status
 }
 
 async fn set_quotas(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>, Status> {
-    let mut known = client.tenants().await?.into_iter();
-    let known = known.find(|tenant| tenant.name == args.name);
-    let known = known.unwrap_or_default();
-    let request = SetQuotasRequest {
-        tenant: args.name.clone(),
-        quotas: Some(args.change(known.quotas.unwrap_or_default())),
-        revision: known.revision,
-    };
-    let changed = client.admin().set_quotas(request).await?;
-    Ok(vec![changed.into_inner()])
+    let settings = Tenant { quotas: Some(args.quotas()), ..Tenant::default() };
+    change(client, &args.name, &args.paths(), settings).await
 }
 
-async fn set_keep_content(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
-    let request = SetKeepContentRequest {
-        tenant: args.name.clone(),
-        keep_content: args.switch == Switch::On,
-    };
-    let changed = client.contents().set_keep_content(request).await?;
-    Ok(vec![changed.into_inner()])
-}
-
-async fn set_bounce_mail(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
-    let request = SetBounceMailRequest {
-        tenant: args.name.clone(),
-        without_bounce_mail: args.switch == Switch::Off,
-        revision: 0,
-    };
-    let changed = client.admin().set_bounce_mail(request).await?;
-    Ok(vec![changed.into_inner()])
-}
-
-async fn set_subjects(client: &ApiClient, args: &SwitchArgs) -> Result<Vec<Tenant>, Status> {
-    let request = SetSubjectsRequest {
-        tenant: args.name.clone(),
-        without_subjects: args.switch == Switch::Off,
-    };
-    let changed = client.admin().set_subjects(request).await?;
+async fn switch(
+    client: &ApiClient,
+    toggle: &Toggle,
+    args: &SwitchArgs,
+) -> Result<Vec<Tenant>, Status> {
+    let changed = client.admin().update_tenant(toggle.request(&args.name, args.switch)).await?;
     Ok(vec![changed.into_inner()])
 }
 
 async fn set_counted_tags(client: &ApiClient, args: &TagsArgs) -> Result<Vec<Tenant>, Status> {
-    let request = SetCountedTagsRequest { tenant: args.name.clone(), tags: args.tags.clone() };
-    let changed = client.admin().set_counted_tags(request).await?;
+    let settings = Tenant { counted_tags: args.tags.clone(), ..Tenant::default() };
+    change(client, &args.name, &["counted_tags"], settings).await
+}
+
+/// Gives the fields at `paths` their values in `settings`, and returns the tenant. Without paths, it only reads it.
+pub(super) async fn change(
+    client: &ApiClient,
+    name: &str,
+    paths: &[&str],
+    settings: Tenant,
+) -> Result<Vec<Tenant>, Status> {
+    if paths.is_empty() {
+        return find(client, name).await;
+    }
+    let changed =
+        client.admin().update_tenant(UpdateTenantRequest::new(name, paths, settings)).await?;
     Ok(vec![changed.into_inner()])
+}
+
+/// The tenant `name`, or all that the key has access to if that is empty.
+pub(super) async fn find(client: &ApiClient, name: &str) -> Result<Vec<Tenant>, Status> {
+    let mut tenants = client.tenants().await?;
+    tenants.retain(|tenant| name.is_empty() || tenant.name == name);
+    if tenants.is_empty() && !name.is_empty() {
+        let problem = format!(
+            "--tenant: this key has access to no tenant {name}; see: postrider tenant list"
+        );
+        return Err(Status::not_found(problem));
+    }
+    Ok(tenants)
+}
+
+/// The paths whose flags are given.
+pub(super) fn given<const N: usize>(flags: [(&'static str, bool); N]) -> Vec<&'static str> {
+    flags.into_iter().filter_map(|(path, is_given)| is_given.then_some(path)).collect()
 }
 
 async fn remove(client: &ApiClient, args: &RemoveArgs) -> Result<Vec<Tenant>, Status> {
@@ -288,8 +358,11 @@ fn table(tenants: &[Tenant]) -> Table {
             Cell::new(quota(quotas.messages_per_day)),
             Cell::new(quota(quotas.max_recipients.into())),
             Cell::new(size),
-            Cell::new(if tenant.without_bounce_mail { "off" } else { "on" }),
+            Cell::new(BOUNCE_MAIL.state(tenant)),
         ]);
+        if tenant.is_unreadable {
+            table.note(Text("SETTINGS"), "cannot be read, so its mail is refused; upgrade ingest");
+        }
         table.note(Text("COUNTED TAGS"), &tenant.counted_tags.join(", "));
         if tenant.keep_content {
             table.note(Text("CONTENT"), "kept");

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use api::json::{short, to_json};
 use api::v1::{
-    BlockLinksRequest, GetOptOutRequest, OptOut, SendingDomain, SetOptOutRequest,
-    SetTrackingHostRequest, SetTrackingRequest, Tenant, TrackingMode, TrackingSettings,
+    GetOptOutRequest, OptOut, SendingDomain, SetOptOutRequest, SetTrackingHostRequest, Tenant,
+    TrackingMode, TrackingSettings,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use tonic::Status;
@@ -13,7 +13,7 @@ use tonic::Status;
 use super::api_client::{ApiClient, report};
 use super::args::{Output, ServerArgs};
 use super::domain::findings;
-use super::tenant::Switch;
+use super::tenant::{Switch, change, find, given};
 use crate::print::{Cell, Column, Page, Table, print};
 
 /// Flags of `tracking`.
@@ -148,19 +148,14 @@ async fn call(
     use TrackingCommand::{Block, Host, OptIn, OptOut, Set, Show, Unblock};
     let mut tracking = client.tracking();
     Ok(match command {
-        Show { address: None, .. } => Answer::Tenants(tenants(client, &tenant).await?),
+        Show { address: None, .. } => Answer::Tenants(find(client, &tenant).await?),
         Show { address: Some(address), .. } => {
             let request = GetOptOutRequest { tenant, address: address.clone() };
             Answer::OptOut(tracking.get_opt_out(request).await?.into_inner())
         }
         Set(args) => {
-            let mut known = tenants(client, &tenant).await?.pop().unwrap_or_default();
-            let settings = Some(args.change(known.tracking.unwrap_or_default()));
-            let changed = tracking
-                .set_tracking(SetTrackingRequest { tenant, settings, revision: known.revision })
-                .await?;
-            known.tracking = Some(changed.into_inner());
-            Answer::Tenants(vec![known])
+            let settings = Tenant { tracking: Some(args.settings()), ..Tenant::default() };
+            Answer::Tenants(change(client, &tenant, &args.paths(), settings).await?)
         }
         Host(args) => {
             let (name, label) = (args.domain.clone(), args.label.clone().unwrap_or_default());
@@ -173,40 +168,42 @@ async fn call(
             Answer::OptOut(tracking.set_opt_out(request).await?.into_inner())
         }
         Block(_) | Unblock(_) => {
-            let request = BlockLinksRequest { tenant, blocked: matches!(command, Block(_)) };
-            Answer::Tenants(vec![tracking.block_links(request).await?.into_inner()])
+            let settings =
+                Tenant { links_are_blocked: matches!(command, Block(_)), ..Tenant::default() };
+            Answer::Tenants(change(client, &tenant, &["links_are_blocked"], settings).await?)
         }
     })
 }
 
-/// The tenant `name`, or all that the key has access to if that is empty.
-async fn tenants(client: &ApiClient, name: &str) -> Result<Vec<Tenant>, Status> {
-    let mut tenants = client.tenants().await?;
-    tenants.retain(|tenant| name.is_empty() || tenant.name == name);
-    match tenants.is_empty() && !name.is_empty() {
-        true => Err(Status::not_found(format!(
-            "--tenant: this key has access to no tenant {name}; see: postrider tenant list"
-        ))),
-        false => Ok(tenants),
-    }
-}
-
 impl SetArgs {
-    /// Applies the given flags to `known`.
-    fn change(&self, known: TrackingSettings) -> TrackingSettings {
-        let is_on = |switch| switch == Switch::On;
-        let mode = self.mode.map(|mode| match mode {
-            Mode::Anonymous => TrackingMode::Anonymous,
-            Mode::Individual => TrackingMode::Individual,
-        });
-        let mut exempt_hosts = self.exempt_hosts.clone().unwrap_or(known.exempt_hosts);
-        exempt_hosts.retain(|host| !host.is_empty());
+    /// The settings that the flags give. The others have their defaults.
+    fn settings(&self) -> TrackingSettings {
+        let mode = match self.mode {
+            Some(Mode::Anonymous) | None => TrackingMode::Anonymous,
+            Some(Mode::Individual) => TrackingMode::Individual,
+        };
         TrackingSettings {
-            opens: self.opens.map_or(known.opens, is_on),
-            clicks: self.clicks.map_or(known.clicks, is_on),
-            mode: mode.map_or(known.mode, Into::into),
-            exempt_hosts,
+            opens: self.opens == Some(Switch::On),
+            clicks: self.clicks == Some(Switch::On),
+            mode: mode.into(),
+            exempt_hosts: self
+                .exempt_hosts
+                .iter()
+                .flatten()
+                .filter(|host| !host.is_empty())
+                .cloned()
+                .collect(),
         }
+    }
+
+    /// The paths of the settings that the flags give.
+    fn paths(&self) -> Vec<&'static str> {
+        given([
+            ("tracking.opens", self.opens.is_some()),
+            ("tracking.clicks", self.clicks.is_some()),
+            ("tracking.mode", self.mode.is_some()),
+            ("tracking.exempt_hosts", self.exempt_hosts.is_some()),
+        ])
     }
 }
 

@@ -1,8 +1,8 @@
 //! A tenant's quotas, and what it tracks and keeps.
 
 use api::v1::{
-    GetUsageRequest, ListTenantsRequest, Scope, SetKeepContentRequest, SetTrackingRequest, Tenant,
-    TrackingMode, TrackingSettings, Usage,
+    GetUsageRequest, ListTenantsRequest, Scope, Tenant, TrackingMode, TrackingSettings,
+    UpdateTenantRequest, Usage,
 };
 use tonic::Status;
 
@@ -90,17 +90,18 @@ pub(crate) async fn set_tracking(visit: Visit) -> Outcome {
         true => TrackingMode::Individual,
         false => TrackingMode::Anonymous,
     };
-    let request = SetTrackingRequest {
-        tenant: visit.tenant.clone(),
-        settings: Some(TrackingSettings {
-            opens: track.contains(&"opens"),
-            clicks: track.contains(&"clicks"),
-            mode: mode.into(),
-            exempt_hosts: hosts.split_whitespace().map(String::from).collect(),
-        }),
-        revision: 0,
-    };
-    visit.api.tracking().set_tracking(request).await?;
+    let tracking = Some(TrackingSettings {
+        opens: track.contains(&"opens"),
+        clicks: track.contains(&"clicks"),
+        mode: mode.into(),
+        exempt_hosts: hosts.split_whitespace().map(String::from).collect(),
+    });
+    let request = UpdateTenantRequest::new(
+        &visit.tenant,
+        &["tracking"],
+        Tenant { tracking, ..Tenant::default() },
+    );
+    visit.api.admin().update_tenant(request).await?;
     done(visit.url("/settings"), "The tracking settings were saved.")
 }
 
@@ -117,10 +118,11 @@ fn content(visit: &Visit, tenant: &Tenant) -> Card {
 }
 
 pub(crate) async fn set_content(visit: Visit) -> Outcome {
-    let request = SetKeepContentRequest {
-        tenant: visit.tenant.clone(),
-        keep_content: visit.text("keep") == "content",
-    };
-    visit.api.contents().set_keep_content(request).await?;
+    let settings = Tenant { keep_content: visit.text("keep") == "content", ..Tenant::default() };
+    visit
+        .api
+        .admin()
+        .update_tenant(UpdateTenantRequest::new(&visit.tenant, &["keep_content"], settings))
+        .await?;
     done(visit.url("/settings"), "The content setting was saved.")
 }

@@ -1,6 +1,6 @@
 //! Tenants and their quotas.
 
-use api::v1::{AddTenantRequest, ListTenantsRequest, Quotas, SetQuotasRequest, Tenant};
+use api::v1::{AddTenantRequest, ListTenantsRequest, Quotas, Tenant, UpdateTenantRequest};
 
 use super::{Outcome, PAGE_SIZE, done, next_page};
 use crate::view::Column::{Actions, Main, Number};
@@ -75,11 +75,12 @@ pub(crate) async fn set_quotas(visit: Visit) -> Outcome {
         max_recipients: visit.parse("max_recipients", EXPECTED)?.unwrap_or_default(),
         max_message_bytes: visit.parse("max_message_bytes", EXPECTED)?.unwrap_or_default(),
     };
-    let request = SetQuotasRequest {
-        tenant: visit.text("name"),
-        quotas: Some(quotas),
-        revision: visit.parse("revision", "a number")?.unwrap_or_default(),
-    };
-    visit.api.admin().set_quotas(request).await?;
+    let revision = visit.parse("revision", "a number")?.unwrap_or_default();
+    let settings = Tenant { quotas: Some(quotas), revision, ..Tenant::default() };
+    visit
+        .api
+        .admin()
+        .update_tenant(UpdateTenantRequest::new(&visit.text("name"), &["quotas"], settings))
+        .await?;
     done(visit.url("/tenants"), "The quotas were saved.")
 }

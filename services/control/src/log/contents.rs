@@ -1,4 +1,4 @@
-//! The service `Contents`: returns kept messages with their parts, and changes whether a tenant keeps them.
+//! The service `Contents`: returns kept messages with their parts.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use api::v1;
 use api::v1::contents_server::Contents;
 use mail_parser::{MessageParser, MessagePart, MimeHeaders as _, PartType};
 use message_log::{Content, MessageLog};
-use model::{MessageId, TenantRecord};
+use model::MessageId;
 use queue::Erasures;
 use tonic::{Code, Request, Response, Status};
 
@@ -57,20 +57,6 @@ impl Contents for ContentsService {
             kept_until: Some(api::timestamp_to_wire(kept_until)),
             ..described.await?
         }))
-    }
-
-    async fn set_keep_content(
-        &self,
-        request: Request<v1::SetKeepContentRequest>,
-    ) -> Result<Response<v1::Tenant>, Status> {
-        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
-        let keep_content = request.get_ref().keep_content;
-        if keep_content && self.log.is_none() {
-            return Err(log::no_database());
-        }
-        let set = |record: &mut TenantRecord| record.keep_content = keep_content;
-        let changed = self.tenants.change(&tenant, set, 0).await;
-        changed.map(Response::new)
     }
 }
 

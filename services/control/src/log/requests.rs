@@ -110,23 +110,21 @@ pub(super) fn statistics(
     violations.finish(Some(statistics))
 }
 
-/// Checks the names of the tags that a tenant wants to count by, and sorts them.
-pub(crate) fn counted_tags(mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
-    let mut violations = Violations::default();
-    names.sort();
-    names.dedup();
+/// Checks the names of the tags that a tenant wants to count by.
+pub(crate) fn check_counted_tags(names: &[String], violations: &mut Violations) {
     if names.len() > MAX_COUNTED_TAGS {
-        let problem = format!("has {} names; give at most {MAX_COUNTED_TAGS}", names.len());
-        violations.add("tags", problem);
+        violations.add(
+            "counted_tags",
+            format!("has {} names; give at most {MAX_COUNTED_TAGS}", names.len()),
+        );
     }
-    for name in &names {
+    for name in names {
         let fits = (1..=TAG_NAME_LIMIT).contains(&name.len());
         if !fits || name.contains(|c: char| c == '=' || c.is_control()) {
             let rule = format!("1 to {TAG_NAME_LIMIT} bytes, without \"=\" and control characters");
-            violations.add("tags", format!("{} is no name; give {rule}", quoted(name)));
+            violations.add("counted_tags", format!("{} is no name; give {rule}", quoted(name)));
         }
     }
-    violations.finish(Some(names))
 }
 
 fn check_counted<'a>(
@@ -309,8 +307,5 @@ mod tests {
         let dimensions = ask("plan").unwrap().dimensions;
         assert_eq!(dimensions, [Dimension::Tag("plan".into())]);
         assert!(ask("user").unwrap_err().message().contains("counted-tags"));
-        let names = |names: &str| counted_tags(names.split(' ').map(String::from).collect());
-        assert_eq!(names("b a c a").unwrap(), ["a", "b", "c"]);
-        assert!(names("a b c d").is_err() && names("a=b").is_err());
     }
 }

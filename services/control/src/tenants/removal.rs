@@ -47,7 +47,7 @@ impl Remover {
     ) -> Result<(), Status> {
         self.tenants.check_removable(name, with_everything, read)?;
         // A tenant may exist only through its keys or domains.
-        self.tenants.add(name, |_| {}).await?;
+        self.tenants.add(name, api::v1::Tenant::default()).await?;
         self.revoke_keys(name).await?;
         let removal = self.record_removal(name, Duration::ZERO).await?;
         self.webhooks.remove_all(name).await?;

@@ -1,17 +1,12 @@
-//! The gRPC service `Tracking`: the settings of tenants, tracking hosts, and the opt-outs of recipients.
+//! The gRPC service `Tracking`: tracking hosts, and the opt-outs of recipients.
 
 use std::sync::Arc;
 
 use access::caller::Caller;
 use access::refusal::violations::{Violations, quoted, status};
 use api::v1::tracking_server::Tracking;
-use api::v1::{
-    self, BlockLinksRequest, GetOptOutRequest, OptOut, SendingDomain, SetOptOutRequest,
-    SetTrackingHostRequest, SetTrackingRequest, TrackingMode,
-};
-use model::{
-    Address, Domain, RecipientKey, ReturnPathLabel, Tenant, TenantRecord, TrackingSettings,
-};
+use api::v1::{GetOptOutRequest, OptOut, SendingDomain, SetOptOutRequest, SetTrackingHostRequest};
+use model::{Address, Domain, RecipientKey, ReturnPathLabel, Tenant};
 use queue::{OptOuts, QueueError};
 use tonic::{Code, Request, Response, Status};
 
@@ -19,8 +14,6 @@ use crate::admin::domain_name;
 use crate::domains::Domains;
 use crate::tenants::Tenants;
 
-/// The most exempt hosts of a tenant. Each link is compared with all of them.
-const MAX_EXEMPT_HOSTS: usize = 100;
 /// The most opt-outs of a tenant. nats-server keeps their subjects in memory.
 const MAX_OPT_OUTS: u64 = 100_000;
 
@@ -33,21 +26,6 @@ pub(crate) struct TrackingService {
 
 #[tonic::async_trait]
 impl Tracking for TrackingService {
-    async fn set_tracking(
-        &self,
-        request: Request<SetTrackingRequest>,
-    ) -> Result<Response<v1::TrackingSettings>, Status> {
-        let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
-        let request = request.into_inner();
-        let settings = settings(&request.settings.unwrap_or_default())?;
-        if settings.opens || settings.clicks {
-            self.check_configured()?;
-        }
-        let set = |record: &mut TenantRecord| record.tracking = settings;
-        let changed = self.tenants.change(&tenant, set, request.revision).await?;
-        Ok(Response::new(changed.tracking.unwrap_or_default()))
-    }
-
     async fn set_tracking_host(
         &self,
         request: Request<SetTrackingHostRequest>,
@@ -57,10 +35,8 @@ impl Tracking for TrackingService {
         let found = self.domains.find(tenant.as_ref(), &domain_name(&name)?)?;
         let label = match label.as_str() {
             "" => None,
-            label => {
-                self.check_configured()?;
-                Some(host_label(label, &found.domain)?)
-            }
+            _ if self.domains.tracking_url.is_none() => return Err(not_configured()),
+            label => Some(host_label(label, &found.domain)?),
         };
         let changed = self.domains.set_tracking_host(&found, label).await?;
         Ok(Response::new(changed))
@@ -94,30 +70,9 @@ impl Tracking for TrackingService {
         let opted_out = self.opt_outs.contains(&tenant, recipient).await.map_err(unavailable)?;
         Ok(Response::new(OptOut { address, opted_out }))
     }
-
-    async fn block_links(
-        &self,
-        request: Request<BlockLinksRequest>,
-    ) -> Result<Response<v1::Tenant>, Status> {
-        let caller = Caller::of(&request);
-        caller.check_admin()?;
-        let BlockLinksRequest { tenant, blocked } = request.into_inner();
-        let tenant = caller.one_tenant(&tenant)?;
-        let set = |record: &mut TenantRecord| record.links_are_blocked = blocked;
-        self.tenants.change(&tenant, set, 0).await.map(Response::new)
-    }
 }
 
 impl TrackingService {
-    fn check_configured(&self) -> Result<(), Status> {
-        if self.domains.tracking_url.is_some() {
-            return Ok(());
-        }
-        let problem = "this installation cannot track yet: set feedback.tracking_url in the configuration of ingest and \
-                       feedback, and restart them";
-        Err(status(Code::FailedPrecondition, "TRACKING_NOT_CONFIGURED", problem))
-    }
-
     /// The tenant and the recipient that a request names.
     fn recipient(
         &self,
@@ -149,30 +104,11 @@ impl TrackingService {
     }
 }
 
-/// Checks the settings of a request. The error names every invalid field.
-fn settings(given: &v1::TrackingSettings) -> Result<TrackingSettings, Status> {
-    let mut violations = Violations::default();
-    let mode = TrackingMode::try_from(given.mode)
-        .map_err(|_| "is not a mode; use anonymous or individual");
-    let mode = violations.check("settings.mode", mode);
-    if given.exempt_hosts.len() > MAX_EXEMPT_HOSTS {
-        let problem =
-            format!("has more than {MAX_EXEMPT_HOSTS} entries; a host also covers its subdomains");
-        violations.add("settings.exempt_hosts", problem);
-    }
-    let mut exempt_hosts = Vec::new();
-    for (index, host) in given.exempt_hosts.iter().enumerate().take(MAX_EXEMPT_HOSTS) {
-        let read = host.parse::<Domain>();
-        let read = read
-            .map_err(|_| format!("{} is not a host name such as app.shop.example", quoted(host)));
-        exempt_hosts.extend(violations.check(format!("settings.exempt_hosts[{index}]"), read));
-    }
-    Ok(violations.finish(Some(TrackingSettings {
-        opens: given.opens,
-        clicks: given.clicks,
-        is_individual: mode == Some(TrackingMode::Individual),
-        exempt_hosts,
-    }))?)
+/// The answer of an installation without an address for tracked links.
+pub(super) fn not_configured() -> Status {
+    let problem = "this installation cannot track yet: set feedback.tracking_url in the configuration of ingest and \
+                   feedback, and restart them";
+    status(Code::FailedPrecondition, "TRACKING_NOT_CONFIGURED", problem)
 }
 
 /// The first label of the tracking host of `domain`.

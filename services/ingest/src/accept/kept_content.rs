@@ -65,7 +65,9 @@ impl ContentKeeper {
 
     /// Takes a copy of `content`, which is that of `draft` without tracked links, if its tenant wants that.
     pub(super) fn keep(&self, draft: &Draft, content: &Bytes) {
-        let is_wanted = self.directory.tenant(&draft.tenant, |tenant| tenant.keep_content);
+        let is_wanted = self
+            .directory
+            .tenant(&draft.tenant, |tenant| api::tenant_settings(tenant).keep_content);
         if is_wanted != Some(true) {
             return;
         }

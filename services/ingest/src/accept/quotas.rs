@@ -110,7 +110,7 @@ impl QuotaMeter {
     /// Counts a message, or refuses it if it exceeds a quota. A repeated message with an
     /// idempotency key is counted once.
     pub(crate) async fn charge(&self, draft: &Draft) -> Result<Option<Charge>, Refusal> {
-        let Some(quotas) = self.quotas_of(&draft.tenant) else {
+        let Some(quotas) = self.quotas_of(&draft.tenant)? else {
             return Ok(None);
         };
         let count = draft.recipients.len() as u64;
@@ -120,7 +120,7 @@ impl QuotaMeter {
 
     /// Like [`charge`](Self::charge), but checks only the quotas per day and per second.
     pub(crate) async fn count(&self, draft: &Draft) -> Result<Option<Charge>, Refusal> {
-        let quotas = self.quotas_of(&draft.tenant).unwrap_or_default();
+        let quotas = self.quotas_of(&draft.tenant)?.unwrap_or_default();
         let count = draft.recipients.len() as u64;
         if quotas.messages_per_day.is_none() && quotas.messages_per_second.is_none() {
             return Ok(None);
@@ -176,11 +176,18 @@ impl QuotaMeter {
         }
     }
 
-    fn quotas_of(&self, tenant: &Tenant) -> Option<Quotas> {
+    /// Refuses the mail of a tenant whose quotas are unknown, until this process is upgraded (ADR 72).
+    fn quotas_of(&self, tenant: &Tenant) -> Result<Option<Quotas>, Refusal> {
         if Sabotage::NoQuotas.is_on() {
-            return None;
+            return Ok(None);
         }
-        self.directory.tenant(tenant, |tenant| tenant.quotas)
+        let quotas = self.directory.tenant(tenant, |tenant| tenant.quotas);
+        if quotas.is_none() && self.directory.is_unreadable(tenant) {
+            let problem = "the tenant's settings cannot be read by this server, which needs an upgrade; nothing was queued, \
+                           try again later";
+            return Err(Refusal::new(Reason::TenantUnreadable, problem));
+        }
+        Ok(quotas)
     }
 
     /// Charges the quota in Redis. `None`: Redis did not answer.

@@ -12,7 +12,7 @@ impl Acceptor {
     pub(super) fn complete_summary(&self, draft: &mut Draft, key: Option<KeyName>) {
         let record = self.directory.get(&tenant_key(&draft.tenant));
         let hides_subject = record.is_some_and(|record| match record.value.as_deref() {
-            Ok(DirectoryRecord::Tenant(tenant)) => tenant.without_subjects,
+            Ok(DirectoryRecord::Tenant(tenant)) => api::tenant_settings(tenant).without_subjects,
             // The tenant's choice is unknown.
             Ok(_) | Err(_) => true,
         });

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use api::TenantUpdate;
+use api::v1::UpdateTenantRequest;
 use model::{Address, Endpoint, RecipientKey, Tenant};
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, MessageDescriptor, ReflectMessage as _, Value,
@@ -15,7 +17,7 @@ const HIDDEN: &str = "(hidden)";
 const SHOWN: &[&str] = &[
     "tenant", "tenants", "name", "id", "domain", "domains", "sending_domain", "sender_domain", "from_domain", "label",
     "return_path_label", "selector", "networks", "campaign", "list", "provider", "source", "pool", "fallback", "address",
-    "ehlo_name", "rate", "start_rate", "api_key", "exempt_hosts",
+    "ehlo_name", "rate", "start_rate", "api_key", "exempt_hosts", "counted_tags",
 ];
 /// The fields with recipients. They are shown by their keys.
 const RECIPIENTS: &[&str] = &["recipient", "addresses"];
@@ -31,8 +33,12 @@ pub(super) type Fields = BTreeMap<String, String>;
 /// The fields of an encoded request. Empty if it cannot be decoded.
 pub(super) fn of(request: &MessageDescriptor, encoded: &[u8]) -> Fields {
     let mut fields = Fields::new();
-    if let Ok(message) = DynamicMessage::decode(request.clone(), encoded) {
-        add_message(&mut fields, "", &message);
+    match DynamicMessage::decode(request.clone(), encoded) {
+        Ok(message) if request.name() == "UpdateTenantRequest" => {
+            add_update(&mut fields, &message.transcode_to().unwrap_or_default());
+        }
+        Ok(message) => add_message(&mut fields, "", &message),
+        Err(_) => {}
     }
     fields
 }
@@ -43,6 +49,21 @@ pub(super) fn named_tenant(method: &str, fields: &Fields) -> Option<Tenant> {
     let paths = ["tenant", "selection.tenant", "policy.tenant"];
     let named = paths.into_iter().find_map(|path| fields.get(path));
     named.or(name)?.parse().ok()
+}
+
+/// Adds the fields that an update changes, also those that it resets, and none that its mask leaves out.
+fn add_update(fields: &mut Fields, request: &UpdateTenantRequest) {
+    let name = request.tenant.as_ref().map(|tenant| &tenant.name).filter(|name| !name.is_empty());
+    fields.extend(
+        name.and_then(|name| string("tenant", name)).map(|name| ("tenant".to_owned(), name)),
+    );
+    let Ok(update) = TenantUpdate::of(request) else { return };
+    let mut changes = Vec::from_iter(update.changes());
+    // Lists come last, so that a long one cannot push another change out of the entry.
+    changes.sort_by_key(|change| change.field.is_list());
+    for change in changes {
+        add(fields, change.path.clone(), &change.field, &change.value);
+    }
 }
 
 fn add_message(fields: &mut Fields, prefix: &str, message: &DynamicMessage) {
@@ -192,6 +213,23 @@ mod tests {
             }
         }
         expect_test::expect_file!["fields.txt"].assert_eq(&String::from_iter(lines));
+    }
+
+    #[test]
+    fn an_update_shows_what_it_changes_and_nothing_else() {
+        let settings = api::v1::Tenant {
+            counted_tags: vec!["plan".into()],
+            without_subjects: true,
+            ..Default::default()
+        };
+        let request = UpdateTenantRequest::new("acme", &["keep_content", "counted_tags"], settings);
+        let descriptor = api::json::descriptors()
+            .get_message_by_name("postrider.v1.UpdateTenantRequest")
+            .unwrap();
+        let fields = of(&descriptor, &prost::Message::encode_to_vec(&request));
+        let shown: Vec<String> =
+            fields.iter().map(|(path, value)| format!("{path}={value}")).collect();
+        assert_eq!(shown, ["counted_tags=plan", "keep_content=false", "tenant=acme"]);
     }
 
     #[test]

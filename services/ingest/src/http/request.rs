@@ -87,6 +87,9 @@ impl Head {
         for (name, value) in self.endpoint.path_values(self.uri.path()) {
             set(&mut object, name, value.into(), "the path")?;
         }
+        if self.endpoint.method == Method::PATCH {
+            add_mask(&mut object);
+        }
         if let Some(key) = &self.idempotency_key {
             self.set_idempotency_keys(&mut object, key, index)?;
         }
@@ -246,6 +249,27 @@ fn well_formed(json: &[u8]) -> Vec<u8> {
         at += 2;
     }
     mended
+}
+
+/// Gives a PATCH without a mask the fields that it has, as in a JSON merge patch (RFC 7396). An object stands for the
+/// fields in it, and an empty one for all of them.
+fn add_mask(object: &mut Object) {
+    const MASK: &str = "update_mask";
+    object.retain(|name, value| {
+        ![MASK, "updateMask"].contains(&name.as_str()) || !value.is_null() && *value != ""
+    });
+    if object.contains_key(MASK) || object.contains_key("updateMask") {
+        return;
+    }
+    let paths = object.iter().flat_map(|(name, value)| match value {
+        // The name is repeated, so its length is limited.
+        Value::Object(inner) if !inner.is_empty() => {
+            inner.keys().map(|field| format!("{name:.64}.{field}")).collect()
+        }
+        _ => vec![name.clone()],
+    });
+    let mask = paths.collect::<Vec<_>>().join(",");
+    object.insert(MASK.into(), mask.into());
 }
 
 /// Sets a field, unless it already has another value. `source` says where `value` comes from.

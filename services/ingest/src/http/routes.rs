@@ -28,7 +28,6 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET /v1/log",                          "Log/Search",                 "search_log"),
     ("GET /v1/statistics",                   "Log/Statistics",             "get_statistics"),
     ("GET /v1/usage",                        "Log/GetUsage",               "get_usage"),
-    ("PUT /v1/tenants/{tenant}/counted-tags", "Admin/SetCountedTags",      "set_counted_tags"),
 
     ("GET /v1/queue",                        "Operations/Top",             "get_queue"),
     ("GET /v1/suspensions",                  "Operations/ListSuspensions", "list_suspensions"),
@@ -80,16 +79,11 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET /v1/tenants",                      "Admin/ListTenants",          "list_tenants"),
     ("POST /v1/tenants",                     "Admin/AddTenant",            "add_tenant"),
     ("DELETE /v1/tenants/{name}",            "Admin/RemoveTenant",         "remove_tenant"),
-    ("PUT /v1/tenants/{tenant}/quotas",      "Admin/SetQuotas",            "set_quotas"),
-    ("PUT /v1/tenants/{tenant}/content",     "Contents/SetKeepContent",    "set_keep_content"),
-    ("PUT /v1/tenants/{tenant}/bounce-mail", "Admin/SetBounceMail",        "set_bounce_mail"),
-    ("PUT /v1/tenants/{tenant}/subjects",    "Admin/SetSubjects",          "set_subjects"),
+    ("PATCH /v1/tenants/{name}",             "Admin/UpdateTenant",         "update_tenant"),
 
-    ("PUT /v1/tracking",                     "Tracking/SetTracking",       "set_tracking"),
     ("PUT /v1/domains/{name}/tracking-host", "Tracking/SetTrackingHost",   "set_tracking_host"),
     ("GET /v1/tracking/opt-outs/{address}",  "Tracking/GetOptOut",         "get_opt_out"),
     ("PUT /v1/tracking/opt-outs/{address}",  "Tracking/SetOptOut",         "set_opt_out"),
-    ("PUT /v1/tenants/{tenant}/links",       "Tracking/BlockLinks",        "block_links"),
 
     ("GET /v1/webhooks",                     "Webhooks/List",              "list_webhooks"),
     ("POST /v1/webhooks",                    "Webhooks/Add",               "add_webhook"),
@@ -228,7 +222,10 @@ mod tests {
             let found = find(&endpoint.method, endpoint.path).ok();
             assert_eq!(found.map(|found| found.name), Some(name));
             for field in endpoint.path_fields() {
-                assert!(request.get_field_by_name(field).is_some(), "{name} has no {field}");
+                assert!(
+                    api::json::input_fields(&request).iter().any(|it| it.name() == field),
+                    "{name} has no {field}"
+                );
             }
             let is_object = |message: &prost_reflect::MessageDescriptor| {
                 message.package_name() != "google.protobuf"

@@ -4,8 +4,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use api::v1::SetKeepContentRequest;
-use api::v1::{SetTrackingRequest, TrackingMode, TrackingSettings};
+use api::v1::{TrackingMode, TrackingSettings, UpdateTenantRequest};
 use cli::client::{ApiClient, ServerArgs};
 use cli::print::print_stderr;
 use control::Publishing;
@@ -114,11 +113,15 @@ impl Playground {
         if tenants.iter().any(|own| own.revision > 0) {
             return Ok(());
         }
-        track_everything(&client).await?;
-        if self.has_log {
-            let request = SetKeepContentRequest { tenant: String::new(), keep_content: true };
-            client.contents().set_keep_content(request).await?;
-        }
+        let mode = TrackingMode::Individual.into();
+        let tracking =
+            Some(TrackingSettings { opens: true, clicks: true, mode, exempt_hosts: Vec::new() });
+        let settings =
+            api::v1::Tenant { tracking, keep_content: self.has_log, ..Default::default() };
+        client
+            .admin()
+            .update_tenant(UpdateTenantRequest::new("", &["tracking", "keep_content"], settings))
+            .await?;
         Ok(())
     }
 
@@ -151,18 +154,6 @@ impl Playground {
             server = server.unwrap_or_default(),
         )
     }
-}
-
-/// Tracks opens and clicks by recipient.
-async fn track_everything(client: &ApiClient) -> Result<(), tonic::Status> {
-    let settings = Some(TrackingSettings {
-        opens: true,
-        clicks: true,
-        mode: TrackingMode::Individual.into(),
-        exempt_hosts: Vec::new(),
-    });
-    let request = SetTrackingRequest { tenant: String::new(), settings, revision: 0 };
-    client.tracking().set_tracking(request).await.map(drop)
 }
 
 /// The tenant of the client's key, as a list of one.

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
-use api::v1::{CreateKeyRequest, Quotas};
-use model::{ByteSize, Domain, KeyName, Scope, Tenant, TrackingSettings, parse_network};
+use api::v1::CreateKeyRequest;
+use model::{Domain, KeyName, Scope, Tenant, parse_network};
 use serde::Deserialize;
 
 use super::domain::WantedDomain;
 use super::guard::{RawPolicy, WantedGuard};
 use super::limits::{RawLimits, WantedLimits};
 use super::sources::{RawPool, RawRule, RawSource, WantedSources};
+use super::tenant::WantedSettings;
 use super::tls::{RawExemption, WantedExemptions};
-use super::tracking::RawTracking;
 use super::warm_ups::RawWarmUp;
 use super::webhook::{self, WantedWebhooks};
 use crate::client::args::time::parse_time;
@@ -33,7 +33,6 @@ struct RawFile {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct RawTenant {
     name: String,
     /// Sending domains: names, or tables with a name and settings.
@@ -41,21 +40,12 @@ struct RawTenant {
     domains: Vec<toml::Value>,
     #[serde(default)]
     keys: Vec<RawKey>,
-    /// All quotas. If missing, they stay unchanged.
-    quotas: Option<RawQuotas>,
-    /// Whether the content of messages is kept. If missing, the setting stays unchanged.
-    keep_content: Option<bool>,
-    /// Whether senders get bounce mail. If missing, the setting stays unchanged.
-    bounce_mail: Option<bool>,
     /// Tables with a name and the settings of a webhook.
     #[serde(default)]
     webhooks: Vec<toml::Table>,
-    /// Whether events have subjects. If missing, the setting stays unchanged.
-    subjects: Option<bool>,
-    /// The tags that statistics are counted by. If missing, the setting stays unchanged.
-    counted_tags: Option<BTreeSet<String>>,
-    /// What is tracked. If missing, the settings stay unchanged.
-    tracking: Option<RawTracking>,
+    /// All other keys.
+    #[serde(flatten)]
+    settings: toml::Table,
 }
 
 #[derive(Debug, Deserialize)]
@@ -74,15 +64,6 @@ struct RawKey {
 
 fn default_scopes() -> Vec<String> {
     [Scope::Send, Scope::Read].map(|scope| scope.to_string()).into()
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RawQuotas {
-    messages_per_second: Option<u32>,
-    messages_per_day: Option<u64>,
-    max_recipients: Option<u32>,
-    max_message_size: Option<String>,
 }
 
 /// All that the file asks for.
@@ -113,13 +94,8 @@ pub(super) type Installation = BTreeMap<Tenant, Wanted>;
 pub(super) struct Wanted {
     pub(super) domains: BTreeMap<Domain, WantedDomain>,
     pub(super) keys: BTreeMap<KeyName, CreateKeyRequest>,
-    pub(super) quotas: Option<Quotas>,
-    pub(super) keep_content: Option<bool>,
-    pub(super) bounce_mail: Option<bool>,
     pub(super) webhooks: WantedWebhooks,
-    pub(super) subjects: Option<bool>,
-    pub(super) counted_tags: Option<BTreeSet<String>>,
-    pub(super) tracking: Option<TrackingSettings>,
+    pub(super) settings: WantedSettings,
 }
 
 /// Reads `file` only once, because it can be a pipe.
@@ -155,13 +131,8 @@ fn tenants(raw: Vec<RawTenant>, directory: &Path) -> anyhow::Result<Installation
         let wanted = Wanted {
             domains: domains(&tenant.domains, directory, &at)?,
             keys: keys(&name, &tenant.keys, &at)?,
-            quotas: tenant.quotas.map(|raw| quotas(&raw, &at)).transpose()?,
-            keep_content: tenant.keep_content,
-            bounce_mail: tenant.bounce_mail,
             webhooks: webhook::read(tenant.webhooks, directory, &at)?,
-            subjects: tenant.subjects,
-            counted_tags: tenant.counted_tags,
-            tracking: tenant.tracking.map(|raw| raw.read(&at)).transpose()?,
+            settings: WantedSettings::read(tenant.settings, &at)?,
         };
         let is_new = installation.insert(name, wanted).is_none();
         ensure!(is_new, "{at}.name: is listed twice; put all of it into one table");
@@ -225,17 +196,6 @@ fn key(tenant: &Tenant, raw: &RawKey) -> anyhow::Result<CreateKeyRequest> {
             .map_err(|problem| anyhow!("expires: {problem}"))?
             .map(api::timestamp_to_wire),
         sha256: sha256.to_ascii_lowercase(),
-    })
-}
-
-fn quotas(raw: &RawQuotas, at: &str) -> anyhow::Result<Quotas> {
-    let size = raw.max_message_size.as_deref().map(str::parse::<ByteSize>);
-    let size = size.transpose().with_context(|| format!("{at}.quotas.max_message_size"))?;
-    Ok(Quotas {
-        messages_per_second: raw.messages_per_second.unwrap_or_default(),
-        messages_per_day: raw.messages_per_day.unwrap_or_default(),
-        max_recipients: raw.max_recipients.unwrap_or_default(),
-        max_message_bytes: size.map_or(0, |size| size.0),
     })
 }
 

@@ -1,10 +1,9 @@
 //! The steps that change an installation to what the file says.
 
 use api::v1::{
-    AddDomainRequest, AddTenantRequest, ApiKey, ChangeKeyRequest, CreateKeyRequest, Quotas,
+    AddDomainRequest, AddTenantRequest, ApiKey, ChangeKeyRequest, CreateKeyRequest,
     RemoveDomainRequest, RemoveTenantRequest, RevokeKeyRequest, RotateDkimRequest, SendingDomain,
-    SetBounceMailRequest, SetKeepContentRequest, SetQuotasRequest, SetReturnPathRequest, Tenant,
-    Webhook,
+    SetReturnPathRequest, Tenant, Webhook,
 };
 use model::Timestamp;
 use serde_json::{Value, json};
@@ -15,6 +14,7 @@ use super::file::Installation;
 use super::guard::GuardStep;
 use super::limits::LimitStep;
 use super::sources::SourceStep;
+use super::tenant::{SettingChange, shown};
 use super::tls::TlsStep;
 use super::tracking::{self, TrackingStep};
 use super::webhook::{self, WebhookStep};
@@ -33,9 +33,7 @@ pub(super) struct Known {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Step {
     AddTenant(AddTenantRequest),
-    SetQuotas(SetQuotasRequest),
-    SetBounceMail(SetBounceMailRequest),
-    SetKeepContent(SetKeepContentRequest),
+    Setting(String, Box<SettingChange>),
     AddDomain(AddDomainRequest),
     SetReturnPath(SetReturnPathRequest),
     RotateDkim(RotateDkimRequest),
@@ -58,21 +56,11 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
     for (tenant, wanted) in wanted {
         let name = tenant.to_string();
         let own = known.tenants.iter().find(|known| known.name == name);
-        match (own, wanted.quotas) {
-            (None, quotas) => changes.push(Step::AddTenant(AddTenantRequest {
-                name,
-                quotas,
-                without_bounce_mail: wanted.bounce_mail == Some(false),
-            })),
-            (Some(own), quotas) => changes.extend(set(own, quotas, wanted.bounce_mail)),
-        }
-        let keep_content = !own.is_some_and(|own| own.keep_content);
-        if wanted.keep_content == Some(keep_content) {
-            changes.push(Step::SetKeepContent(SetKeepContentRequest {
-                tenant: tenant.to_string(),
-                keep_content,
-            }));
-        }
+        let (added, settings) = wanted.settings.difference(&name, own);
+        changes.extend(added.map(Step::AddTenant));
+        changes.extend(
+            settings.into_iter().map(|change| Step::Setting(name.clone(), Box::new(change))),
+        );
         for (name, domain) in &wanted.domains {
             let mut domains = known.domains.iter();
             match domains.find(|own| own.tenant == tenant.as_str() && own.name == name.as_str()) {
@@ -93,29 +81,6 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<Step> {
     changes.extend(tracking::difference(wanted, known).into_iter().map(Step::Tracking));
     changes.extend(surplus(wanted, known));
     changes
-}
-
-/// The steps that give `own` the desired settings. Each step changes its revision, so only the first is bound to it.
-fn set(own: &Tenant, quotas: Option<Quotas>, bounce_mail: Option<bool>) -> Vec<Step> {
-    let quotas = quotas.filter(|quotas| own.quotas.unwrap_or_default() != *quotas);
-    let revision = if quotas.is_some() { 0 } else { own.revision };
-    let set_quotas = quotas.map(|quotas| {
-        Step::SetQuotas(SetQuotasRequest {
-            tenant: own.name.clone(),
-            quotas: Some(quotas),
-            revision: own.revision,
-        })
-    });
-    let without = bounce_mail.map(|bounce_mail| !bounce_mail);
-    let without = without.filter(|without| own.without_bounce_mail != *without);
-    let set_bounce_mail = without.map(|without_bounce_mail| {
-        Step::SetBounceMail(SetBounceMailRequest {
-            tenant: own.name.clone(),
-            without_bounce_mail,
-            revision,
-        })
-    });
-    set_quotas.into_iter().chain(set_bounce_mail).collect()
 }
 
 /// The steps that turn `own` into the desired key.
@@ -195,9 +160,7 @@ impl Step {
             Self::RevokeKey(_) | Self::RemoveDomain(_) | Self::RemoveTenant(_) => true,
             Self::Webhook(step) => step.removes(),
             Self::AddTenant(_)
-            | Self::SetQuotas(_)
-            | Self::SetBounceMail(_)
-            | Self::SetKeepContent(_)
+            | Self::Setting(..)
             | Self::AddDomain(_)
             | Self::SetReturnPath(_)
             | Self::RotateDkim(_)
@@ -224,7 +187,7 @@ impl Step {
             Self::Tls(step) => step.text(),
             Self::Sources(step) => step.text(),
             Self::AddTenant(tenant) => {
-                let quotas = tenant.quotas.map(|quotas| shown(&quotas));
+                let quotas = tenant.quotas.map(|quotas| format!(": {}", shown(&quotas)));
                 let bounce_mail = match tenant.without_bounce_mail {
                     true => "; bounce mail off",
                     false => "",
@@ -232,21 +195,8 @@ impl Step {
                 let quotas = quotas.unwrap_or_default();
                 format!("+ tenant {}{quotas}{bounce_mail}", tenant.name)
             }
-            Self::SetQuotas(SetQuotasRequest { tenant, quotas, .. }) => {
-                let quotas = quotas.unwrap_or_default();
-                let others = match quotas == Quotas::default() {
-                    true => "",
-                    false => ", and no others",
-                };
-                format!("~ quotas of tenant {tenant}{}{others}", shown(&quotas))
-            }
-            Self::SetBounceMail(tenant) => {
-                let switch = if tenant.without_bounce_mail { "off" } else { "on" };
-                format!("~ bounce mail of tenant {}: {switch}", tenant.tenant)
-            }
-            Self::SetKeepContent(set) => {
-                let state = if set.keep_content { "on" } else { "off" };
-                format!("~ kept content of tenant {}: {state}", set.tenant)
+            Self::Setting(tenant, change) => {
+                format!("~ {} of tenant {tenant}{}", change.label, change.detail)
             }
             Self::Tracking(step) => step.text(),
             Self::Webhook(step) => step.text(),
@@ -284,16 +234,9 @@ impl Step {
             Self::Sources(step) => step.json(),
             Self::Tracking(step) => step.json(),
             Self::Webhook(step) => step.json(),
-            Self::SetKeepContent(set) => {
-                json!({ "change": "change", "tenant": set.tenant, "keep_content": set.keep_content })
-            }
             Self::AddTenant(tenant) => json!({ "change": "add", "tenant": tenant.name }),
-            Self::SetQuotas(SetQuotasRequest { tenant, quotas, .. }) => {
-                let quotas = shown(&quotas.unwrap_or_default());
-                json!({ "change": "change", "tenant": tenant, "quotas": quotas.trim_start_matches(": ") })
-            }
-            Self::SetBounceMail(tenant) => {
-                json!({ "change": "change", "tenant": tenant.tenant, "bounce_mail": !tenant.without_bounce_mail })
+            Self::Setting(tenant, change) => {
+                json!({ "change": "change", "tenant": tenant, (change.json.0): change.json.1 })
             }
             Self::AddDomain(domain) => {
                 json!({ "change": "add", "tenant": domain.tenant, "domain": domain.name })
@@ -329,8 +272,7 @@ impl Step {
             Self::Tls(step) => step.make(client).await?,
             Self::Sources(step) => step.make(client).await?,
             Self::AddTenant(request) => admin.add_tenant(request).await.map(drop)?,
-            Self::SetQuotas(request) => admin.set_quotas(request).await.map(drop)?,
-            Self::SetBounceMail(request) => admin.set_bounce_mail(request).await.map(drop)?,
+            Self::Setting(_, change) => admin.update_tenant(change.request).await.map(drop)?,
             Self::AddDomain(request) => admin.add_domain(request).await.map(drop)?,
             Self::SetReturnPath(request) => admin.set_return_path(request).await.map(drop)?,
             Self::RotateDkim(request) => admin.rotate_dkim(request).await.map(drop)?,
@@ -343,31 +285,12 @@ impl Step {
             }
             Self::Tracking(step) => step.make(client).await?,
             Self::Webhook(step) => return step.make(client).await,
-            Self::SetKeepContent(request) => {
-                client.contents().set_keep_content(request).await?;
-            }
             Self::ChangeKey(request) => admin.change_key(request).await.map(drop)?,
             Self::RevokeKey(request) => admin.revoke_key(request).await.map(drop)?,
             Self::RemoveDomain(request) => admin.remove_domain(request).await.map(drop)?,
             Self::RemoveTenant(request) => admin.remove_tenant(request).await.map(drop)?,
         }
         Ok(None)
-    }
-}
-
-/// Quotas with the names of the file: ": messages_per_day 100, max_recipients 5".
-fn shown(quotas: &Quotas) -> String {
-    let all = [
-        ("messages_per_second", quotas.messages_per_second.into()),
-        ("messages_per_day", quotas.messages_per_day),
-        ("max_recipients", quotas.max_recipients.into()),
-        ("max_message_bytes", quotas.max_message_bytes),
-    ];
-    let set = all.into_iter().filter(|(_, quota)| *quota > 0);
-    let set: Vec<String> = set.map(|(name, quota)| format!("{name} {quota}")).collect();
-    match &set[..] {
-        [] => ": none".to_owned(),
-        set => format!(": {}", set.join(", ")),
     }
 }
 
@@ -448,14 +371,5 @@ mod tests {
         assert_eq!(late("2027-06-29T23:59:59Z"), [""; 0]);
         let created = ["+ API key new of tenant acme"];
         assert_eq!(late("2027-06-30T00:00:00Z"), created);
-    }
-
-    #[test]
-    fn no_quotas_are_none() {
-        let step = Step::SetQuotas(SetQuotasRequest {
-            tenant: "acme".into(),
-            ..SetQuotasRequest::default()
-        });
-        assert_eq!(step.text(), "~ quotas of tenant acme: none");
     }
 }

@@ -1,12 +1,11 @@
-//! The webhooks in the file, whether events have subjects, the tags that are counted, and the steps that apply them.
+//! The webhooks in the file, and the steps that apply them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use api::v1::{
-    AddWebhookRequest, ChangeWebhookRequest, RemoveWebhookRequest, SetCountedTagsRequest,
-    SetSubjectsRequest, Webhook, WebhookSettings,
+    AddWebhookRequest, ChangeWebhookRequest, RemoveWebhookRequest, Webhook, WebhookSettings,
 };
 use model::KeyName;
 use serde_json::{Value, json};
@@ -24,7 +23,7 @@ pub(super) type WantedWebhooks = BTreeMap<String, WebhookSettings>;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct WebhookStep {
     tenant: String,
-    /// The name of the webhook. Empty for a setting of the tenant.
+    /// The name of the webhook.
     name: String,
     change: Change,
 }
@@ -34,10 +33,6 @@ enum Change {
     Add(WebhookSettings),
     Replace(WebhookSettings),
     Remove,
-    /// Whether events have subjects.
-    Subjects(bool),
-    /// The tags that statistics are counted by.
-    CountedTags(Vec<String>),
 }
 
 /// Reads the tables of one tenant. Files that they name are relative to `directory`.
@@ -84,18 +79,6 @@ pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<WebhookSte
         let mut step = |name: &str, change| {
             steps.push(WebhookStep { tenant: tenant.to_string(), name: name.to_owned(), change })
         };
-        let mut tenants = known.tenants.iter();
-        let has_subjects = !tenants.any(|own| own.name == tenant.as_str() && own.without_subjects);
-        if wanted.subjects == Some(!has_subjects) {
-            step("", Change::Subjects(!has_subjects));
-        }
-        let record = known.tenants.iter().find(|own| own.name == tenant.as_str());
-        let counted = record.map_or(&[][..], |own| &own.counted_tags);
-        if let Some(tags) = &wanted.counted_tags
-            && !tags.iter().eq(counted)
-        {
-            step("", Change::CountedTags(tags.iter().cloned().collect()));
-        }
         let own = || known.webhooks.iter().filter(|own| own.tenant == tenant.as_str());
         for (name, settings) in &wanted.webhooks {
             match own().find(|own| own.name == *name) {
@@ -124,11 +107,6 @@ impl WebhookStep {
             Change::Remove => {
                 format!("- webhook {name} of tenant {tenant}, with its waiting requests")
             }
-            Change::Subjects(true) => format!("~ subjects in events of tenant {tenant}: on"),
-            Change::Subjects(false) => format!("~ subjects in events of tenant {tenant}: off"),
-            Change::CountedTags(tags) => {
-                format!("~ counted tags of tenant {tenant}: [{}]", tags.join(", "))
-            }
         }
     }
 
@@ -138,12 +116,6 @@ impl WebhookStep {
             Change::Add(_) => json!({ "change": "add", "tenant": tenant, "webhook": name }),
             Change::Replace(_) => json!({ "change": "change", "tenant": tenant, "webhook": name }),
             Change::Remove => json!({ "change": "remove", "tenant": tenant, "webhook": name }),
-            Change::Subjects(subjects) => {
-                json!({ "change": "change", "tenant": tenant, "subjects": subjects })
-            }
-            Change::CountedTags(tags) => {
-                json!({ "change": "change", "tenant": tenant, "counted_tags": tags })
-            }
         }
     }
 
@@ -173,14 +145,6 @@ impl WebhookStep {
             }
             Change::Remove => {
                 webhooks.remove(RemoveWebhookRequest { tenant, name }).await?;
-            }
-            Change::Subjects(subjects) => {
-                let request = SetSubjectsRequest { tenant, without_subjects: !subjects };
-                client.admin().set_subjects(request).await?;
-            }
-            Change::CountedTags(tags) => {
-                let request = SetCountedTagsRequest { tenant, tags };
-                client.admin().set_counted_tags(request).await?;
             }
         }
         Ok(None)

@@ -75,7 +75,7 @@ impl QuotaMeter {
     /// Returns the current allowance of `tenant`. Without Redis, the daily quota is checked only
     /// when the message is complete.
     pub(crate) async fn allowance(&self, tenant: &Tenant) -> Allowance {
-        let Some(quotas) = self.quotas_of(tenant) else {
+        let Ok(Some(quotas)) = self.quotas_of(tenant) else {
             return Allowance::default();
         };
         let known_at = self.clock.now();

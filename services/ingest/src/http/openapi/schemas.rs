@@ -22,7 +22,9 @@ impl Schemas {
         while let Some(message) = open.pop() {
             if in_requests.insert(message.full_name().to_owned()) {
                 open.extend(
-                    message.fields().filter_map(|field| field.kind().as_message().cloned()),
+                    input_fields(&message)
+                        .iter()
+                        .filter_map(|field| field.kind().as_message().cloned()),
                 );
             }
         }
@@ -71,6 +73,7 @@ impl Schemas {
         let is_single = !field.is_list() && !field.is_map();
         let nullable = |value| json!({ "anyOf": [value, { "type": "null" }] });
         let schema = match field.kind() {
+            Kind::Message(known) if known.name() == "FieldMask" => value,
             Kind::Message(_) | Kind::Enum(_) if is_single => nullable(value),
             _ if field.field_descriptor_proto().proto3_optional() => nullable(value),
             _ if message.name() == "SubmitRequest" && ADDRESS_LISTS.contains(&field.name()) => {
@@ -106,6 +109,7 @@ impl Schemas {
                 json!({ "type": "object", "additionalProperties": self.value(&map.map_entry_value_field()) })
             }
             Kind::Message(known) => match known.name() {
+                "FieldMask" => json!({ "type": "string" }),
                 "Timestamp" => json!({ "type": "string", "format": "date-time" }),
                 "Duration" => json!({ "type": "string", "pattern": r"^-?[0-9]+(\.[0-9]{1,9})?s$" }),
                 _ => json!({}),

@@ -1,0 +1,251 @@
+//! The settings of a tenant in the file, and the calls that apply them.
+//!
+//! A setting that is on or off needs no code here: [`TOGGLES`] lists them.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, bail};
+use api::v1::{AddTenantRequest, Quotas, Tenant, TrackingSettings, UpdateTenantRequest};
+use model::{ByteSize, Domain};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::client::tenant::{BOUNCE_MAIL, Switch, TOGGLES, Toggle};
+
+/// The desired settings of a tenant. Those that the file leaves out stay unchanged.
+#[derive(Debug, Default)]
+pub(super) struct WantedSettings {
+    quotas: Option<Quotas>,
+    toggles: Vec<(&'static Toggle, Switch)>,
+    counted_tags: Option<Vec<String>>,
+    tracking: Option<TrackingSettings>,
+}
+
+/// A change of one setting.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct SettingChange {
+    /// The name of the setting for people: "bounce mail".
+    pub(super) label: &'static str,
+    /// The end of the line for people: ": off".
+    pub(super) detail: String,
+    /// The key and the value for programs.
+    pub(super) json: (&'static str, Value),
+    pub(super) request: UpdateTenantRequest,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawQuotas {
+    messages_per_second: Option<u32>,
+    messages_per_day: Option<u64>,
+    max_recipients: Option<u32>,
+    max_message_size: Option<String>,
+}
+
+/// The table `tracking` of a tenant. What it leaves out is off.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct RawTracking {
+    opens: bool,
+    clicks: bool,
+    mode: Option<String>,
+    exempt_hosts: Vec<String>,
+}
+
+impl WantedSettings {
+    /// Checks the keys of the tenant `at` this place in the file, except its name, domains, API keys and webhooks.
+    pub(super) fn read(mut table: toml::Table, at: &str) -> anyhow::Result<Self> {
+        let mut toggles = Vec::new();
+        for toggle in TOGGLES {
+            let is_on: Option<bool> = take(&mut table, toggle.key, at)?;
+            toggles
+                .extend(is_on.map(|is_on| (*toggle, if is_on { Switch::On } else { Switch::Off })));
+        }
+        let quotas = take(&mut table, "quotas", at)?.map(|raw| quotas(&raw, at)).transpose()?;
+        let tracking =
+            take(&mut table, "tracking", at)?.map(|raw| tracking(&raw, at)).transpose()?;
+        let counted_tags: Option<BTreeSet<String>> = take(&mut table, "counted_tags", at)?;
+        if let Some(unknown) = table.keys().next() {
+            let toggles: Vec<&str> = TOGGLES.iter().map(|toggle| toggle.key).collect();
+            let others = "name, domains, keys, webhooks, quotas, tracking, counted_tags";
+            bail!(
+                "{at}: unknown field `{unknown}`, expected one of {others}, {}",
+                toggles.join(", ")
+            );
+        }
+        Ok(Self { quotas, toggles, counted_tags: counted_tags.map(Vec::from_iter), tracking })
+    }
+
+    /// The call that adds the tenant `name` if it is not `known`, and the changes that follow.
+    pub(super) fn difference(
+        &self,
+        name: &str,
+        known: Option<&Tenant>,
+    ) -> (Option<AddTenantRequest>, Vec<SettingChange>) {
+        if let Some(known) = known {
+            return (None, self.changes(known));
+        }
+        let is_off = |(toggle, switch): &(&Toggle, Switch)| {
+            toggle.key == BOUNCE_MAIL.key && *switch == Switch::Off
+        };
+        let (quotas, without_bounce_mail) = (self.quotas, self.toggles.iter().any(is_off));
+        let added =
+            Tenant { name: name.to_owned(), quotas, without_bounce_mail, ..Tenant::default() };
+        (
+            Some(AddTenantRequest { name: name.to_owned(), quotas, without_bounce_mail }),
+            self.changes(&added),
+        )
+    }
+
+    fn changes(&self, own: &Tenant) -> Vec<SettingChange> {
+        let request = |path: &str, settings| UpdateTenantRequest::new(&own.name, &[path], settings);
+        let mut changes = Vec::new();
+        if let Some(quotas) = self.quotas.filter(|quotas| *quotas != own.quotas.unwrap_or_default())
+        {
+            let others = if quotas == Quotas::default() { "" } else { ", and no others" };
+            changes.push(SettingChange {
+                label: "quotas",
+                detail: format!(": {}{others}", shown(&quotas)),
+                json: ("quotas", json!(shown(&quotas))),
+                request: request("quotas", Tenant { quotas: Some(quotas), ..Tenant::default() }),
+            });
+        }
+        for (toggle, switch) in
+            self.toggles.iter().filter(|(toggle, switch)| toggle.state(own) != *switch)
+        {
+            changes.push(SettingChange {
+                label: toggle.label,
+                detail: format!(": {switch}"),
+                json: (toggle.key, json!(*switch == Switch::On)),
+                request: toggle.request(&own.name, *switch),
+            });
+        }
+        if let Some(counted_tags) =
+            self.counted_tags.clone().filter(|tags| *tags != own.counted_tags)
+        {
+            changes.push(SettingChange {
+                label: "counted tags",
+                detail: format!(": [{}]", counted_tags.join(", ")),
+                json: ("counted_tags", json!(counted_tags)),
+                request: request("counted_tags", Tenant { counted_tags, ..Tenant::default() }),
+            });
+        }
+        let off = api::tracking_to_wire(&model::TrackingSettings::default());
+        if self
+            .tracking
+            .as_ref()
+            .is_some_and(|wanted| wanted != own.tracking.as_ref().unwrap_or(&off))
+        {
+            changes.push(SettingChange {
+                label: "tracking",
+                detail: String::new(),
+                json: ("tracking", json!(true)),
+                request: request(
+                    "tracking",
+                    Tenant { tracking: self.tracking.clone(), ..Tenant::default() },
+                ),
+            });
+        }
+        // Each change makes a new revision, so only the first is bound to the one that was read.
+        if let Some(first) = changes.first_mut() {
+            first.request.tenant.get_or_insert_default().revision = own.revision;
+        }
+        changes
+    }
+}
+
+/// Quotas with the names of the API: "messages_per_day 100, max_recipients 5".
+pub(super) fn shown(quotas: &Quotas) -> String {
+    let all = [
+        ("messages_per_second", quotas.messages_per_second.into()),
+        ("messages_per_day", quotas.messages_per_day),
+        ("max_recipients", quotas.max_recipients.into()),
+        ("max_message_bytes", quotas.max_message_bytes),
+    ];
+    let set = all.into_iter().filter(|(_, quota)| *quota > 0);
+    let set: Vec<String> = set.map(|(name, quota)| format!("{name} {quota}")).collect();
+    if set.is_empty() { "none".to_owned() } else { set.join(", ") }
+}
+
+/// Removes `key` from `table`, and reads its value.
+fn take<T: DeserializeOwned>(
+    table: &mut toml::Table,
+    key: &str,
+    at: &str,
+) -> anyhow::Result<Option<T>> {
+    table.remove(key).map(toml::Value::try_into).transpose().with_context(|| format!("{at}.{key}"))
+}
+
+fn quotas(raw: &RawQuotas, at: &str) -> anyhow::Result<Quotas> {
+    let size = raw.max_message_size.as_deref().map(str::parse::<ByteSize>);
+    let size = size.transpose().with_context(|| format!("{at}.quotas.max_message_size"))?;
+    Ok(Quotas {
+        messages_per_second: raw.messages_per_second.unwrap_or_default(),
+        messages_per_day: raw.messages_per_day.unwrap_or_default(),
+        max_recipients: raw.max_recipients.unwrap_or_default(),
+        max_message_bytes: size.map_or(0, |size| size.0),
+    })
+}
+
+fn tracking(raw: &RawTracking, at: &str) -> anyhow::Result<TrackingSettings> {
+    let is_individual = match raw.mode.as_deref() {
+        None | Some("anonymous") => false,
+        Some("individual") => true,
+        Some(other) => {
+            bail!("{at}.tracking.mode: {other:?} is not a mode; write anonymous or individual")
+        }
+    };
+    let host = |host: &String| {
+        host.parse::<Domain>().with_context(|| format!("{at}.tracking.exempt_hosts: {host:?}"))
+    };
+    let exempt_hosts = raw.exempt_hosts.iter().map(host).collect::<Result<_, _>>()?;
+    let settings = model::TrackingSettings {
+        opens: raw.opens,
+        clicks: raw.clicks,
+        is_individual,
+        exempt_hosts,
+    };
+    Ok(api::tracking_to_wire(&settings))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> anyhow::Result<WantedSettings> {
+        WantedSettings::read(text.parse().unwrap(), "tenants[0]")
+    }
+
+    fn lines(text: &str, known: Option<&Tenant>) -> Vec<String> {
+        let (_, changes) = read(text).unwrap().difference("acme", known);
+        changes.iter().map(|change| format!("{}{}", change.label, change.detail)).collect()
+    }
+
+    #[test]
+    fn only_settings_that_differ_are_changed() {
+        let text = "quotas = {}\nbounce_mail = false\nsubjects = true\ncounted_tags = ['b', 'a']\ntracking = {}";
+        let quotas = Some(Quotas { max_recipients: 5, ..Quotas::default() });
+        let known = Tenant { quotas, keep_content: true, ..Tenant::default() };
+        assert_eq!(
+            lines(text, Some(&known)),
+            ["quotas: none", "bounce mail: off", "counted tags: [a, b]"]
+        );
+        assert_eq!(
+            lines(text, None),
+            ["counted tags: [a, b]"],
+            "the others come with the new tenant"
+        );
+    }
+
+    #[test]
+    fn a_wrong_setting_is_named() {
+        for (text, named) in [
+            ("subject = true", "unknown field `subject`"),
+            ("subjects = 'on'", "tenants[0].subjects"),
+        ] {
+            let error = format!("{:#}", read(text).unwrap_err());
+            assert!(error.contains(named), "{error}");
+        }
+    }
+}
