@@ -1,52 +1,22 @@
 //! Compiles the .proto files to Rust, without protoc.
 
+use std::path::{Path, PathBuf};
+
 use prost::Message as _;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
-    let public = [
-        "submission",
-        "tls",
-        "messages",
-        "admin",
-        "audit",
-        "erasure",
-        "content",
-        "blocklists",
-        "dmarc",
-        "suppressions",
-        "operations",
-        "reputation",
-        "sources",
-        "warm_up",
-        "webhooks",
-        "limits",
-        "log",
-        "tracking",
-    ]
-    .map(|name| format!("postrider/v1/{name}.proto"));
-    let internal = [
-        "job",
-        "tls",
-        "directory",
-        "order",
-        "blocklist",
-        "worker",
-        "report",
-        "failure",
-        "content",
-        "source_check",
-        "sources",
-        "webhook",
-    ]
-    .map(|name| format!("postrider/internal/v1/{name}.proto"));
+    let (public, internal) =
+        (protos(root, "postrider/v1")?, protos(root, "postrider/internal/v1")?);
     let descriptors = protox::compile(&public, [root])?;
     #[allow(
         clippy::disallowed_methods,
         reason = "cargo speaks to build scripts through the environment"
     )]
-    let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
+    let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
     std::fs::write(out.join("postrider.bin"), descriptors.encode_to_vec())?;
+    let services = descriptors.file.iter().flat_map(|file| &file.service);
+    std::fs::write(out.join("clients.rs"), clients(services.map(|service| service.name())))?;
     println!("cargo:rerun-if-changed={root}");
     let mut config = tonic_prost_build::Config::new();
     // The module `json` finds a message's descriptor by its name.
@@ -63,4 +33,33 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ])
         .compile_fds_with_config(all, config)?;
     Ok(())
+}
+
+/// The .proto files in `folder`, relative to `root`, and sorted.
+fn protos(root: &str, folder: &str) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(Path::new(root).join(folder))? {
+        files.push(Path::new(folder).join(entry?.file_name()));
+    }
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "proto"));
+    files.sort();
+    Ok(files)
+}
+
+/// The source of the macro `with_clients!`.
+fn clients<'a>(services: impl Iterator<Item = &'a str>) -> String {
+    let row = |service: &str| {
+        let mut name = String::new();
+        for letter in service.chars() {
+            name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
+            name.push(letter.to_ascii_lowercase());
+        }
+        format!("{name}: {name}_client::{service}Client,")
+    };
+    let rows = services.map(row).collect::<Vec<_>>().join(" ");
+    format!(
+        "/// Calls the macro `$then` with a row for each service: `warm_ups: warm_ups_client::WarmUpsClient,`.\n\
+         #[macro_export]\n\
+         macro_rules! with_clients {{ ($then:ident) => {{ $then! {{ {rows} }} }}; }}\n"
+    )
 }

@@ -1,10 +1,31 @@
-//! Who may make each call of the API, and whether the audit trail records it.
+//! The table of the API's calls: who may make each, whether the audit trail records it, and its route by HTTP.
 
+use std::collections::HashMap;
 use std::slice;
+use std::sync::LazyLock;
 
-use model::Scope;
+use model::Scope::{self, Content, Domains, Erase, Keys, Read, Send, Webhooks};
+
+use self::Recording::{Always, Frequent, Never};
+use self::Who::{Admin, Anyone, Either, Tenant};
 
 const PACKAGE: &str = "/postrider.v1.";
+
+/// A call of the API.
+#[derive(Debug)]
+pub struct Call {
+    /// Its service and method: "Admin/AddTenant".
+    pub rpc: &'static str,
+    /// The keys that may make it.
+    pub who: Who,
+    /// Whether the audit trail records it.
+    pub recording: Recording,
+    /// Its HTTP method and path. `{x}` is the request's field `x`. GET and DELETE take the other fields from the query,
+    /// and the other methods from the body.
+    pub route: &'static str,
+    /// Its name in OpenAPI and the SDKs.
+    pub sdk_name: &'static str,
+}
 
 /// The keys that may make a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,61 +68,117 @@ impl Who {
     }
 }
 
-/// The rules for the call at `path`. `None` if the API has no such call.
+/// All calls. By HTTP, the first route that matches is used.
 #[rustfmt::skip]
-pub fn rules(path: &str) -> Option<&'static (Who, Recording)> {
-    use Recording::{Always, Frequent, Never};
-    use Scope::{Content, Domains, Erase, Keys, Read, Send, Webhooks};
-    use Who::{Admin, Anyone, Either, Tenant};
+pub static CALLS: &[Call] = &[
+    call("Submission/Submit",              Tenant(Send),     Never,    "POST /v1/messages",                    "send"),
+    call("Submission/SubmitBatch",         Tenant(Send),     Never,    "POST /v1/messages/batch",              "send_batch"),
+    call("Submission/SubmitStream",        Tenant(Send),     Never,    "POST /v1/messages/stream",             "send_stream"),
+    call("Operations/CancelSelected",      Either(Send),     Always,   "POST /v1/messages/cancel",             "cancel_messages"),
+    call("Operations/Retry",               Either(Send),     Always,   "POST /v1/messages/retry",              "retry_messages"),
+    call("Messages/Get",                   Either(Read),     Never,    "GET /v1/messages/{id}",                "get_message"),
+    call("Messages/Cancel",                Tenant(Send),     Frequent, "POST /v1/messages/{id}/cancel",        "cancel_message"),
+    call("Contents/GetContent",            Either(Content),  Always,   "GET /v1/messages/{id}/content",        "get_message_content"),
+    call("Operations/Explain",             Either(Read),     Never,    "GET /v1/messages/{id}/explain",        "explain_message"),
+    call("Messages/Watch",                 Either(Read),     Frequent, "GET /v1/events",                       "watch_events"),
 
-    Some(match path.strip_prefix(PACKAGE)?.split_once('/')? {
-        ("Submission", "Submit" | "SubmitBatch" | "SubmitStream")                 => &(Tenant(Send), Never),
-        ("Admin", "AddDomain" | "VerifyDomain" | "RotateDkim" | "SetReturnPath")  => &(Either(Domains), Always),
-        ("Admin", "RemoveDomain")                                                 => &(Either(Domains), Always),
-        ("Admin", "GetDomain" | "ListDomains" | "ListTenants")                    => &(Either(Read), Never),
-        ("Admin", "AddTenant" | "RemoveTenant")                                   => &(Admin, Always),
-        // The service checks the scope of each field.
-        ("Admin", "UpdateTenant")                                                 => &(Anyone, Always),
-        ("Admin", "CreateKey" | "ChangeKey" | "RevokeKey")                        => &(Either(Keys), Always),
-        ("Admin", "ListKeys")                                                     => &(Either(Keys), Never),
-        ("Audit", "ListEntries")                                                  => &(Either(Read), Never),
-        ("Blocklists", "GetBlocklistStatus" | "CheckBlocklists")                  => &(Admin, Never),
-        ("Contents", "GetContent")                                                => &(Either(Content), Always),
-        ("DmarcReports", "GetDmarcSummary")                                       => &(Either(Read), Never),
-        ("Erasure", "Erase")                                                      => &(Either(Erase), Always),
-        ("Identity", "WhoAmI")                                                    => &(Anyone, Never),
-        ("Identity", "LogIn" | "LogOut")                                          => &(Anyone, Always),
-        ("Limits", "ListLimits")                                                  => &(Admin, Never),
-        ("Limits", "SetLimits" | "RemoveLimits")                                  => &(Admin, Always),
-        ("Log", "Search")                                                         => &(Either(Read), Frequent),
-        ("Log", "Statistics" | "GetUsage")                                        => &(Either(Read), Never),
-        ("Messages", "Get")                                                       => &(Either(Read), Never),
-        ("Messages", "Cancel")                                                    => &(Tenant(Send), Frequent),
-        ("Messages", "Watch")                                                     => &(Either(Read), Frequent),
-        ("Operations", "Top" | "Explain" | "ListSuspensions")                     => &(Either(Read), Never),
-        ("Operations", "Suspend" | "Resume" | "Retry" | "CancelSelected")         => &(Either(Send), Always),
-        ("Reputation", "GetReputation")                                           => &(Either(Read), Never),
-        ("Reputation", "ListGuardPolicies")                                       => &(Admin, Never),
-        ("Reputation", "SetGuardPolicy" | "RemoveGuardPolicy")                    => &(Admin, Always),
-        ("Sources", "ListSources" | "CheckSource" | "ListPools")                  => &(Admin, Never),
-        ("Sources", "SetSource" | "RemoveSource" | "SetPool" | "RemovePool")      => &(Admin, Always),
-        ("Sources", "SetPoolRules")                                               => &(Admin, Always),
-        ("Suppressions", "Add" | "Remove")                                        => &(Either(Send), Frequent),
-        ("Suppressions", "List")                                                  => &(Either(Read), Frequent),
-        ("Suppressions", "Import")                                                => &(Either(Send), Always),
-        ("Suppressions", "Why")                                                   => &(Either(Read), Never),
-        ("Tls", "ListTlsExemptions")                                              => &(Admin, Never),
-        ("Tls", "SetTlsExemption" | "RemoveTlsExemption")                         => &(Admin, Always),
-        ("Tracking", "SetTrackingHost")                                           => &(Either(Domains), Always),
-        ("Tracking", "SetOptOut")                                                 => &(Either(Send), Frequent),
-        ("Tracking", "GetOptOut")                                                 => &(Either(Read), Never),
-        ("WarmUps", "ListWarmUps")                                                => &(Admin, Never),
-        ("WarmUps", "SetWarmUp" | "StopWarmUp")                                   => &(Admin, Always),
-        ("Webhooks", "Add" | "Change" | "Remove" | "RotateSecret" | "SetEnabled") => &(Either(Webhooks), Always),
-        ("Webhooks", "Test" | "Replay")                                           => &(Either(Webhooks), Always),
-        ("Webhooks", "List" | "ListAttempts")                                     => &(Either(Webhooks), Never),
-        _ => return None,
-    })
+    call("Log/Search",                     Either(Read),     Frequent, "GET /v1/log",                          "search_log"),
+    call("Log/Statistics",                 Either(Read),     Never,    "GET /v1/statistics",                   "get_statistics"),
+    call("Log/GetUsage",                   Either(Read),     Never,    "GET /v1/usage",                        "get_usage"),
+
+    call("Operations/Top",                 Either(Read),     Never,    "GET /v1/queue",                        "get_queue"),
+    call("Operations/ListSuspensions",     Either(Read),     Never,    "GET /v1/suspensions",                  "list_suspensions"),
+    call("Operations/Suspend",             Either(Send),     Always,   "POST /v1/suspensions",                 "suspend"),
+    call("Operations/Resume",              Either(Send),     Always,   "POST /v1/suspensions/resume",          "resume"),
+
+    call("Reputation/GetReputation",       Either(Read),     Never,    "GET /v1/reputation",                   "get_reputation"),
+    call("Reputation/ListGuardPolicies",   Admin,            Never,    "GET /v1/guard-policies",               "list_guard_policies"),
+    call("Reputation/SetGuardPolicy",      Admin,            Always,   "POST /v1/guard-policies",              "set_guard_policy"),
+    call("Reputation/RemoveGuardPolicy",   Admin,            Always,   "DELETE /v1/guard-policies",            "remove_guard_policy"),
+
+    call("Limits/ListLimits",              Admin,            Never,    "GET /v1/limits",                       "list_limits"),
+    call("Limits/SetLimits",               Admin,            Always,   "POST /v1/limits",                      "set_limits"),
+    call("Limits/RemoveLimits",            Admin,            Always,   "DELETE /v1/limits/{provider}",         "remove_limits"),
+
+    call("Tls/ListTlsExemptions",          Admin,            Never,    "GET /v1/tls-exemptions",               "list_tls_exemptions"),
+    call("Tls/SetTlsExemption",            Admin,            Always,   "PUT /v1/tls-exemptions/{domain}",      "set_tls_exemption"),
+    call("Tls/RemoveTlsExemption",         Admin,            Always,   "DELETE /v1/tls-exemptions/{domain}",   "remove_tls_exemption"),
+
+    call("Sources/ListSources",            Admin,            Never,    "GET /v1/sources",                      "list_sources"),
+    call("Sources/SetSource",              Admin,            Always,   "POST /v1/sources",                     "set_source"),
+    call("Sources/RemoveSource",           Admin,            Always,   "DELETE /v1/sources/{name}",            "remove_source"),
+    call("Sources/CheckSource",            Admin,            Never,    "POST /v1/sources/{name}/check",        "check_source"),
+    call("WarmUps/ListWarmUps",            Admin,            Never,    "GET /v1/warm-ups",                     "list_warm_ups"),
+    call("WarmUps/SetWarmUp",              Admin,            Always,   "PUT /v1/warm-ups/{source}",            "set_warm_up"),
+    call("WarmUps/StopWarmUp",             Admin,            Always,   "DELETE /v1/warm-ups/{source}",         "stop_warm_up"),
+    call("Sources/ListPools",              Admin,            Never,    "GET /v1/pools",                        "list_pools"),
+    call("Sources/SetPool",                Admin,            Always,   "POST /v1/pools",                       "set_pool"),
+    call("Sources/RemovePool",             Admin,            Always,   "DELETE /v1/pools/{name}",              "remove_pool"),
+    call("Sources/SetPoolRules",           Admin,            Always,   "PUT /v1/pool-rules",                   "set_pool_rules"),
+    call("Blocklists/GetBlocklistStatus",  Admin,            Never,    "GET /v1/blocklists",                   "get_blocklist_status"),
+    call("Blocklists/CheckBlocklists",     Admin,            Never,    "POST /v1/blocklists/check",            "check_blocklists"),
+
+    call("Suppressions/List",              Either(Read),     Frequent, "GET /v1/suppressions",                 "list_suppressions"),
+    call("Suppressions/Add",               Either(Send),     Frequent, "POST /v1/suppressions",                "add_suppression"),
+    call("Suppressions/Import",            Either(Send),     Always,   "POST /v1/suppressions/import",         "import_suppressions"),
+    call("Suppressions/Why",               Either(Read),     Never,    "GET /v1/suppressions/{recipient}",     "get_suppression"),
+    call("Suppressions/Remove",            Either(Send),     Frequent, "DELETE /v1/suppressions/{recipient}",  "remove_suppression"),
+
+    call("Admin/ListDomains",              Either(Read),     Never,    "GET /v1/domains",                      "list_domains"),
+    call("Admin/AddDomain",                Either(Domains),  Always,   "POST /v1/domains",                     "add_domain"),
+    call("Admin/GetDomain",                Either(Read),     Never,    "GET /v1/domains/{name}",               "get_domain"),
+    call("Admin/RemoveDomain",             Either(Domains),  Always,   "DELETE /v1/domains/{name}",            "remove_domain"),
+    call("Admin/VerifyDomain",             Either(Domains),  Always,   "POST /v1/domains/{name}/verify",       "verify_domain"),
+    call("Admin/RotateDkim",               Either(Domains),  Always,   "POST /v1/domains/{name}/rotate-dkim",  "rotate_dkim"),
+    call("Admin/SetReturnPath",            Either(Domains),  Always,   "PUT /v1/domains/{name}/return-path",   "set_return_path"),
+    call("DmarcReports/GetDmarcSummary",   Either(Read),     Never,    "GET /v1/domains/{name}/reports",       "get_dmarc_summary"),
+
+    call("Admin/ListTenants",              Either(Read),     Never,    "GET /v1/tenants",                      "list_tenants"),
+    call("Admin/AddTenant",                Admin,            Always,   "POST /v1/tenants",                     "add_tenant"),
+    call("Admin/RemoveTenant",             Admin,            Always,   "DELETE /v1/tenants/{name}",            "remove_tenant"),
+    // The service checks the scope of each field (ADR 72).
+    call("Admin/UpdateTenant",             Anyone,           Always,   "PATCH /v1/tenants/{name}",             "update_tenant"),
+
+    call("Tracking/SetTrackingHost",       Either(Domains),  Always,   "PUT /v1/domains/{name}/tracking-host", "set_tracking_host"),
+    call("Tracking/GetOptOut",             Either(Read),     Never,    "GET /v1/tracking/opt-outs/{address}",  "get_opt_out"),
+    call("Tracking/SetOptOut",             Either(Send),     Frequent, "PUT /v1/tracking/opt-outs/{address}",  "set_opt_out"),
+
+    call("Webhooks/List",                  Either(Webhooks), Never,    "GET /v1/webhooks",                     "list_webhooks"),
+    call("Webhooks/Add",                   Either(Webhooks), Always,   "POST /v1/webhooks",                    "add_webhook"),
+    call("Webhooks/Change",                Either(Webhooks), Always,   "PUT /v1/webhooks/{name}",              "change_webhook"),
+    call("Webhooks/Remove",                Either(Webhooks), Always,   "DELETE /v1/webhooks/{name}",           "remove_webhook"),
+    call("Webhooks/RotateSecret",          Either(Webhooks), Always,   "POST /v1/webhooks/{name}/rotate",      "rotate_webhook_secret"),
+    call("Webhooks/SetEnabled",            Either(Webhooks), Always,   "PUT /v1/webhooks/{name}/enabled",      "set_webhook_enabled"),
+    call("Webhooks/Test",                  Either(Webhooks), Always,   "POST /v1/webhooks/{name}/test",        "test_webhook"),
+    call("Webhooks/Replay",                Either(Webhooks), Always,   "POST /v1/webhooks/{name}/replay",      "replay_webhook"),
+    call("Webhooks/ListAttempts",          Either(Webhooks), Never,    "GET /v1/webhooks/{name}/attempts",     "list_webhook_attempts"),
+
+    call("Admin/ListKeys",                 Either(Keys),     Never,    "GET /v1/keys",                         "list_keys"),
+    call("Admin/CreateKey",                Either(Keys),     Always,   "POST /v1/keys",                        "create_key"),
+    call("Admin/ChangeKey",                Either(Keys),     Always,   "PUT /v1/keys/{name}",                  "change_key"),
+    call("Admin/RevokeKey",                Either(Keys),     Always,   "DELETE /v1/keys/{name}",               "revoke_key"),
+    call("Identity/WhoAmI",                Anyone,           Never,    "GET /v1/identity",                     "get_identity"),
+    call("Identity/LogIn",                 Anyone,           Always,   "POST /v1/identity/log-in",             "log_in"),
+    call("Identity/LogOut",                Anyone,           Always,   "POST /v1/identity/log-out",            "log_out"),
+    call("Audit/ListEntries",              Either(Read),     Never,    "GET /v1/audit",                        "list_audit_entries"),
+    call("Erasure/Erase",                  Either(Erase),    Always,   "POST /v1/erasures",                    "erase"),
+];
+
+/// The call at the gRPC `path`, if the API has it.
+pub fn find(path: &str) -> Option<&'static Call> {
+    static BY_RPC: LazyLock<HashMap<&str, &Call>> =
+        LazyLock::new(|| CALLS.iter().map(|call| (call.rpc, call)).collect());
+    BY_RPC.get(path.strip_prefix(PACKAGE)?).copied()
+}
+
+const fn call(
+    rpc: &'static str,
+    who: Who,
+    recording: Recording,
+    route: &'static str,
+    sdk_name: &'static str,
+) -> Call {
+    Call { rpc, who, recording, route, sdk_name }
 }
 
 #[cfg(test)]
@@ -109,13 +186,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_public_call_has_its_rules() {
+    fn every_public_call_has_one_row() {
         let mut unlisted = Vec::new();
         for service in api::json::descriptors().services() {
             let paths = service.methods();
             let paths = paths.map(|method| format!("/{}/{}", service.full_name(), method.name()));
-            unlisted.extend(paths.filter(|path| rules(path).is_none()));
+            unlisted.extend(paths.filter(|path| find(path).is_none()));
         }
-        assert!(unlisted.is_empty(), "add to access/calls.rs: {unlisted:?}");
+        assert!(unlisted.is_empty(), "add to CALLS: {unlisted:?}");
+        for call in CALLS {
+            let rows = CALLS.iter().filter(|other| other.rpc == call.rpc);
+            assert_eq!(rows.count(), 1, "{}", call.rpc);
+        }
     }
 }

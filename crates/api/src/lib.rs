@@ -82,6 +82,8 @@ pub mod internal {
     }
 }
 
+include!(concat!(env!("OUT_DIR"), "/clients.rs"));
+
 /// The longest name of a tag, in bytes.
 pub const TAG_NAME_LIMIT: usize = 64;
 

@@ -64,23 +64,4 @@ macro_rules! services {
     };
 }
 
-services! {
-    admin: admin_client::AdminClient,
-    audit: audit_client::AuditClient,
-    blocklists: blocklists_client::BlocklistsClient,
-    contents: contents_client::ContentsClient,
-    dmarc_reports: dmarc_reports_client::DmarcReportsClient,
-    erasure: erasure_client::ErasureClient,
-    identity: identity_client::IdentityClient,
-    limits: limits_client::LimitsClient,
-    log: log_client::LogClient,
-    messages: messages_client::MessagesClient,
-    operations: operations_client::OperationsClient,
-    reputation: reputation_client::ReputationClient,
-    sources: sources_client::SourcesClient,
-    submission: submission_client::SubmissionClient,
-    suppressions: suppressions_client::SuppressionsClient,
-    tracking: tracking_client::TrackingClient,
-    warm_ups: warm_ups_client::WarmUpsClient,
-    webhooks: webhooks_client::WebhooksClient,
-}
+api::with_clients!(services);

@@ -1,6 +1,6 @@
 //! Records the audit trail, in one place around the router (ADR 58).
 //!
-//! [`calls::rules`] says which calls are recorded, [`fields`] what an entry shows of a request, and [`budget`] how many entries
+//! [`calls::CALLS`] says which calls are recorded, [`fields`] what an entry shows of a request, and [`budget`] how many entries
 //! a tenant may cause. [`trail`] turns entries into events.
 //!
 //! Invariants: a client without a known key causes no entry. A call that is recorded has an entry however it ends, also
@@ -68,7 +68,7 @@ async fn record_call(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let rules = calls::rules(request.uri().path()).copied();
+    let rules = calls::find(request.uri().path()).map(|call| (call.who, call.recording));
     let (who, recording) = rules.unwrap_or((Who::Admin, Recording::Always));
     // The service `Identity` describes the key. Other calls that are not recorded do not need it.
     let needs_key = recording != Recording::Never || who == Who::Anyone;
@@ -113,7 +113,7 @@ async fn read_request(State(trail): State<Arc<Trail>>, request: Request, next: N
         return next.run(request).await;
     };
     if let Some(KnownKey::Tenant(key)) = request.extensions().get()
-        && let Some((_, Recording::Always)) = calls::rules(request.uri().path())
+        && calls::find(request.uri().path()).is_some_and(|call| call.recording == Recording::Always)
         && let Err(refused) = trail.reserve(key)
     {
         return refused.into_http();

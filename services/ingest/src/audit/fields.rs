@@ -141,7 +141,7 @@ mod tests {
     use prost_reflect::Kind;
 
     use super::*;
-    use access::calls::{Recording, rules};
+    use access::calls::{Recording, find};
 
     /// A message with `text` in every string, at every depth.
     fn filled(descriptor: &MessageDescriptor, text: &str) -> DynamicMessage {
@@ -206,8 +206,8 @@ mod tests {
         let mut lines = BTreeSet::new();
         for service in api::json::descriptors().services() {
             for call in service.methods() {
-                let rules = rules(&format!("/{}/{}", service.full_name(), call.name()));
-                if rules.is_some_and(|(_, recording)| *recording != Recording::Never) {
+                let row = find(&format!("/{}/{}", service.full_name(), call.name()));
+                if row.is_some_and(|row| row.recording != Recording::Never) {
                     list_text_fields(&call.input(), &mut lines);
                 }
             }

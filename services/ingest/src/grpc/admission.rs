@@ -166,7 +166,7 @@ impl Admission {
     ) -> Result<(Request, CallGuard, Option<KeyInvalidated>), Status> {
         let path = request.uri().path();
         let (method, is_private) = (Method::of(path), path.starts_with(PRIVATE));
-        let who = calls::rules(path).map(|(who, _)| who);
+        let who = calls::find(path).map(|call| &call.who);
         let is_for_admins = is_private && who.is_none_or(|who| who.includes_admins());
         let is_admin = is_for_admins && self.keys.is_admin(request.headers());
         let (verified, acquired) = match is_private && !is_admin {

@@ -38,10 +38,11 @@ pub(super) async fn run(args: &ReportsArgs) -> anyhow::Result<ExitCode> {
         name: args.name.clone(),
         days: args.days,
     };
-    let summary = match ApiClient::new(&args.server)?.dmarc().get_dmarc_summary(request).await {
-        Ok(summary) => summary.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
+    let summary =
+        match ApiClient::new(&args.server)?.dmarc_reports().get_dmarc_summary(request).await {
+            Ok(summary) => summary.into_inner(),
+            Err(status) => return Ok(report(&args.server.server, &status)),
+        };
     match args.output {
         Output::Json => print(to_json(&summary)?)?,
         Output::Text => page(&summary).print()?,
