@@ -3,7 +3,7 @@
 use model::{Issuer, Tenant};
 use tonic::{Code, Request, Status};
 
-use crate::refusal::violations::{Violations, status};
+use crate::refusal::violations::{invalid, status};
 
 /// The owner of the call's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,11 +48,7 @@ impl Caller {
     pub fn tenant(&self, asked: &str) -> Result<Option<Tenant>, Status> {
         let asked: Option<Tenant> = match asked {
             "" => None,
-            text => {
-                let mut violations = Violations::default();
-                let tenant = violations.check("tenant", text.parse());
-                Some(violations.finish(tenant)?)
-            }
+            text => Some(text.parse().map_err(|problem| invalid("tenant", problem))?),
         };
         match self {
             Self::Admin => Ok(asked),
@@ -72,10 +68,7 @@ impl Caller {
     pub fn one_tenant(&self, asked: &str) -> Result<Tenant, Status> {
         let tenant = self.tenant(asked)?;
         tenant.ok_or_else(|| {
-            let problem = "is missing; with the admin key, name the tenant (--tenant)";
-            let mut violations = Violations::default();
-            violations.add("tenant", problem);
-            violations.into_refusal().into()
+            invalid("tenant", "is missing; with the admin key, name the tenant (--tenant)")
         })
     }
 }

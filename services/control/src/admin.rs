@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use access::caller::Caller;
 use access::keys::VerifiedKey;
-use access::refusal::violations::Violations;
+use access::refusal::violations::invalid;
 use api::v1::admin_server::Admin;
 use api::v1::{
     self, AddDomainRequest, AddTenantRequest, ChangeKeyRequest, CreateKeyRequest,
@@ -228,24 +228,21 @@ impl AdminService {
 }
 
 fn tenant_name(field: &str, text: &str) -> Result<Tenant, Status> {
-    let mut violations = Violations::default();
-    let name = violations.check(field, text.parse());
-    Ok(violations.finish(name)?)
+    text.parse().map_err(|problem| invalid(field, problem))
 }
 
 /// The first label of the return path of `domain`.
 fn label(field: &str, text: &str, domain: &Domain) -> Result<ReturnPathLabel, Status> {
-    let mut violations = Violations::default();
-    let label = violations.check(field, text.parse());
-    if label.is_some() && format!("{text}.{domain}").parse::<Domain>().is_err() {
-        violations
-            .add(field, "makes the return path longer than 253 characters; choose a shorter one");
+    let label = text.parse().map_err(|problem| invalid(field, problem))?;
+    if format!("{text}.{domain}").parse::<Domain>().is_err() {
+        return Err(invalid(
+            field,
+            "makes the return path longer than 253 characters; choose a shorter one",
+        ));
     }
-    Ok(violations.finish(label)?)
+    Ok(label)
 }
 
 pub(crate) fn domain_name(text: &str) -> Result<Domain, Status> {
-    let mut violations = Violations::default();
-    let name = violations.check("name", text.trim_end_matches('.').parse::<Domain>());
-    Ok(violations.finish(name)?)
+    text.trim_end_matches('.').parse().map_err(|problem| invalid("name", problem))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use access::refusal::violations::{Violations, read_time, status};
+use access::refusal::violations::{Violations, invalid, read_time, status};
 use access::secret::{key_sha256, parse_digest};
 use api::v1::{self, CreateKeyRequest, CreateKeyResponse};
 use model::{
@@ -284,9 +284,7 @@ fn read_expiry(end: &prost_types::Timestamp, now: Timestamp) -> Result<Timestamp
 }
 
 fn key_name(text: &str) -> Result<KeyName, Status> {
-    let mut violations = Violations::default();
-    let name = violations.check("name", text.parse());
-    Ok(violations.finish(name)?)
+    text.parse().map_err(|problem| invalid("name", problem))
 }
 
 /// Handles a name that is already taken. Succeeds only for an exact repeat of a call that supplied

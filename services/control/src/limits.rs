@@ -6,7 +6,7 @@
 use std::net::Ipv4Addr;
 
 use access::caller::Caller;
-use access::refusal::violations::{Violations, quoted, status};
+use access::refusal::violations::{Violations, invalid, quoted, status, unavailable};
 use api::internal::{WorkerAnswer, WorkerQuestion};
 use api::v1::limits_server::Limits;
 use api::v1::{
@@ -250,15 +250,4 @@ fn check_keepable(settings: &LimitSettings, published: &LimitSettings) -> Result
         violations.add("start_rate", format!("{start} is above the rate; set {rate} or less"));
     }
     Ok(violations.finish(Some(()))?)
-}
-
-pub(super) fn invalid(field: &str, problem: &str) -> Status {
-    let mut violations = Violations::default();
-    violations.add(field, problem);
-    violations.into_refusal().into()
-}
-
-fn unavailable(error: impl std::fmt::Display) -> Status {
-    tracing::warn!(%error, "limits not read or changed");
-    status(Code::Unavailable, "QUEUE_UNAVAILABLE", "the queue cannot be reached; try again")
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use access::caller::Caller;
 use access::keys::tenant_of;
 use access::memory::{Memory, MessagePermits, or_busy};
-use access::refusal::violations::{Violations, quoted, status, status_with_retry};
+use access::refusal::violations::{invalid, quoted, status, status_with_retry, unavailable_so};
 use api::v1::messages_server::Messages;
 use api::v1::{
     CancelRequest, CancelResponse, GetRequest, GetResponse, JobStatus, WatchRequest, WatchResponse,
@@ -303,21 +303,15 @@ fn jobs_after<'a>(jobs: &'a [JobId], token: &str) -> Result<&'a [JobId], Status>
     }
     let last = jobs.iter().position(|job| job.to_string() == token);
     last.map(|last| &jobs[last + 1..]).ok_or_else(|| {
-        let mut violations = Violations::default();
         let problem =
             "is not the next_page_token of an earlier answer for this id; begin again without it";
-        violations.add("page_token", problem);
-        violations.into_refusal().into()
+        invalid("page_token", problem)
     })
 }
 
 /// Parses the message id or job id of a request.
 pub(crate) fn message_id(id: &str) -> Result<MessageId, Status> {
-    id.parse().or_else(|_| {
-        let mut violations = Violations::default();
-        violations.add("id", not_an_id(id));
-        Ok(violations.finish(None)?)
-    })
+    id.parse().map_err(|_| invalid("id", not_an_id(id)))
 }
 
 /// Explains what an id is, and where to get one.
@@ -337,12 +331,7 @@ fn not_an_id(text: &str) -> String {
 }
 
 fn not_cancelled(error: &QueueError) -> Status {
-    tracing::warn!(%error, "message not cancelled");
-    status(
-        Code::Unavailable,
-        "QUEUE_UNAVAILABLE",
-        "the queue cannot be reached, and the message may still be sent; cancel it again",
-    )
+    unavailable_so(error, "and the message may still be sent; cancel it again")
 }
 
 pub(crate) fn history_unavailable(error: redis_state::HistoryError) -> Status {
@@ -355,12 +344,7 @@ pub(crate) fn history_unavailable(error: redis_state::HistoryError) -> Status {
 }
 
 pub(crate) fn interrupted(error: &QueueError) -> Status {
-    tracing::warn!(%error, "watch interrupted");
-    status(
-        Code::Unavailable,
-        "QUEUE_UNAVAILABLE",
-        "events cannot be read at the moment; try again from the last cursor",
-    )
+    unavailable_so(error, "so events cannot be read at the moment; try again from the last cursor")
 }
 
 /// The class and destination of a job, unless it has ended; an error if this build can read none of its events.

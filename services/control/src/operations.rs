@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::caller::Caller;
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{Violations, unavailable_so};
 use api::v1::operations_server::Operations;
 use api::v1::{
     CancelSelectedRequest, CancelSelectedResponse, ExplainRequest, ExplainResponse, Grouping,
@@ -30,7 +30,7 @@ use api::v1::{
 use model::{Action, Order, Tenant, Timestamp};
 use queue::QueueError;
 use runtime::ServiceHealth;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 pub(crate) use self::jobs::Jobs;
 pub(crate) use self::orders::Orders;
@@ -231,10 +231,5 @@ impl OperationsService {
 }
 
 fn not_counted(error: &QueueError) -> Status {
-    tracing::warn!(%error, "waiting mail not counted");
-    status(
-        Code::Unavailable,
-        "QUEUE_UNAVAILABLE",
-        "the queue cannot be reached, so the waiting mail is not known; check the nats-servers",
-    )
+    unavailable_so(error, "so the waiting mail is not known; check the nats-servers")
 }

@@ -9,7 +9,7 @@ pub(crate) mod warm_up;
 use std::sync::Arc;
 
 use access::caller::Caller;
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{invalid, status};
 use api::FieldError;
 use api::v1::sources_server::Sources;
 use api::v1::{
@@ -67,7 +67,7 @@ impl Sources for SourcesService {
     ) -> Result<Response<SetSourceResponse>, Status> {
         let request = from_admin(request)?;
         let source = api::source_from_wire(&request.source.unwrap_or_default(), &[]);
-        let source = source.map_err(|error| invalid("source.", error))?;
+        let source = source.map_err(|error| invalid_in("source.", error))?;
         let set = |plan: &mut SourcePlan| {
             let stored = plan.sources.get(&source.name);
             let source = self.with_password(source.clone(), &request.password, stored)?;
@@ -115,7 +115,7 @@ impl Sources for SourcesService {
             "" => DEFAULT_CHECK_DOMAIN,
             to => to,
         };
-        let to = to.parse().map_err(|error| refuse("to", error))?;
+        let to = to.parse().map_err(|error| invalid("to", error))?;
         let (plan, _) = plan::read(&self.directory)?;
         if !plan.has_source(source.as_str()) {
             return Err(not_found("SOURCE_NOT_FOUND", "source", source.as_str()));
@@ -143,7 +143,7 @@ impl Sources for SourcesService {
     ) -> Result<Response<v1::Pool>, Status> {
         let SetPoolRequest { pool, revision } = from_admin(request)?;
         let pool = api::pool_from_wire(&pool.unwrap_or_default());
-        let pool = pool.map_err(|error| invalid("pool.", error))?;
+        let pool = pool.map_err(|error| invalid_in("pool.", error))?;
         let set = |plan: &mut SourcePlan| Ok(plan.pools.insert(pool.name.clone(), pool.clone()));
         plan::change(&self.directory, revision, set).await?;
         tracing::info!(pool = %pool.name, "pool set");
@@ -170,7 +170,8 @@ impl Sources for SourcesService {
     ) -> Result<Response<SetPoolRulesResponse>, Status> {
         let SetPoolRulesRequest { rules, revision } = from_admin(request)?;
         let check = |(index, rule)| {
-            api::rule_from_wire(rule).map_err(|error| invalid(&format!("rules[{index}]."), error))
+            api::rule_from_wire(rule)
+                .map_err(|error| invalid_in(&format!("rules[{index}]."), error))
         };
         let rules = rules.iter().enumerate().map(check);
         let rules = rules.collect::<Result<Vec<_>, _>>()?;
@@ -197,7 +198,7 @@ impl SourcesService {
                 continue;
             };
             if let Some(problem) = self.limits.mistake_in(provider).await {
-                return Err(refuse(&format!("rules[{index}].provider"), problem));
+                return Err(invalid(format!("rules[{index}].provider"), problem));
             }
         }
         Ok(())
@@ -235,7 +236,7 @@ impl SourcesService {
             Some(kept) => kept.clone(),
             None if password.is_empty() => {
                 let problem = "is missing; a new server or user name needs its password";
-                return Err(refuse("password", problem));
+                return Err(invalid("password", problem));
             }
             None => {
                 let sealed = sealer.seal(password.as_bytes(), &place);
@@ -252,11 +253,11 @@ fn check_password(source: &SourceRecord, password: &str) -> Result<(), Status> {
         Way::Local(_) | Way::Relay { .. } => MAX_RELAY_PASSWORD,
     };
     if source.login.is_none() && !password.is_empty() {
-        return Err(refuse("source.username", "is missing; a password needs a user name"));
+        return Err(invalid("source.username", "is missing; a password needs a user name"));
     }
     if password.len() > max || password.contains(char::is_control) {
         let problem = format!("must be at most {max} bytes without control characters");
-        return Err(refuse("password", problem));
+        return Err(invalid("password", problem));
     }
     Ok(())
 }
@@ -268,17 +269,11 @@ pub(super) fn from_admin<T>(request: Request<T>) -> Result<T, Status> {
 }
 
 fn name<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Status> {
-    text.parse().map_err(|error| refuse("name", error))
+    text.parse().map_err(|error| invalid("name", error))
 }
 
-fn invalid(parent: &str, FieldError { field, problem }: FieldError) -> Status {
-    refuse(&format!("{parent}{field}"), problem)
-}
-
-fn refuse(field: &str, problem: impl std::fmt::Display) -> Status {
-    let mut violations = Violations::default();
-    violations.add(field, problem);
-    violations.into_refusal().into()
+fn invalid_in(parent: &str, FieldError { field, problem }: FieldError) -> Status {
+    invalid(format!("{parent}{field}"), problem)
 }
 
 fn not_found(reason: &str, kind: &str, name: &str) -> Status {

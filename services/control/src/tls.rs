@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use access::caller::Caller;
-use access::refusal::violations::status;
+use access::refusal::violations::{invalid, status, unavailable};
 use api::v1::tls_server::Tls;
 use api::v1::{
     self, ListTlsExemptionsRequest, ListTlsExemptionsResponse, RemoveTlsExemptionRequest,
@@ -14,10 +14,8 @@ use api::v1::{
 use model::{
     Clock, DirectoryRecord, Domain, TLS_EXEMPTION_PREFIX, TlsExemption, tls_exemption_key,
 };
-use queue::{ChangeError, Directory};
+use queue::Directory;
 use tonic::{Code, Request, Response, Status};
-
-use super::limits::invalid;
 
 /// So few that one answer lists them all.
 const MAX_EXEMPTIONS: usize = 1000;
@@ -92,10 +90,4 @@ impl Tls for TlsService {
         tracing::info!(%domain, "exemption from TLS policies removed");
         Ok(Response::new(RemoveTlsExemptionResponse {}))
     }
-}
-
-fn unavailable(error: ChangeError) -> Status {
-    tracing::warn!(%error, "exemption from TLS policies not changed");
-    let problem = "the queue cannot be reached; try again";
-    status(Code::Unavailable, "QUEUE_UNAVAILABLE", problem)
 }

@@ -6,7 +6,7 @@ mod settings;
 use std::sync::Arc;
 
 use access::caller::Caller;
-use access::refusal::violations::{Violations, read_time, status};
+use access::refusal::violations::{invalid, read_time, status, unavailable};
 use api::StoredWebhook;
 use api::v1::webhooks_server::Webhooks;
 use api::v1::{
@@ -18,7 +18,7 @@ use api::v1::{
 };
 use model::{KeyName, Tenant};
 use prost::Message as _;
-use queue::{Queue, QueueError};
+use queue::Queue;
 use routing::Dialable;
 use runtime::Tasks;
 use signing::Sealer;
@@ -144,9 +144,8 @@ impl Webhooks for Endpoints {
             true => Ok(since),
             false => Err("is in the future; give an earlier time".to_owned()),
         });
-        let mut violations = Violations::default();
-        let since = violations.check("since", since);
-        let replay = self.start_replay(found, violations.finish(since)?).await?.replay;
+        let since = since.map_err(|problem| invalid("since", problem))?;
+        let replay = self.start_replay(found, since).await?.replay;
         Ok(Response::new(ReplayWebhookResponse { replay }))
     }
 
@@ -176,12 +175,5 @@ impl Endpoints {
 
 fn names<T>(request: &Request<T>, tenant: &str, name: &str) -> Result<(Tenant, KeyName), Status> {
     let tenant = Caller::of(request).one_tenant(tenant)?;
-    let mut violations = Violations::default();
-    let name = violations.check("name", name.parse());
-    Ok((tenant, violations.finish(name)?))
-}
-
-fn unavailable(error: QueueError) -> Status {
-    tracing::warn!(%error, "call about a webhook failed");
-    status(Code::Unavailable, "QUEUE_UNAVAILABLE", "the queue did not answer; try again")
+    Ok((tenant, name.parse().map_err(|problem| invalid("name", problem))?))
 }

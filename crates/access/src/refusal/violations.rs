@@ -7,7 +7,7 @@ use model::Timestamp;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use super::{FieldFault, Refusal};
+use super::{FieldFault, Reason, Refusal};
 
 /// The `domain` of every `google.rpc.ErrorInfo`.
 pub const DOMAIN: &str = "postrider";
@@ -62,6 +62,25 @@ impl Violations {
         let more = if self.more > 0 { format!("; and {} more", self.more) } else { String::new() };
         Refusal::of_fields(lines.join("; ") + &more, self.found)
     }
+}
+
+/// The status for a request with one invalid field. `problem` says why, and how to correct it.
+pub fn invalid(field: impl Into<String>, problem: impl std::fmt::Display) -> Status {
+    let mut violations = Violations::default();
+    violations.add(field, problem);
+    violations.into_refusal().into()
+}
+
+/// The status for an error of the queue in a call that submits no mail. Only the log has the `error`.
+pub fn unavailable(error: impl std::fmt::Display) -> Status {
+    unavailable_so(error, "so the call has failed; try again")
+}
+
+/// Like [`unavailable`], for a call whose client must know the `consequence`: "so ...; repeat it".
+pub fn unavailable_so(error: impl std::fmt::Display, consequence: &str) -> Status {
+    tracing::warn!(%error, consequence, "call failed, queue unavailable");
+    Refusal::new(Reason::QueueUnavailable, format!("the queue cannot be reached, {consequence}"))
+        .into()
 }
 
 /// Converts a client's timestamp. The error hints at milliseconds, which are a common mistake.

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use access::refusal::violations::status;
+use access::refusal::violations::{status, unavailable};
 use queue::{ChangeError, Directory, Record};
 use tonic::{Code, Status};
 
@@ -53,9 +53,7 @@ pub(crate) fn not_changed(name: impl Display, error: &ChangeError) -> Status {
     if matches!(error, ChangeError::Outdated) {
         return outdated(name);
     }
-    tracing::warn!(%error, "directory not changed");
-    let problem = "the change could not be stored; try again";
-    status(Code::Unavailable, "QUEUE_NOT_WRITABLE", problem)
+    unavailable(error)
 }
 
 /// The status for a record that a newer build has written.

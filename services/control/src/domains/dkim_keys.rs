@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{invalid, status};
 use api::v1::DkimOptions;
 use model::{DkimAlgorithm, DkimKey, KeyStage, SendingDomain, Timestamp};
 use signing::{ImportError, NewKey, Sealer};
@@ -44,11 +44,7 @@ impl KeyChoice {
                 Err(("dkim.algorithms", "must be empty when a key is imported".to_owned()))
             }
         };
-        choice.map_err(|(field, problem)| {
-            let mut violations = Violations::default();
-            violations.add(field, problem);
-            violations.into_refusal().into()
-        })
+        choice.map_err(|(field, problem)| invalid(field, problem))
     }
 
     /// Whether `keys` are what was asked for.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use access::caller::Caller;
 use access::memory::Memory;
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{invalid, status};
 use api::v1;
 use api::v1::contents_server::Contents;
 use mail_parser::{MessageParser, MessagePart, MimeHeaders as _, PartType};
@@ -32,9 +32,8 @@ impl Contents for ContentsService {
         request: Request<v1::GetContentRequest>,
     ) -> Result<Response<v1::KeptContent>, Status> {
         let tenant = Caller::of(&request).one_tenant(&request.get_ref().tenant)?;
-        let mut violations = Violations::default();
-        let id = violations.check("id", request.get_ref().id.parse::<MessageId>());
-        let id = violations.finish(id)?;
+        let id =
+            request.get_ref().id.parse::<MessageId>().map_err(|problem| invalid("id", problem))?;
         let database = self.log.as_ref().ok_or_else(log::no_database)?;
         let found = database.content(&tenant, id, self.tenants.clock.now());
         let found = found.await.map_err(log::status)?;

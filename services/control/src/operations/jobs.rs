@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use access::caller::Caller;
-use access::refusal::violations::status;
+use access::refusal::violations::unavailable_so;
 use api::internal::{HeldJob, ProviderTraffic, WorkerQuestion};
 use api::v1::{Cause, Event as WireEvent, ExplainResponse, Explanation, JobStatus, Limit, TopRow};
 use classify::Classifier;
@@ -11,7 +11,7 @@ use model::{Clock, Event, JobId, Order, Provider, Selectable, Tenant};
 use queue::{Publisher, Queue, QueueError};
 use redis_state::History;
 use tokio::time::Instant;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::explain::Case;
 use super::forecast::Forecast;
@@ -203,12 +203,7 @@ fn provider(last: &Event, reports: &WorkerReports) -> Option<Provider> {
 }
 
 fn not_asked(error: &QueueError) -> Status {
-    tracing::warn!(%error, "queue unreachable, cannot explain why a message waits");
-    status(
-        Code::Unavailable,
-        "QUEUE_UNAVAILABLE",
-        "the queue cannot be reached, so the reason for the wait is unknown; check the nats-servers",
-    )
+    unavailable_so(error, "so the reason for the wait is unknown; check the nats-servers")
 }
 
 /// The provider's `traffic` with the limit of the job's own pool, if a worker has named one.

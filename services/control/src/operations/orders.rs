@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::refusal::violations::status;
+use access::refusal::violations::{status, unavailable_so};
 use bytes::Bytes;
 use model::{
     Action, Class, Clock, Domain, Issuer, Order, Provider, Removal, Selectable, Selection,
@@ -321,12 +321,7 @@ pub(super) fn not_changed(error: &ChangeError) -> Status {
 }
 
 pub(super) fn not_reached(error: &QueueError) -> Status {
-    tracing::warn!(%error, "operator's order carried out only in part");
-    status(
-        Code::Unavailable,
-        "QUEUE_UNAVAILABLE",
-        "the queue cannot be reached, and the order may have been carried out in part; repeat it",
-    )
+    unavailable_so(error, "and the order may have been carried out in part; repeat it")
 }
 
 #[cfg(test)]

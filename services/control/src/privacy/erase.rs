@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use access::caller::Caller;
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{Violations, status, unavailable_so};
 use api::v1::erasure_server;
 use api::v1::{EraseRequest, ErasureReceipt};
 use bytes::Bytes;
@@ -222,9 +222,7 @@ fn keys_of(addresses: &[String]) -> Result<Vec<RecipientKey>, Status> {
 }
 
 fn interrupted(error: &dyn std::error::Error) -> Status {
-    tracing::warn!(%error, "erasure carried out only in part");
-    let problem = "the queue cannot be reached, and the erasure is not complete; repeat it";
-    status(Code::Unavailable, "QUEUE_UNAVAILABLE", problem)
+    unavailable_so(error, "and the erasure is not complete; repeat it")
 }
 
 #[cfg(test)]

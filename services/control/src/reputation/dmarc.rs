@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use access::caller::Caller;
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{invalid, unavailable};
 use api::v1::dmarc_reports_server::DmarcReports;
 use api::v1::{self, DmarcOrigin, DmarcSummary, GetDmarcSummaryRequest, RejectReadiness};
 use model::SendingDomain;
@@ -11,7 +11,7 @@ use queue::DmarcStore;
 use reputation::dmarc::{
     self, Counts, History, KEPT_DAYS, Origin, Readiness, Reporter, Sender, Summary, Unread,
 };
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::admin::domain_name;
 use crate::domains::Domains;
@@ -33,10 +33,10 @@ impl DmarcReports for DmarcService {
         let GetDmarcSummaryRequest { tenant, name, days } = request.into_inner();
         let (tenant, name) = (caller.tenant(&tenant)?, domain_name(&name)?);
         if days > KEPT_DAYS {
-            let mut violations = Violations::default();
-            violations
-                .add("days", format!("must be from 1 to {KEPT_DAYS}; older reports are not kept"));
-            return Err(violations.into_refusal().into());
+            return Err(invalid(
+                "days",
+                format!("must be from 1 to {KEPT_DAYS}; older reports are not kept"),
+            ));
         }
         let found = self.domains.find(tenant.as_ref(), &name)?;
         self.summary(&found.domain, days).await.map(Response::new)
@@ -51,14 +51,8 @@ impl DmarcService {
         days: u32,
     ) -> Result<DmarcSummary, Status> {
         let days = if days == 0 { KEPT_DAYS } else { days };
-        let (stored, _) = self.store.read(&domain.tenant, &domain.name).await.map_err(|error| {
-            tracing::warn!(%error, "DMARC reports not read");
-            status(
-                Code::Unavailable,
-                "QUEUE_UNAVAILABLE",
-                "the reports could not be read; try again",
-            )
-        })?;
+        let (stored, _) =
+            self.store.read(&domain.tenant, &domain.name).await.map_err(unavailable)?;
         let summary = History::decode(&stored, domain).summary(days, self.domains.clock.now());
         Ok(show(domain, days, summary))
     }

@@ -6,7 +6,7 @@ mod gauges;
 
 use std::sync::Arc;
 
-use access::refusal::violations::{Violations, status};
+use access::refusal::violations::{Violations, invalid, status};
 use api::v1::warm_ups_server::WarmUps;
 use api::v1::{
     self, ListWarmUpsRequest, ListWarmUpsResponse, SetWarmUpRequest, StopWarmUpRequest,
@@ -52,9 +52,8 @@ impl WarmUps for WarmUpService {
         request: Request<SetWarmUpRequest>,
     ) -> Result<Response<v1::WarmUp>, Status> {
         let request = from_admin(request)?;
-        let mut violations = Violations::default();
-        let source = violations.check("source", request.source.parse::<Source>());
-        let source = violations.finish(source)?;
+        let source: Source =
+            request.source.parse().map_err(|problem| invalid("source", problem))?;
         self.check_source(&source)?;
         let end = self.reader.end().await.map_err(ChangeError::Queue);
         let end = end.map_err(|error| not_changed(&source, &error))?;
@@ -75,9 +74,8 @@ impl WarmUps for WarmUpService {
         &self,
         request: Request<StopWarmUpRequest>,
     ) -> Result<Response<StopWarmUpResponse>, Status> {
-        let mut violations = Violations::default();
-        let source = violations.check("source", from_admin(request)?.source.parse::<Source>());
-        let source = violations.finish(source)?;
+        let source: Source =
+            from_admin(request)?.source.parse().map_err(|problem| invalid("source", problem))?;
         if !self.stop(&source).await? {
             let problem = format!("source: {source} has no warm-up; see: postrider source list");
             return Err(status(Code::NotFound, "WARM_UP_NOT_FOUND", &problem));

@@ -2,7 +2,7 @@
 
 use access::caller::Caller;
 use access::refusal::Refusal;
-use access::refusal::violations::{Violations, quoted, read_time, status};
+use access::refusal::violations::{Violations, invalid, quoted, read_time, status};
 use api::v1::{ImportedAddress, SuppressionScope as WireScope};
 use model::{
     Address, Domain, RecipientKey, Suppression, SuppressionOrigin, SuppressionReason,
@@ -33,9 +33,7 @@ pub(super) fn target(caller: &Caller, tenant: &str, all_tenants: bool) -> Result
         (false, _) => Some(caller.one_tenant(tenant)?),
         (true, SuppressionOrigin::Administrator) if tenant.is_empty() => None,
         (true, SuppressionOrigin::Administrator) => {
-            let mut violations = Violations::default();
-            violations.add("tenant", "must be empty if all_tenants is set");
-            violations.finish(None)?
+            return Err(invalid("tenant", "must be empty if all_tenants is set"));
         }
         (true, SuppressionOrigin::Tenant | SuppressionOrigin::Event) => {
             return Err(status(

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::refusal::violations::unavailable;
 use model::{
     DirectoryRecord, Removal, Tenant, api_key_prefix, domain_prefix, removal_key, tenant_key,
 };
@@ -20,7 +21,6 @@ use crate::operations::Orders;
 use crate::reputation::GuardRecords;
 use crate::sources::forget_tenant;
 use crate::suppressions::Writer;
-use crate::tenants::tracking::unavailable;
 use crate::webhooks::Endpoints;
 
 /// How long it takes until every ingest refuses a revoked key, and has finished the calls that had begun.

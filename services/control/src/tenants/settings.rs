@@ -3,7 +3,7 @@
 use access::caller::Caller;
 use access::calls::Who::{self, Admin, Either};
 use access::keys::ApiKeyError;
-use access::refusal::violations::{Violations, quoted};
+use access::refusal::violations::{Violations, invalid, quoted};
 use api::TenantUpdate;
 use api::v1::{self, TrackingMode, UpdateTenantRequest};
 use model::Scope::{Content, Domains, Webhooks};
@@ -43,9 +43,7 @@ pub(crate) fn check(
     let tags = &mut request.tenant.get_or_insert_default().counted_tags;
     tags.sort();
     tags.dedup();
-    let mut violations = Violations::default();
-    let update = violations.check("update_mask", TenantUpdate::of(&request));
-    let update = violations.finish(update)?;
+    let update = TenantUpdate::of(&request).map_err(|problem| invalid("update_mask", problem))?;
     if let Some(key) = key {
         update.changes().iter().try_for_each(|change| check_key(key, change.setting()))?;
     }

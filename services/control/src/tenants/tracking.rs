@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use access::caller::Caller;
-use access::refusal::violations::{Violations, quoted, status};
+use access::refusal::violations::{invalid, quoted, status, unavailable};
 use api::v1::tracking_server::Tracking;
 use api::v1::{GetOptOutRequest, OptOut, SendingDomain, SetOptOutRequest, SetTrackingHostRequest};
 use model::{Address, Domain, RecipientKey, ReturnPathLabel, Tenant};
-use queue::{OptOuts, QueueError};
+use queue::OptOuts;
 use tonic::{Code, Request, Response, Status};
 
 use crate::admin::domain_name;
@@ -82,11 +82,9 @@ impl TrackingService {
     ) -> Result<(Tenant, RecipientKey), Status> {
         let tenant = caller.one_tenant(tenant)?;
         self.tenants.check_exists(&tenant)?;
-        let mut violations = Violations::default();
-        let read =
-            Address::accept(address).map_err(|problem| format!("{} {problem}", quoted(address)));
-        let address = violations.check("address", read);
-        Ok((tenant, RecipientKey::of(&violations.finish(address)?)))
+        let address = Address::accept(address)
+            .map_err(|problem| invalid("address", format!("{} {problem}", quoted(address))))?;
+        Ok((tenant, RecipientKey::of(&address)))
     }
 
     /// Refuses a new opt-out if the tenant is at its limit.
@@ -121,13 +119,5 @@ fn host_label(text: &str, domain: &model::SendingDomain) -> Result<ReturnPathLab
         Ok(label) if is_short => Ok(label),
         Ok(_) | Err(_) => Err("must be one short DNS label such as \"links\", without the domain"),
     };
-    let mut violations = Violations::default();
-    let label = violations.check("label", label);
-    Ok(violations.finish(label)?)
-}
-
-/// The status for an error of the stream of opt-outs.
-pub(super) fn unavailable(error: QueueError) -> Status {
-    tracing::warn!(%error, "opt-outs not read or changed");
-    status(Code::Unavailable, "QUEUE_NOT_WRITABLE", "the opt-outs are not available; try again")
+    label.map_err(|problem| invalid("label", problem))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::refusal::violations::status;
+use access::refusal::violations::{status, unavailable};
 use api::internal::{WebhookCheckpoint, WebhookSecrets};
 use api::v1::{
     AddWebhookResponse, RotateWebhookSecretResponse, Webhook, WebhookReplay, WebhookSettings,
@@ -19,7 +19,6 @@ use signing::Sealer;
 use tonic::{Code, Status};
 
 use super::settings::{CheckedSettings, new_key, secret_text};
-use super::unavailable;
 use crate::answer::change::{not_changed, unreadable};
 use crate::tenants::Tenants;
 
