@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use model::JobId;
 use redis_state::{History, HistoryError, Settings};
-use tokio::time::Instant;
 
 use crate::server::RedisServer;
 
@@ -27,15 +27,17 @@ async fn wait_for_redis(history: &History) {
     tokio::time::timeout(TIMEOUT, answers).await.expect("it never came back");
 }
 
+/// Whether a call fails when it is first polled, so without waiting for the network or a timer.
+fn fails_without_waiting(history: &History) -> bool {
+    matches!(history.done(JobId::fresh()).now_or_never(), Some(Err(HistoryError::Unavailable)))
+}
+
 #[tokio::test]
 async fn a_history_works_once_redis_is_there() {
     let mut server = RedisServer::absent();
     let history = history(&server);
-    let start = Instant::now();
-    for _ in 0..100 {
-        assert!(history.done(JobId::fresh()).await.unwrap_err().is_transient());
-    }
-    assert!(start.elapsed() < Duration::from_millis(200), "{:?}", start.elapsed());
+    assert!(history.done(JobId::fresh()).await.unwrap_err().is_transient());
+    assert!(fails_without_waiting(&history));
     server.launch();
     wait_for_redis(&history).await;
 }
@@ -59,11 +61,7 @@ async fn a_frozen_redis_delays_one_call() {
     wait_for_redis(&history).await;
     server.freeze();
     assert!(matches!(history.done(JobId::fresh()).await, Err(HistoryError::Timeout)));
-    let start = Instant::now();
-    for _ in 0..100 {
-        assert!(matches!(history.done(JobId::fresh()).await, Err(HistoryError::Unavailable)));
-    }
-    assert!(start.elapsed() < Duration::from_millis(200), "{:?}", start.elapsed());
+    assert!(fails_without_waiting(&history));
     server.thaw();
     wait_for_redis(&history).await;
 }

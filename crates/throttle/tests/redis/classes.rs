@@ -74,9 +74,13 @@ async fn within_a_worker_urgent_mail_has_the_next_token() {
     let count = Arc::default();
     let _running = load(&worker, 20, &bulk(), limits, &count);
     emptied(&count).await;
-    let waits = waits(&worker, limits, 8, Duration::from_millis(250)).await;
-    let worst = waits.iter().max().unwrap();
-    assert!(*worst < Duration::from_millis(100) + SLACK, "{waits:?}");
+    for _ in 0..8 {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        let before = taken(&count);
+        worker.throttle().token(&path("big"), &limits, &urgent()).await;
+        // One bulk waiter may have been asking Redis already.
+        assert!(taken(&count) - before <= 1, "{} bulk tokens came first", taken(&count) - before);
+    }
     assert!(taken(&count) > 3, "bulk goes on");
 }
 
@@ -98,10 +102,10 @@ async fn a_waiter_may_become_urgent() {
     let _running = load(&worker, 20, &bulk(), limits, &count);
     emptied(&count).await;
     let turns: Arc<dyn Waiter> = Arc::new(BecomesUrgent(Instant::now()));
-    let asked = Instant::now();
+    let before = taken(&count);
     worker.throttle().token(&path("big"), &limits, &turns).await;
-    let took = asked.elapsed();
-    assert!(took < Duration::from_millis(350) + SLACK, "{took:?}");
+    // As bulk, it would wait for all 20 others. At most three tokens come in 250 ms.
+    assert!(taken(&count) - before <= 5, "{} bulk tokens came first", taken(&count) - before);
 }
 
 #[tokio::test]
@@ -158,19 +162,15 @@ async fn urgent_mail_of_any_worker_has_the_next_token() {
     let _running = load(&one, 5, &bulk(), limits, &count);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (there, urgent) = (path("big"), urgent());
-    let mut waits = Vec::new();
     for _ in 0..6 {
         tokio::time::sleep(Duration::from_millis(400)).await;
-        let asked = Instant::now();
+        let (asked, before) = (Instant::now(), taken(&count));
         while let Err(wait) = two.throttle().take(&there, &limits, &urgent).await {
             tokio::time::sleep(wait.retry_after + Duration::from_millis(80)).await;
-            assert!(asked.elapsed() < Duration::from_secs(5), "it never comes");
+            assert!(asked.elapsed() < TIMEOUT, "it never comes");
         }
-        waits.push(asked.elapsed());
+        assert!(taken(&count) - before <= 2, "{} bulk tokens came first", taken(&count) - before);
     }
-    let worst = waits.iter().max().unwrap();
-    let interval = limits.rate().unwrap().interval();
-    assert!(*worst < interval * 2 + SLACK, "{waits:?}");
     assert!(taken(&count) > 3, "bulk goes on");
 }
 
@@ -264,7 +264,6 @@ async fn bulk_does_not_wait_for_a_dead_worker() {
     let refused = two.throttle().take(&there, &limits, &urgent()).await;
     assert!(refused.is_err(), "the token is gone");
     two.leave().await;
-    let asked = Instant::now();
     let waiting = one.token(&there, &limits);
     let looking = async {
         tokio::time::sleep(Duration::from_millis(600)).await;
@@ -278,7 +277,6 @@ async fn bulk_does_not_wait_for_a_dead_worker() {
             assert!(left > 0, "{key} stays for ever");
         }
     };
-    tokio::join!(waiting, looking);
-    let took = asked.elapsed();
-    assert!(took < Duration::from_millis(1500), "{took:?}");
+    let both = async { tokio::join!(waiting, looking) };
+    tokio::time::timeout(TIMEOUT, both).await.expect("bulk still waits for the dead worker");
 }

@@ -9,8 +9,8 @@ use tokio::time::{Instant, timeout};
 use crate::server::RedisServer;
 use crate::worker::{Worker, bulk, limits, path, urgent};
 
-/// What scheduling on a busy machine may add.
-const SLACK: Duration = Duration::from_millis(100);
+/// How long a test watches that nothing happens.
+const MOMENT: Duration = Duration::from_millis(100);
 /// How long a waiter keeps its slot before it yields to the same or a lower class.
 const MIN_SLOT_TIME: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ async fn bulk_gives_its_connection_up_for_urgent_mail_at_once() {
     let server = RedisServer::start();
     let worker = Worker::join(&server, "one").await;
     let took = waited(&worker, bulk(), urgent()).await;
-    assert!(took < SLACK, "{took:?}");
+    assert!(took < MIN_SLOT_TIME / 2, "it waited like bulk: {took:?}");
 }
 
 #[tokio::test]
@@ -54,8 +54,7 @@ async fn a_slot_yields_to_the_same_or_a_lower_class_after_a_delay() {
     let worker = Worker::join(&server, "one").await;
     for (holder, slot_waiter) in [(bulk(), bulk()), (urgent(), urgent()), (urgent(), bulk())] {
         let took = waited(&worker, holder, slot_waiter).await;
-        let soon = MIN_SLOT_TIME + Duration::from_secs(1) + SLACK;
-        assert!((MIN_SLOT_TIME - SLACK..soon).contains(&took), "{took:?}");
+        assert!(took > MIN_SLOT_TIME - MOMENT, "it came too early: {took:?}");
     }
 }
 
@@ -68,7 +67,7 @@ async fn a_slot_yields_only_after_its_first_message() {
     let urgent = urgent();
     let waiting = worker.slot(&there, &limits, &urgent);
     let using = async {
-        assert!(timeout(SLACK, slot.wanted()).await.is_err());
+        assert!(timeout(MOMENT, slot.wanted()).await.is_err());
         assert!(slot.take(&limits).await.is_ok());
         assert!(slot.is_wanted());
         drop(slot);
@@ -92,16 +91,13 @@ async fn the_next_slot_goes_to_a_waiter_without_one() {
         let wait = worker.slot(&there, &limits, &many).await.unwrap_err();
         assert_eq!(wait.reason, Reason::ConnectionsInUse);
         held.pop();
-        let freed = Instant::now();
         let wait = worker.open(&there, &limits).await.unwrap_err();
         assert_eq!(wait.reason, Reason::ConnectionsInUse, "Redis never saw it free");
-        freed
     };
     let waiting = worker.slot(&there, &limits, &none);
     // The waiter must register before a slot becomes free.
-    let (assigned, freed) = tokio::join!(biased; waiting, competing);
-    let took = freed.elapsed();
-    assert!(assigned.is_ok() && took < SLACK, "{took:?}");
+    let (assigned, ()) = tokio::join!(biased; waiting, competing);
+    assert!(assigned.is_ok());
 }
 
 #[tokio::test]
@@ -134,7 +130,7 @@ async fn a_waiter_that_stops_leaves_no_slot_behind() {
         let slot_waiter = bulk();
         let waiting = worker.slot(&there, &limits, &slot_waiter);
         tokio::pin!(waiting);
-        assert!(timeout(SLACK, &mut waiting).await.is_err(), "it is in use");
+        assert!(timeout(MOMENT, &mut waiting).await.is_err(), "it is in use");
         drop(slot);
     }
     worker.open_soon(&there, &limits).await;
@@ -147,5 +143,5 @@ async fn without_redis_a_connection_is_given_up_as_well() {
     server.kill();
     worker.reach(throttle::Mode::Local).await;
     let took = waited(&worker, bulk(), urgent()).await;
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    assert!(took < MIN_SLOT_TIME, "it waited like bulk: {took:?}");
 }

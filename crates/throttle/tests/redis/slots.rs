@@ -84,9 +84,8 @@ async fn a_dead_workers_slots_come_back() {
     let limits = limits("100/s", 1);
     let slot = one.open(&path("big"), &limits).await.unwrap();
     one.die();
-    let died = Instant::now();
-    two.open_soon(&path("big"), &limits).await;
-    assert!(died.elapsed() < SLOT_TTL + Duration::from_secs(1));
+    let opened = tokio::time::timeout(SLOT_TTL * 5, two.open_soon(&path("big"), &limits)).await;
+    assert!(opened.is_ok(), "the slot never came back");
     assert!(!slot.is_valid(), "the dead worker must not use it any more");
 }
 

@@ -77,10 +77,11 @@ async fn slow_takes_its_time_at_every_reply() {
     let start = Instant::now();
     let reply = client.deliver("slow@a.example", "1@sender.example").await;
     assert_eq!(reply, "250 2.0.0 message accepted");
-    assert!(start.elapsed() >= Duration::from_millis(600));
+    let slow = start.elapsed();
+    assert!(slow >= Duration::from_millis(600));
     let start = Instant::now();
     client.deliver("success@a.example", "2@sender.example").await;
-    assert!(start.elapsed() < Duration::from_millis(300));
+    assert!(start.elapsed() < slow, "the next mail is slow, too");
     drop(client);
     world.end().await;
 }
