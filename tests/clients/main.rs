@@ -159,7 +159,9 @@ async fn relay_to(cluster: &Cluster, directory: &Path) -> anyhow::Result<Postfix
 }
 
 async fn cluster() -> anyhow::Result<Cluster> {
-    let setup = Setup::new(PROGRAM).taking_smtp(&[ListenerTls::Starttls, ListenerTls::Implicit]);
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .taking_smtp(&[ListenerTls::Starttls, ListenerTls::Implicit]);
     setup.start_with(1).await
 }
 

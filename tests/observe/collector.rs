@@ -63,7 +63,7 @@ async fn a_real_collector_receives_one_trace() -> anyhow::Result<()> {
         let dir = tempfile::tempdir().context("make a directory")?;
         let real = RealCollector::start(dir.path(), "unused").await?;
         let (protocol, url) = &real.endpoints[protocol];
-        let setup = traced(Setup::new(PROGRAM), url);
+        let setup = traced(Setup::new(PROGRAM).with_cluster_lanes(), url);
         let setup = setup.configured(|config| config.telemetry.otlp_protocol = (*protocol).into());
         let cluster = setup.start_with(1).await?;
         greylisted_once(&cluster, &real.traces).await?;

@@ -30,8 +30,12 @@ const MAILBOXES: [(&str, usize); 7] = [
 /// Starts two tenants, two workers with their own addresses, and providers of which two have low limits, one is
 /// held to a limit of ours, and one distrusts us.
 pub(crate) async fn start(program: &str) -> anyhow::Result<Cluster> {
-    let setup =
-        Setup::new(program).tenant("globex").administered().with_postgres().configured(|config| {
+    let setup = Setup::new(program)
+        .with_cluster_lanes()
+        .tenant("globex")
+        .administered()
+        .with_postgres()
+        .configured(|config| {
             config.events.webhooks.allowed_networks = vec!["127.0.0.0/8".into()];
             config.feedback.tracking_url = "https://t.postrider.example".into();
             config.feedback.unsubscribe_listen = "127.0.0.1:0".into();

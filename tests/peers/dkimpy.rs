@@ -20,7 +20,7 @@ const DOMAIN: &str = "shop.example";
 #[tokio::test]
 async fn others_find_every_signature_good() -> anyhow::Result<()> {
     let recorded = tempfile::tempdir()?;
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.mailsim.record = Some(recorded.path().to_owned());
         config.mailsim.providers = vec![
             provider("eightbit"),

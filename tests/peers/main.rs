@@ -83,7 +83,8 @@ async fn no_string_smuggles_a_message_into_postfix_by_bdat() -> anyhow::Result<(
 /// Postfix takes each message, finds that there is no such user, and writes the bounce itself.
 #[tokio::test]
 async fn what_postfix_sends_back_is_told() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| world(config, "postfix"));
+    let setup =
+        Setup::new(PROGRAM).with_cluster_lanes().configured(|config| world(config, "postfix"));
     let mut cluster = setup.start_with(1).await?;
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
@@ -120,6 +121,7 @@ async fn keeps(name: &str, messages: Vec<Vec<u8>>) -> anyhow::Result<()> {
 /// Like `keeps`, by DATA or by BDAT.
 async fn keeps_by(name: &str, chunking: RawChunking, messages: Vec<Vec<u8>>) -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .allowing("job leases not confirmed by the nats-server")
         .configured(|config| {
             config.delivery.chunking = chunking;

@@ -32,7 +32,7 @@ async fn postfix_relays_after_a_login() -> anyhow::Result<()> {
     let certificate = dir.path().join("relay.pem");
     std::fs::write(&certificate, made.signing_key.serialize_pem() + &made.cert.pem())?;
     let peer = Peer::start("postfix", dir.path(), 0).await?;
-    let setup = Setup::new(PROGRAM).administered().allowing(DOWN);
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().allowing(DOWN);
     let setup = setup.configured(|config| config.delivery.trusted_roots = vec![certificate]);
     let mut cluster = setup.start_with(0).await?;
     let port = peer.socket().port();
@@ -65,13 +65,15 @@ async fn postfix_relays_after_a_login() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
     const MESSAGES: usize = 3000;
-    let setup = Setup::new(PROGRAM).administered().allowing(DOWN).configured(|config| {
-        let mut slow = provider("gmail");
-        slow.latency = "50ms".into();
-        config.mailsim.providers = vec![slow];
-        // Dante needs the address of an interface. Mail that bypasses the proxies must have another.
-        config.delivery.source_address = "127.0.9.9".into();
-    });
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().allowing(DOWN).configured(
+        |config| {
+            let mut slow = provider("gmail");
+            slow.latency = "50ms".into();
+            config.mailsim.providers = vec![slow];
+            // Dante needs the address of an interface. Mail that bypasses the proxies must have another.
+            config.delivery.source_address = "127.0.9.9".into();
+        },
+    );
     let mut cluster = setup.start_with(0).await?;
     let (first, second): (IpAddr, IpAddr) = ("127.0.9.1".parse()?, "127.0.0.1".parse()?);
     let (first_at, second_at) = (free_port()?, SocketAddr::new(second, free_port()?.port()));

@@ -156,6 +156,7 @@ async fn lost(nodes: usize, sync: Sync) -> anyhow::Result<usize> {
 
 async fn start(nodes: usize, sync: Sync, disks: &[Disk]) -> anyhow::Result<Cluster> {
     let mut setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .saying_anything()
         .storing_in(disks.iter().map(Disk::store).collect())
         .configured(|config| {

@@ -21,7 +21,7 @@ use queue::LaneMap;
 use tempfile::TempDir;
 
 use self::world::world;
-use crate::{Api, Arrivals, PATIENCE, Verbs, eventually};
+use crate::{Api, Arrivals, PATIENCE, Verbs, eventually, sized};
 
 /// The admin key of a cluster that is [`administered`](Setup::administered).
 pub const ADMIN_KEY: &str = "the admin key of all tests";
@@ -42,12 +42,15 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// One tenant and [`world`], run by the program at `program`.
+    /// One tenant and [`world`], run by the program at `program`. In `make test` the queue has one lane, as on one
+    /// machine, because setting up a cluster's streams would take longer than most tests.
     pub fn new(program: &str) -> Self {
+        let mut config = world();
+        config.nats.lanes = sized(1, config.nats.lanes);
         Self {
             program: program.into(),
             tenants: vec!["acme".into()],
-            config: world(),
+            config,
             allowed: Vec::new(),
             may_say_anything: false,
             sync: SyncInterval::Always,
@@ -62,6 +65,11 @@ impl Setup {
     pub fn configured(mut self, change: impl FnOnce(&mut RawConfig)) -> Self {
         change(&mut self.config);
         self
+    }
+
+    /// Gives the queue as many lanes as a cluster has by default.
+    pub fn with_cluster_lanes(self) -> Self {
+        self.configured(|config| config.nats.lanes = RawNats::default().lanes)
     }
 
     /// Gives the installation the admin key [`ADMIN_KEY`].

@@ -50,10 +50,13 @@ const LATER: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
 async fn a_full_stream_loses_nothing() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing("message not accepted").configured(|config| {
-        config.nats.lanes = 1;
-        config.nats.ready_bytes = READY_BYTES.into();
-    });
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .allowing("message not accepted")
+        .configured(|config| {
+            config.nats.lanes = 1;
+            config.nats.ready_bytes = READY_BYTES.into();
+        });
     let mut cluster = setup.start_with(0).await?;
     let (api, mut books) = (cluster.api(0)?, Books::default());
     let refused = submit_until_refused(&api, &mut books).await?;
@@ -87,7 +90,7 @@ async fn a_full_stream_loses_nothing() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_full_store_loses_nothing() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).storing_at_most(ByteSize(STORE));
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().storing_at_most(ByteSize(STORE));
     let mut cluster = unhurried(setup).start_with(1).await?;
     let (api, count) = (cluster.api(0)?, messages(MESSAGES));
     let mut books = Books::default();
@@ -120,7 +123,7 @@ async fn a_full_store_loses_nothing() -> anyhow::Result<()> {
 /// may then have been stored.
 #[tokio::test]
 async fn a_full_store_leaves_schedules_in_doubt() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).storing_at_most(ByteSize(STORE));
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().storing_at_most(ByteSize(STORE));
     let mut cluster = unhurried(setup).start().await?;
     let monitor = cluster.stack()?.nats()[0].monitor.clone();
     let (_, port) = monitor.rsplit_once(':').context("a port")?;
@@ -158,7 +161,10 @@ const SCHEDULE_DELAY: Duration = Duration::from_secs(40);
 /// The nats-server cannot make them ready then, and does not try again by itself (ingest does).
 #[tokio::test]
 async fn due_mail_waits_for_a_full_store() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).storing_at_most(ByteSize(STORE / 2)).saying_anything();
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .storing_at_most(ByteSize(STORE / 2))
+        .saying_anything();
     let cluster = setup.start_with(1).await?;
     let (api, url) = (cluster.api(0)?, cluster.nats_url()?);
     let (began, due) = (Instant::now(), SystemClock.now().checked_add(SCHEDULE_DELAY)?);
@@ -184,7 +190,7 @@ async fn due_mail_waits_for_a_full_store() -> anyhow::Result<()> {
 async fn a_full_disk_loses_nothing() -> anyhow::Result<()> {
     anyhow::ensure!(Disk::is_possible(), "mounting a disk needs root");
     let disk = Disk::new(DISK, Order::Any)?;
-    let setup = Setup::new(PROGRAM).storing_in(vec![disk.store()]);
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().storing_in(vec![disk.store()]);
     let mut cluster = unhurried(setup).start_with(1).await?;
     let (api, count) = (cluster.api(0)?, messages(MESSAGES));
     let mut books = Books::default();

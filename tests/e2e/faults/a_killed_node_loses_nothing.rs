@@ -20,10 +20,13 @@ const STREAM: &str = "T-default-h0";
 
 #[tokio::test]
 async fn a_killed_node_loses_nothing() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).on_three_nodes().saying_anything().configured(|config| {
-        config.nats.lanes = 1;
-        config.delivery.limits.connections = CONNECTIONS;
-    });
+    let setup =
+        Setup::new(PROGRAM).with_cluster_lanes().on_three_nodes().saying_anything().configured(
+            |config| {
+                config.nats.lanes = 1;
+                config.delivery.limits.connections = CONNECTIONS;
+            },
+        );
     let mut cluster = setup.start_with(WORKERS).await?;
     // The last kill hits all servers, and the others hit a leader.
     let (count, kills) = (messages(MESSAGES), sized(2, 4));
@@ -41,7 +44,7 @@ async fn a_killed_node_loses_nothing() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn no_process_lowers_the_replica_count() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).on_three_nodes().saying_anything();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().on_three_nodes().saying_anything();
     let mut cluster = setup.start_with(0).await?;
     cluster.start_service(&Service {
         environment: &[("POSTRIDER__NATS__REPLICAS", "1")],

@@ -28,8 +28,9 @@ pub(crate) const LOGGED_WITHOUT_A_QUEUE: [&str; 13] = [
 
 #[tokio::test]
 async fn a_killed_queue_loses_nothing() -> anyhow::Result<()> {
-    let mut setup =
-        Setup::new(PROGRAM).configured(|config| config.delivery.limits.connections = CONNECTIONS);
+    let mut setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .configured(|config| config.delivery.limits.connections = CONNECTIONS);
     for message in LOGGED_WITHOUT_A_QUEUE {
         setup = setup.allowing(message);
     }

@@ -30,7 +30,7 @@ const WITHOUT_REDIS: &str = "redis does not answer, going on without histories";
 async fn a_killed_worker_loses_no_job() -> anyhow::Result<()> {
     let (count, kills) = (messages(MESSAGES), sized(2, 3));
     let moments = moments(kills, count);
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.ack_wait = ACK_WAIT.into();
         config.delivery.limits.connections = CONNECTIONS;
         config.delivery.retry_delays = vec![RETRY.into()];

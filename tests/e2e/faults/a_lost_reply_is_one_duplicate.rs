@@ -15,7 +15,7 @@ const CUT_EVERY: usize = 10;
 #[tokio::test]
 async fn a_lost_reply_is_one_duplicate() -> anyhow::Result<()> {
     let count = messages(MESSAGES);
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         let mut forgetful = provider("gmail");
         forgetful.manners = vec![format!("dot each {CUT_EVERY}: cut")];
         config.mailsim.providers = vec![forgetful];

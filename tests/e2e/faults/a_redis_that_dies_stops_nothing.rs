@@ -11,6 +11,7 @@ const MESSAGES: usize = 600;
 #[tokio::test]
 async fn a_redis_that_dies_stops_nothing() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .configured(|config| config.delivery.limits.rate = "100/s".into())
         .allowing("redis does not answer, going on without histories")
         .allowing("redis does not answer, each worker keeps to its share of the limits")

@@ -36,7 +36,8 @@ const LOGGED_MEANWHILE: [&str; 9] = [
 #[tokio::test]
 async fn a_stopped_process_loses_nothing() -> anyhow::Result<()> {
     let said = LOGGED_MEANWHILE.iter().chain(&LOGGED_WITHOUT_A_QUEUE);
-    let setup = said.fold(Setup::new(PROGRAM), |setup, message| setup.allowing(message));
+    let setup = said
+        .fold(Setup::new(PROGRAM).with_cluster_lanes(), |setup, message| setup.allowing(message));
     stand_still(setup, 3, async |cluster, number| {
         let stack = cluster.stack()?;
         // Redis goes first. The other two pauses cause repeated calls and redeliveries, and a job that
@@ -53,6 +54,7 @@ async fn a_stopped_process_loses_nothing() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_stopped_node_loses_nothing() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .on_three_nodes()
         .saying_anything()
         .configured(|config| config.nats.lanes = 1);

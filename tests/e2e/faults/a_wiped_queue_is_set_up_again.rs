@@ -19,6 +19,7 @@ const KEY: &str = "test";
 #[tokio::test]
 async fn a_wiped_queue_is_set_up_again() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .saying_anything()
         .configured(|config| config.nats.ack_wait = "60s".into());
     let mut cluster = setup.start_with(1).await?;
@@ -54,7 +55,7 @@ async fn a_wiped_queue_is_set_up_again() -> anyhow::Result<()> {
 /// A recreated bucket restarts its revisions, so its records look older than those of the lost one.
 #[tokio::test]
 async fn the_directory_follows_a_recreated_bucket() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).saying_anything();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().saying_anything();
     let mut cluster = setup.start_with(0).await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     let read: Decode<Bytes> = |_, bytes| Ok(bytes.clone());

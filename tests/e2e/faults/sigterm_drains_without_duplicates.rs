@@ -11,7 +11,7 @@ const MESSAGES: usize = 400;
 
 #[tokio::test]
 async fn sigterm_drains_without_duplicates() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         let mut unhurried = provider("gmail");
         unhurried.latency = "5ms".into();
         config.mailsim.providers = vec![unhurried];
@@ -43,7 +43,7 @@ async fn sigterm_drains_without_duplicates() -> anyhow::Result<()> {
 /// The worker cannot release its jobs in progress. The queue redelivers them later.
 #[tokio::test]
 async fn a_worker_exits_while_the_queue_is_down() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).saying_anything();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().saying_anything();
     let mut cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
     let requests = (0..MESSAGES).map(|number| letter(&format!("customer{number}@gmail.example")));
@@ -60,7 +60,9 @@ async fn a_worker_exits_while_the_queue_is_down() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_message_past_its_final_dot_is_waited_for() -> anyhow::Result<()> {
     // Longer than a drain waits for a message before its final dot.
-    let setup = Setup::new(PROGRAM).configured(|config| config.mailsim.slow = "4s".into());
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .configured(|config| config.mailsim.slow = "4s".into());
     let mut cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();

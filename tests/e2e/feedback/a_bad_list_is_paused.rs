@@ -31,7 +31,7 @@ fn portion() -> usize {
 
 #[tokio::test]
 async fn a_bad_list_is_paused() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).tenant("globex").administered();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().tenant("globex").administered();
     let setup =
         setup.allowing("mail paused by the guard").allowing("mail is above a line of the guard");
     let mut cluster = setup.start_with(2).await?;

@@ -19,7 +19,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 #[tokio::test]
 async fn a_long_suppression_list_loads_quickly() -> anyhow::Result<()> {
     let count = sized(2_000, 1_000_000);
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let address = |number: usize| format!("reader{number}@d{}.example", number % 1000);
     let mut list = String::from("Email Address;Reason\nnobody;Bounce\n");
     for number in 0..count {

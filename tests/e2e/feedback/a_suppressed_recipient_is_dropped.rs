@@ -118,7 +118,7 @@ async fn a_suppression_gets_its_address(
 
 /// A cluster whose tenant has a quota, and no sending domain.
 async fn cluster(workers: usize) -> anyhow::Result<Cluster> {
-    let setup = Setup::new(PROGRAM).administered();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered();
     let setup = setup.taking_smtp(&[ListenerTls::Starttls]);
     let cluster = setup.start_with(workers).await?;
     let request = SetQuotasRequest {

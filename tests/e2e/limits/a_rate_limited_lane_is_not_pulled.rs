@@ -42,7 +42,7 @@ const NOTICED: Duration = Duration::from_secs(9);
 
 #[tokio::test]
 async fn a_limited_lane_postpones_and_blocks_nothing() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().tenant("globex").configured(|config| {
         config.nats.lanes = 1;
         config.nats.own_lanes = vec![own_lanes("limited", &["limited.example"], LANES)];
         config.delivery.window = 3 * MANY;
@@ -90,7 +90,7 @@ async fn a_limited_lane_postpones_and_blocks_nothing() -> anyhow::Result<()> {
 /// A job that expires while it waits in a worker is not sent.
 #[tokio::test]
 async fn jobs_are_not_sent_past_their_lifetime() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.own_lanes = vec![own_lanes("limited", &["limited.example"], 1)];
         config.delivery.providers = vec![limited("limited", 2)];
         config.mailsim.providers = vec![provider("limited")];
@@ -117,7 +117,7 @@ async fn jobs_are_not_sent_past_their_lifetime() -> anyhow::Result<()> {
 /// have more jobs in progress after every move.
 #[tokio::test]
 async fn the_window_limit_holds_when_lanes_move() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.lanes = 1;
         config.nats.own_lanes = vec![own_lanes("limited", &["limited.example"], LANES)];
         config.delivery.window = WINDOW;

@@ -22,7 +22,7 @@ const DEAD: [&str; 3] = ["connect: hang", "mail: hang", "rcpt: say 250 ok; dot: 
 
 #[tokio::test]
 async fn dead_exchangers_hold_no_provider() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().tenant("globex").configured(|config| {
         let working = WORKING.map(|(name, hosts)| RawProvider {
             mx_hosts: vec![format!("mx.{hosts}")],
             ..provider(name)

@@ -10,7 +10,7 @@ use crate::PROGRAM;
 
 /// A cluster that learns, and in which the retry schedule is of no use.
 async fn start(hiding: RawProvider) -> anyhow::Result<Cluster> {
-    let setup = Setup::new(PROGRAM).administered().tenant("globex");
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().tenant("globex");
     let setup = setup.configured(|config| {
         config.delivery.retry_delays = vec!["1h".into()];
         config.mailsim.providers = vec![hiding];

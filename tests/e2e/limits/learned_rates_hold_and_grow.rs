@@ -18,7 +18,7 @@ async fn start(
     hidden_limits: Vec<RawHiddenLimit>,
     workers: usize,
 ) -> anyhow::Result<Cluster> {
-    let setup = Setup::new(PROGRAM).administered().saying_anything();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().saying_anything();
     let setup = setup.configured(|config| {
         config.delivery.limits.learning = learning;
         config.mailsim.providers = vec![RawProvider { hidden_limits, ..provider("hiding") }];

@@ -61,6 +61,7 @@ async fn limits_hold_when_redis_is_wiped() -> anyhow::Result<()> {
 
 async fn hold_through(fault: Fault) -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .configured(|config| {
             // A site keeps a fortieth of the window, so nothing is postponed and the test measures
             // only the limit.

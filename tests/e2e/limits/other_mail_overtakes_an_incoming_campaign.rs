@@ -28,7 +28,7 @@ const BEFORE: usize = 1500;
 #[tokio::test]
 async fn other_mail_overtakes_an_incoming_campaign() -> anyhow::Result<()> {
     let limited_one = lanes::beside("free", "limited", 1)?.concat();
-    let setup = Setup::new(PROGRAM).tenant("globex").configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().tenant("globex").configured(|config| {
         config.delivery.providers = vec![limited(&limited_one, RATE)];
         config.mailsim.providers = vec![provider(&limited_one), provider("free")];
     });

@@ -12,7 +12,8 @@ const MISMATCH: &str =
 
 #[tokio::test]
 async fn old_and_new_processes_log_a_mismatch() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).allowing(MISMATCH).start_with(1).await?;
+    let mut cluster =
+        Setup::new(PROGRAM).with_cluster_lanes().allowing(MISMATCH).start_with(1).await?;
     let secret = tempfile::NamedTempFile::new()?;
     std::fs::write(&secret, "5".repeat(64))?;
     let secret = secret.path().to_str().context("a path in UTF-8")?;

@@ -18,7 +18,7 @@ const STALLED: &str = r#"reader="stalled""#;
 
 #[tokio::test]
 async fn nothing_fills_up_unseen() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing(LOSING);
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().allowing(LOSING);
     let mut cluster = setup.start_with(0).await?;
     limit_memory(&cluster.stack()?.redis().url, REDIS_LIMIT).await?;
     let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
@@ -59,7 +59,7 @@ async fn nothing_fills_up_unseen() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_watcher_that_falls_behind_gets_an_error() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start().await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start().await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     queue.set_up().await?;
     let mut batches = Box::pin(queue.event_reader().tail(Since::Now).await?);

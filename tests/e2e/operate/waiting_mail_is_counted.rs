@@ -37,14 +37,17 @@ const CAMPAIGN: [&str; 2] = ["--campaign", "spring"];
 
 #[tokio::test]
 async fn waiting_mail_is_counted() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).tenant("globex").administered().configured(|config| {
-        config.delivery.providers = vec![limited("limited", 1)];
-        // So that the mail behind the limit does not fit into the worker.
-        config.delivery.window = sized(100, config.delivery.window);
-        config.delivery.retry_delays = vec!["1h".into()];
-        let refusing = RawProvider { policy: Policy::Defer, ..provider("refusing") };
-        config.mailsim.providers.extend([provider("limited"), refusing]);
-    });
+    let setup =
+        Setup::new(PROGRAM).with_cluster_lanes().tenant("globex").administered().configured(
+            |config| {
+                config.delivery.providers = vec![limited("limited", 1)];
+                // So that the mail behind the limit does not fit into the worker.
+                config.delivery.window = sized(100, config.delivery.window);
+                config.delivery.retry_delays = vec!["1h".into()];
+                let refusing = RawProvider { policy: Policy::Defer, ..provider("refusing") };
+                config.mailsim.providers.extend([provider("limited"), refusing]);
+            },
+        );
     let mut cluster = setup.start_with(0).await?;
     let each = sized(RECIPIENTS, ALL_RECIPIENTS);
     suspend(&cluster, &CAMPAIGN).await?;
@@ -91,7 +94,10 @@ async fn waiting_mail_is_counted() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "stores 600 MB: make proof"]
 async fn a_large_backlog_is_estimated() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).administered().configured(|config| config.nats.lanes = 1);
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .administered()
+        .configured(|config| config.nats.lanes = 1);
     let cluster = setup.start_with(0).await?;
     let large = letter_of(200 << 10, "ann@gmail.example");
     for (domain, recipients) in [("gmail.example", 2000), ("yahoo.example", 1000)] {

@@ -30,7 +30,9 @@ async fn damaged_packed_content_is_not_sent() -> anyhow::Result<()> {
 
 /// Changes one byte of a message that is stored with `packing`, and expects quarantine.
 async fn is_quarantined(message: SubmitRequest, packing: Packing) -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing("job's checksum does not match, quarantining it");
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .allowing("job's checksum does not match, quarantining it");
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     api.submit(message).await?;
@@ -55,7 +57,8 @@ async fn is_quarantined(message: SubmitRequest, packing: Packing) -> anyhow::Res
 /// Another replica of a large body may be intact, so the job waits.
 #[tokio::test]
 async fn damaged_stored_bodies_are_not_sent() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing("body not available, job is tried later");
+    let setup =
+        Setup::new(PROGRAM).with_cluster_lanes().allowing("body not available, job is tried later");
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();

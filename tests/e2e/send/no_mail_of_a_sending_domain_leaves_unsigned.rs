@@ -31,7 +31,7 @@ const WHEN_DUE: &str = "mail of this domain waits: it cannot be signed";
 #[tokio::test]
 async fn no_mail_of_a_sending_domain_leaves_unsigned() -> anyhow::Result<()> {
     // Records are checked every second while they are expected to appear.
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.domains.check_interval = "60s".into();
         config.mailsim.providers.push(RawProvider {
             extensions: Some(vec!["PIPELINING".into(), "SIZE".into()]),
@@ -96,7 +96,8 @@ async fn no_mail_of_a_sending_domain_leaves_unsigned() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn mail_waits_while_its_keys_are_unusable() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).allowing(WHEN_DUE).start_with(1).await?;
+    let mut cluster =
+        Setup::new(PROGRAM).with_cluster_lanes().allowing(WHEN_DUE).start_with(1).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     let (directory, follow) = queue.directory(api::read_record);

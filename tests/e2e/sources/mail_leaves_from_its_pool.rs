@@ -20,7 +20,7 @@ const RATE: u32 = 20;
 
 #[tokio::test]
 async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).administered().configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().configured(|config| {
         config.mailsim.providers = vec![provider("gmail"), provider("yahoo")];
         config.delivery.providers = vec![limited("yahoo", RATE)];
         // While all sources are at their starting rate, they send equal shares whatever their weights.
@@ -97,7 +97,7 @@ fn most_at_once(entries: &[&Entry]) -> usize {
 /// Both pools have bulk mail in one lane, and the first needs five minutes for the messages ahead of the second's.
 #[tokio::test]
 async fn a_pool_at_its_limit_delays_no_other_in_a_providers_own_lane() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).administered().configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().administered().configured(|config| {
         config.delivery.providers = vec![limited("gmail", 1)];
         config.delivery.window = 400;
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 1)];

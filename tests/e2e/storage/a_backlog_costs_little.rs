@@ -48,6 +48,7 @@ async fn a_backlog_costs_little() -> anyhow::Result<()> {
     let stopped: String = number("POSTRIDER_BACKLOG_PROVIDER").unwrap_or_else(|| "hang".into());
     let stopped = stopped_provider(&stopped)?;
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .tenant("globex")
         .configured(|config| *config = world(stopped, backlog))
         // The nats-server is busy removing the postponed jobs.

@@ -16,7 +16,7 @@ const FAR_AHEAD: SignedDuration = SignedDuration::from_hours(1);
 
 #[tokio::test]
 async fn own_lanes_spread_mail_over_all_workers() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
     });
     let mut cluster = setup.start_with(0).await?;
@@ -52,7 +52,7 @@ async fn own_lanes_spread_mail_over_all_workers() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn deferred_mail_waits_in_own_lanes() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
         config.delivery.retry_delays = vec!["1h".into()];
     });
@@ -84,8 +84,9 @@ async fn deferred_mail_waits_in_own_lanes() -> anyhow::Result<()> {
 /// domain's previous lane.
 #[tokio::test]
 async fn adding_own_lanes_keeps_queued_mail() -> anyhow::Result<()> {
-    let setup =
-        Setup::new(PROGRAM).configured(|config| config.delivery.retry_delays = vec!["15s".into()]);
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .configured(|config| config.delivery.retry_delays = vec!["15s".into()]);
     let mut cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
     let mut sent = Vec::new();
@@ -126,9 +127,12 @@ async fn adding_own_lanes_keeps_queued_mail() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn own_lanes_with_mail_cannot_be_removed() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing("error: prepare the queue").configured(|config| {
-        config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 1)];
-    });
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .allowing("error: prepare the queue")
+        .configured(|config| {
+            config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 1)];
+        });
     let mut cluster = setup.start_with(0).await?;
     cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
     cluster.take("ingest")?.stop(PATIENCE).await?;

@@ -25,7 +25,7 @@ const CLASS: Class = Class::Transactional;
 
 #[tokio::test]
 async fn a_duplicated_job_is_sent_once() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();
     // Every reply is slow, so all duplicates are in progress before the first is sent.
@@ -62,7 +62,7 @@ async fn a_stale_batch_drops_no_job() -> anyhow::Result<()> {
 async fn is_sent_although_it_waits(
     schedule: impl AsyncFnOnce(&PulledJob) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();
     books.accepted(api.submit(letter("ann@gmail.example")).await?);
@@ -82,7 +82,7 @@ async fn is_sent_although_it_waits(
 /// although it has a newer schedule. When that fires, a third worker finds the completion record.
 #[tokio::test]
 async fn only_a_completion_record_drops_a_job() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();
     books.accepted(api.submit(letter("ann@gmail.example")).await?);
@@ -120,7 +120,7 @@ async fn a_new_job_waits_for_the_send_lock() -> anyhow::Result<()> {
 async fn waits_for_the_send_lock(
     store: impl AsyncFnOnce(&PulledJob) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();
     books.accepted(api.submit(letter("ann@gmail.example")).await?);
@@ -229,7 +229,7 @@ const WARM_UP: Duration = Duration::from_secs(6);
 
 #[tokio::test]
 async fn an_ended_job_is_not_sent_again() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();
     books.accepted(api.submit(letter("ann@gmail.example")).await?);
@@ -255,7 +255,7 @@ async fn an_ended_job_is_not_sent_again() -> anyhow::Result<()> {
 /// duplicates at the same time.
 #[tokio::test]
 async fn a_job_in_two_lanes_is_sent_once() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| config.nats.lanes = 1);
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| config.nats.lanes = 1);
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     let mut books = Books::default();
@@ -299,7 +299,7 @@ const OTHER_LOCK_TTL: Duration = Duration::from_secs(12);
 /// A job waits behind a slow one. Meanwhile another worker takes its send lock.
 #[tokio::test]
 async fn a_job_waits_after_losing_its_send_lock() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.lanes = 1;
         config.delivery.limits.connections = 1;
     });

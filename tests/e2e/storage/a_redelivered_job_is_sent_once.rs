@@ -78,7 +78,7 @@ impl Worker {
 
 #[tokio::test]
 async fn a_killed_server_puts_leases_in_doubt() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let (_first, ours) = Worker::with_jobs(&url).await?;
     cluster.stack()?.nats_mut()[0].kill_and_restart().await?;
@@ -101,7 +101,7 @@ async fn a_killed_server_puts_leases_in_doubt() -> anyhow::Result<()> {
 /// The queue loses its state between two leases of a lane, so later pulls are renumbered.
 #[tokio::test]
 async fn a_reopened_queue_puts_leases_in_doubt() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?;
     let (worker, ours) = Worker::with_jobs(url).await?;
     let stream = format!("B-default-{}", worker.lane.key());
@@ -115,7 +115,7 @@ async fn a_reopened_queue_puts_leases_in_doubt() -> anyhow::Result<()> {
 /// than this worker ever did.
 #[tokio::test]
 async fn pulls_end_after_a_consumer_reset() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?;
     let (worker, ours) = Worker::with_jobs(url).await?;
     let stream = format!("B-default-{}", worker.lane.key());
@@ -132,7 +132,7 @@ async fn pulls_end_after_a_consumer_reset() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn leases_survive_a_broken_connection() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let server = cluster.nats_url()?.trim_start_matches("nats://").to_owned();
     let relay = Relay::before(&server).await?;
     let worker = Worker::connect(&format!("nats://{}", relay.address())).await?;
@@ -166,7 +166,7 @@ const CONNECTIONS: u32 = 4;
 
 #[tokio::test]
 async fn a_server_restart_sends_nothing_twice() -> anyhow::Result<()> {
-    let mut setup = Setup::new(PROGRAM);
+    let mut setup = Setup::new(PROGRAM).with_cluster_lanes();
     for message in LOGGED_WITHOUT_A_QUEUE {
         setup = setup.allowing(message);
     }
@@ -179,7 +179,7 @@ async fn a_server_restart_sends_nothing_twice() -> anyhow::Result<()> {
 /// A cluster keeps its consumer state in memory (ADR 10).
 #[tokio::test]
 async fn a_cluster_restart_sends_nothing_twice() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).on_three_nodes().saying_anything();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().on_three_nodes().saying_anything();
     // The job leases outlast the outage.
     let setup = setup.configured(|config| config.nats.ack_wait = "30s".into());
     one_sends_it(setup, LOW_RATE, kill_all).await
@@ -190,6 +190,7 @@ async fn a_cluster_restart_sends_nothing_twice() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_consumer_reset_sends_nothing_twice() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .allowing("pull failed, trying again")
         .configured(|config| config.nats.ack_wait = "30s".into());
     one_sends_it(setup, LOW_RATE, async |cluster| {

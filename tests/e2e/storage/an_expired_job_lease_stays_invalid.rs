@@ -20,6 +20,7 @@ const ACK_WAIT: Duration = Duration::from_secs(3);
 #[tokio::test]
 async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .configured(|config| config.nats.ack_wait = format!("{}s", ACK_WAIT.as_secs()));
     let cluster = setup.start_with(0).await?;
     let queue =
@@ -53,6 +54,7 @@ async fn an_expired_job_lease_stays_invalid() -> anyhow::Result<()> {
 async fn a_silent_stream_delays_no_other_renewal() -> anyhow::Result<()> {
     let ack_wait = Duration::from_secs(6);
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .configured(|config| config.nats.ack_wait = format!("{}s", ack_wait.as_secs()));
     let cluster = setup.start_with(0).await?;
     let url = cluster.nats_url()?;

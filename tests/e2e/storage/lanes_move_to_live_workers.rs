@@ -18,7 +18,7 @@ const MANY: usize = 1000;
 
 #[tokio::test]
 async fn lanes_move_to_live_workers() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| config.nats.lanes = 4);
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| config.nats.lanes = 4);
     let mut cluster = setup.start_with(2).await?;
     cluster.kill("worker-1").await?;
     let killed = Instant::now();
@@ -40,7 +40,7 @@ async fn lanes_move_to_live_workers() -> anyhow::Result<()> {
 /// Otherwise the mail in the other streams would be stuck too.
 #[tokio::test]
 async fn a_missing_stream_blocks_no_takeover() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).saying_anything();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().saying_anything();
     let mut cluster = setup.configured(|config| config.nats.lanes = 4).start_with(2).await?;
     broker::remove_stream(cluster.nats_url()?, "DB-default-h0").await?;
     cluster.kill("worker-1").await?;
@@ -52,7 +52,7 @@ async fn a_missing_stream_blocks_no_takeover() -> anyhow::Result<()> {
 /// another one has created their bucket. The revisions of the new bucket begin at 1.
 #[tokio::test]
 async fn workers_find_each_other_after_a_restart() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?;
     let relay = Relay::before(url.trim_start_matches("nats://")).await?;
     let mut beating = JoinSet::new();

@@ -28,7 +28,7 @@ const ACK_WAIT: Duration = Duration::from_secs(3);
 
 #[tokio::test]
 async fn concurrent_jobs_are_batched_and_sent_once() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let letters = (0..MESSAGES).map(|number| letter(&format!("customer{number}@gmail.example")));
     let mut books = submit(&cluster, letters).await?;
     let url = cluster.nats_url()?.to_owned();
@@ -51,7 +51,7 @@ async fn concurrent_jobs_are_batched_and_sent_once() -> anyhow::Result<()> {
 /// and the worker dies.
 #[tokio::test]
 async fn jobs_of_a_kept_message_are_sent_once() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.lanes = 1;
         config.nats.ack_wait = format!("{}s", ACK_WAIT.as_secs());
         config.delivery.limits.connections = 1;
@@ -82,7 +82,7 @@ async fn jobs_of_a_kept_message_are_sent_once() -> anyhow::Result<()> {
 /// A worker settles one job of a batch and dies. The whole batch is redelivered.
 #[tokio::test]
 async fn a_batch_is_kept_until_its_last_job_is_settled() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let puller = before_a_batch(cluster.nats_url()?).await?;
 
     let [first, _] = batch(&puller).await?;
@@ -97,7 +97,7 @@ async fn a_batch_is_kept_until_its_last_job_is_settled() -> anyhow::Result<()> {
 /// A worker releases one job of a batch and dies. The next worker does the same.
 #[tokio::test]
 async fn a_job_released_twice_is_stored_twice() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let puller = before_a_batch(cluster.nats_url()?).await?;
 
     for _ in 0..2 {

@@ -12,7 +12,7 @@ use crate::support::broker;
 
 #[tokio::test]
 async fn removed_records_leave_nothing() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).saying_anything().start().await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().saying_anything().start().await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     queue.set_up().await?;
     let (directory, follow) = queue.webhooks(|_, bytes| Ok(bytes.len()));

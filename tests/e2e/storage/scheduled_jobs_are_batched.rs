@@ -51,7 +51,7 @@ const AWAY: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn batched_jobs_are_sent_once_and_on_time() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).saying_anything();
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().saying_anything();
     let mut cluster = setup.start_with(0).await?;
     let send_at = after(AHEAD)?;
     let sent = submit(&cluster, send_at).await?;
@@ -79,7 +79,7 @@ async fn batched_jobs_are_sent_once_and_on_time() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn one_job_of_a_batch_can_be_cancelled() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(1).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(1).await?;
     let api = cluster.api(0)?;
     let send_at = after(AHEAD)?;
     let sent = submit(&cluster, send_at).await?;
@@ -110,7 +110,7 @@ async fn one_job_of_a_batch_can_be_cancelled() -> anyhow::Result<()> {
 /// the worker checks each of its jobs.
 #[tokio::test]
 async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let queue = Queue::connect(broker::settings(&url)).await?;
     let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
@@ -173,7 +173,7 @@ async fn each_job_of_a_batch_is_found_and_comes_once() -> anyhow::Result<()> {
 /// More lists than one request answers are read page by page.
 #[tokio::test]
 async fn one_of_a_thousand_batches_is_found() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
     let soon = after(SignedDuration::from_secs(3600))?;
@@ -203,7 +203,8 @@ async fn one_of_a_thousand_batches_is_found() -> anyhow::Result<()> {
 /// no job is scheduled twice.
 #[tokio::test]
 async fn a_late_batch_is_not_stored_again() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).saying_anything().start_with(0).await?;
+    let mut cluster =
+        Setup::new(PROGRAM).with_cluster_lanes().saying_anything().start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let queue = Queue::connect(broker::settings(&url)).await?;
     let (publisher, domain) = (queue.publisher(), DOMAIN.parse::<Domain>()?);
@@ -239,7 +240,7 @@ async fn a_late_batch_is_not_stored_again() -> anyhow::Result<()> {
 /// publisher must never remove a batch whose acknowledgement it missed.
 #[tokio::test]
 async fn a_batch_survives_a_lost_acknowledgement() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).saying_anything().start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().saying_anything().start_with(0).await?;
     let (_, port) = cluster.nats_url()?.rsplit_once(':').context("a port")?;
     let wire = Wire::to(port.parse()?).await?;
     let through = format!("nats://127.0.0.1:{}", wire.port());
@@ -282,7 +283,7 @@ async fn a_batch_survives_a_lost_acknowledgement() -> anyhow::Result<()> {
 /// answer. Then space is freed.
 #[tokio::test]
 async fn a_partial_batch_does_not_count_as_stored() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).storing_at_most(ByteSize(STORE));
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().storing_at_most(ByteSize(STORE));
     let cluster = setup.saying_anything().start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let queue = Queue::connect(queue::Settings {

@@ -7,7 +7,7 @@ use crate::PROGRAM;
 
 #[tokio::test]
 async fn limits_above_half_of_the_storage_are_refused() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing("error: prepare the queue");
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().allowing("error: prepare the queue");
     let mut cluster = setup.start().await?;
     for (name, verb, key) in [
         ("ingest-1", "ingest", "POSTRIDER__NATS__READY_BYTES"),

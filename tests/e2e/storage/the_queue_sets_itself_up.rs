@@ -8,7 +8,7 @@ use crate::support::broker;
 
 #[tokio::test]
 async fn services_start_together_on_an_empty_queue() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start().await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start().await?;
     let second = postrider::local::free_port()?.to_string();
     let elsewhere = [("POSTRIDER__INGEST__LISTEN", second.as_str())];
     for (name, verb, environment) in [
@@ -38,7 +38,7 @@ async fn services_start_together_on_an_empty_queue() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn changed_settings_reach_the_streams() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.ready_bytes = "64MiB".into();
         config.nats.own_lanes = vec![own_lanes("gmail", &["gmail.example"], 2)];
     });
@@ -70,7 +70,7 @@ const KEPT: [&str; 4] = ["BODIES", "KV_cancelled", "LARGE_BODIES", "OBJ_bodies"]
 
 #[tokio::test]
 async fn no_process_shortens_body_retention() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let before = broker::streams(cluster.nats_url()?).await?;
     cluster.start_service(&Service {
         name: "worker-1",
@@ -92,7 +92,7 @@ async fn no_process_shortens_body_retention() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_lane_with_mail_cannot_be_removed() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing("error: prepare the queue");
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().allowing("error: prepare the queue");
     let mut cluster = setup.start_with(0).await?;
     let api = cluster.api(0)?;
     for number in 0..16 {

@@ -22,7 +22,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn unread_events_are_released_at_shutdown() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing("batch of events is not readable, skipping it");
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
+        .allowing("batch of events is not readable, skipping it");
     let cluster = setup.start_with(0).await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     let (recorder, recording) = queue.event_recorder(<[Vec<u8>]>::concat);

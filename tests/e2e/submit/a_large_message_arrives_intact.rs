@@ -18,7 +18,7 @@ const SIZE: usize = 2 << 20;
 
 #[tokio::test]
 async fn a_large_raw_message_arrives_unchanged() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let mut cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     let raw = message_of(SIZE);
     let sent = api
@@ -44,7 +44,7 @@ async fn a_large_raw_message_arrives_unchanged() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_large_attachment_is_encoded_and_arrives() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(1).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(1).await?;
     let api = cluster.api(0)?;
     let mut request = letter("ann@gmail.example");
     let Some(Content::Parts(parts)) = &mut request.content else {
@@ -69,6 +69,7 @@ async fn a_large_attachment_is_encoded_and_arrives() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_deferred_body_is_stored_apart_and_removed() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .configured(|config| config.delivery.retry_delays = ["5s", "1s"].map(String::from).into());
     let cluster = setup.start_with(1).await?;
     let api = cluster.api(0)?;
@@ -107,7 +108,7 @@ const SLOW: usize = 20;
 async fn a_body_is_removed_before_its_neighbours() -> anyhow::Result<()> {
     let manners =
         |count: usize, then: &str| format!("rcpt first {count}: say 451 4.3.0 later{then}");
-    let setup = Setup::new(PROGRAM).configured(|config| {
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().configured(|config| {
         config.nats.lanes = 1;
         config.delivery.retry_delays = vec!["4s".into()];
         config.mailsim.providers = vec![

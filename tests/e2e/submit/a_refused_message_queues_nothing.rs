@@ -18,7 +18,7 @@ struct Faulty {
 
 #[tokio::test]
 async fn a_wrong_field_is_named_with_its_remedy() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     for faulty in in_the_envelope().into_iter().chain(in_the_content()) {
         let Faulty { request, field, remedy } = faulty;
@@ -42,7 +42,7 @@ async fn a_wrong_field_is_named_with_its_remedy() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_caller_without_a_valid_key_is_refused() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let stranger = cluster.anonymous()?;
     let bad = stranger.clone().with_key("not one of the keys")?;
     let cases = [
@@ -67,7 +67,7 @@ async fn a_caller_without_a_valid_key_is_refused() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn the_command_line_passes_the_refusal_on() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let args = ["send", "--from", "ann@acme.example", "--to", "bob", "--text", "hi"];
     let refused = cluster.verbs()?.run(&args).await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");

@@ -30,7 +30,7 @@ const GAP: Duration = Duration::from_millis(30);
 
 #[tokio::test]
 async fn a_cursor_moves_on_without_events() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).tenant("quiet").start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().tenant("quiet").start_with(0).await?;
     let (busy, quiet) = (cluster.api(0)?, cluster.api(1)?);
     let mut watched = quiet.messages().watch(WatchRequest::default()).await?;
     let goes_on = async {
@@ -50,7 +50,7 @@ async fn a_cursor_moves_on_without_events() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn there_are_no_events_since_a_far_future() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
     let api = cluster.api(0)?;
     api.submit(letter("ann@gmail.example")).await?;
     api.events().await?.next().await.context("no event")??;
@@ -72,7 +72,7 @@ async fn there_are_no_events_since_a_far_future() -> anyhow::Result<()> {
 #[tokio::test]
 async fn an_expired_cursor_is_refused() -> anyhow::Result<()> {
     // The purge can remove an audit entry before the open watch has read it.
-    let setup = Setup::new(PROGRAM).allowing("watch interrupted");
+    let setup = Setup::new(PROGRAM).with_cluster_lanes().allowing("watch interrupted");
     let cluster = setup.start_with(0).await?;
     let (api, verbs) = (cluster.api(0)?, cluster.verbs()?);
     let mut events = api.messages().watch(WatchRequest::default()).await?;
