@@ -1,7 +1,7 @@
 //! The command line keeps the conventions of docs/cli.md.
 
 use serde_json::{Value, json};
-use tests::{PATIENCE, Setup, eventually, letter};
+use tests::{Cluster, PATIENCE, Setup, eventually, letter};
 use tokio::process::Command;
 
 use crate::PROGRAM;
@@ -49,8 +49,14 @@ async fn flags_beat_the_environment_which_beats_the_profile() -> anyhow::Result<
 }
 
 #[tokio::test]
-async fn results_and_errors_are_json_on_request() -> anyhow::Result<()> {
+async fn output_follows_the_conventions() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    results_and_errors_are_json_on_request(&cluster).await?;
+    a_pipe_gets_colours_only_on_request(&cluster).await?;
+    cluster.finish().await
+}
+
+async fn results_and_errors_are_json_on_request(cluster: &Cluster) -> anyhow::Result<()> {
     let verbs = cluster.verbs()?;
     cluster.api(0)?.submit(letter("ann@gmail.example")).await?;
     let counts = eventually("the message is counted", PATIENCE, async || {
@@ -73,12 +79,10 @@ async fn results_and_errors_are_json_on_request() -> anyhow::Result<()> {
         assert_eq!(error["exit_code"], code, "{error}");
         assert!(error["message"].to_string().contains(message), "{error}");
     }
-    cluster.finish().await
+    Ok(())
 }
 
-#[tokio::test]
-async fn a_pipe_gets_colours_only_on_request() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+async fn a_pipe_gets_colours_only_on_request(cluster: &Cluster) -> anyhow::Result<()> {
     let verbs = cluster.verbs()?;
     for (variables, is_coloured) in [
         (&[][..], false),
@@ -90,7 +94,7 @@ async fn a_pipe_gets_colours_only_on_request() -> anyhow::Result<()> {
         assert!(top.status.success(), "{top:?}");
         assert_eq!(top.stdout.contains(&0x1b), is_coloured, "{top:?}");
     }
-    cluster.finish().await
+    Ok(())
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use api::v1::submit_request::Content;
 use api::v1::{Attachment, HeaderField, MessageParts, SubmitRequest};
-use tests::{Setup, letter, letter_to};
+use tests::{Cluster, Setup, letter, letter_to};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -17,8 +17,15 @@ struct Faulty {
 }
 
 #[tokio::test]
-async fn a_wrong_field_is_named_with_its_remedy() -> anyhow::Result<()> {
+async fn a_refused_message_queues_nothing() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+    a_wrong_field_is_named_with_its_remedy(&cluster).await?;
+    a_caller_without_a_valid_key_is_refused(&cluster).await?;
+    the_command_line_passes_the_refusal_on(&cluster).await?;
+    cluster.finish().await
+}
+
+async fn a_wrong_field_is_named_with_its_remedy(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     for faulty in in_the_envelope().into_iter().chain(in_the_content()) {
         let Faulty { request, field, remedy } = faulty;
@@ -37,12 +44,10 @@ async fn a_wrong_field_is_named_with_its_remedy() -> anyhow::Result<()> {
         assert!(details[0].description.contains(remedy), "{details:?}");
     }
     assert_eq!(broker::occupied(cluster.nats_url()?).await?, [].into());
-    cluster.finish().await
+    Ok(())
 }
 
-#[tokio::test]
-async fn a_caller_without_a_valid_key_is_refused() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+async fn a_caller_without_a_valid_key_is_refused(cluster: &Cluster) -> anyhow::Result<()> {
     let stranger = cluster.anonymous()?;
     let bad = stranger.clone().with_key("not one of the keys")?;
     let cases = [
@@ -62,18 +67,16 @@ async fn a_caller_without_a_valid_key_is_refused() -> anyhow::Result<()> {
         }
     }
     assert_eq!(broker::occupied(cluster.nats_url()?).await?, [].into());
-    cluster.finish().await
+    Ok(())
 }
 
-#[tokio::test]
-async fn the_command_line_passes_the_refusal_on() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).with_cluster_lanes().start_with(0).await?;
+async fn the_command_line_passes_the_refusal_on(cluster: &Cluster) -> anyhow::Result<()> {
     let args = ["send", "--from", "ann@acme.example", "--to", "bob", "--text", "hi"];
     let refused = cluster.verbs()?.run(&args).await?;
     assert_eq!(refused.code, Some(2), "{refused:?}");
     assert!(refused.err.contains("recipients[0]: \"bob\" has no '@'"), "{refused:?}");
     assert_eq!(broker::occupied(cluster.nats_url()?).await?, [].into());
-    cluster.finish().await
+    Ok(())
 }
 
 fn in_the_envelope() -> Vec<Faulty> {

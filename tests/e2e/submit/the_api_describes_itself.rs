@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use futures_util::stream;
-use tests::{PATIENCE, Setup};
+use tests::{Cluster, PATIENCE, Setup};
 use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -16,8 +16,14 @@ use tonic_reflection::pb::v1alpha;
 use crate::PROGRAM;
 
 #[tokio::test]
-async fn a_server_that_is_up_is_serving() -> anyhow::Result<()> {
+async fn the_api_describes_itself() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
+    a_server_that_is_up_is_serving(&cluster).await?;
+    reflection_lists_and_describes_the_services(&cluster).await?;
+    cluster.finish().await
+}
+
+async fn a_server_that_is_up_is_serving(cluster: &Cluster) -> anyhow::Result<()> {
     let mut health = HealthClient::new(cluster.anonymous()?.channel());
     for service in ["", "postrider.v1.Submission"] {
         let request = HealthCheckRequest { service: service.into() };
@@ -25,7 +31,7 @@ async fn a_server_that_is_up_is_serving() -> anyhow::Result<()> {
             health.check(request).await.with_context(|| format!("health of {service:?}"))?;
         assert_eq!(answer.into_inner().status(), ServingStatus::Serving, "{service:?}");
     }
-    cluster.finish().await
+    Ok(())
 }
 
 #[tokio::test]
@@ -43,9 +49,7 @@ async fn health_watchers_do_not_delay_shutdown() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
-#[tokio::test]
-async fn reflection_lists_and_describes_the_services() -> anyhow::Result<()> {
-    let cluster = Setup::new(PROGRAM).start_with(0).await?;
+async fn reflection_lists_and_describes_the_services(cluster: &Cluster) -> anyhow::Result<()> {
     let mut reflection = ServerReflectionClient::new(cluster.anonymous()?.channel());
     let mut ask = async |question| {
         let request =
@@ -75,7 +79,7 @@ async fn reflection_lists_and_describes_the_services() -> anyhow::Result<()> {
         );
     }
     assert!(older_clients_can_ask(cluster.anonymous()?.channel()).await?);
-    cluster.finish().await
+    Ok(())
 }
 
 /// grpcio's reflection, and older grpcurl and Postman, speak v1alpha alone.
