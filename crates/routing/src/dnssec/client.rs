@@ -29,6 +29,13 @@ pub(super) struct Response {
     pub(super) authorities: Vec<Record>,
 }
 
+impl Response {
+    fn has_signatures(&self) -> bool {
+        let mut records = self.answers.iter().chain(&self.authorities);
+        records.any(|record| record.record_type() == RecordType::RRSIG)
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Client {
     servers: Vec<Server>,
@@ -86,9 +93,11 @@ impl Client {
             }
             let (mut invalid, mut failure) = (None, NetError::Timeout);
             while let Some(response) = asked.next().await {
-                match response.map(|response| validate(&response)) {
-                    Ok(Ok(validated)) => return Ok(validated),
-                    Ok(Err(problem)) => invalid = Some(format!("{kind}: {problem}")),
+                match response.map(|response| (validate(&response), response.has_signatures())) {
+                    Ok((Ok(validated), _)) => return Ok(validated),
+                    // A resolver that drops signatures must not hide the fault that another one shows.
+                    Ok((Err(_), false)) if invalid.is_some() => {}
+                    Ok((Err(problem), _)) => invalid = Some(format!("{kind}: {problem}")),
                     Err(error) => failure = error,
                 }
             }
