@@ -17,7 +17,8 @@ use super::{Judge, Judgement, PACED_DELAY};
 const RUN: usize = 3;
 /// A relay takes other mail if it has accepted a message within this time.
 const RECENTLY: Duration = Duration::from_secs(15 * 60);
-/// With nothing to compare it with, a refusal that names no dead address and no content is final the fifth time.
+/// A refusal that names no dead address and no content is final only the fifth time, if there is nothing to compare it
+/// with, or if it has stopped all mail meanwhile.
 const MAX_REFUSALS: u32 = 5;
 /// How long a refusal counts as the account's after refused mail was accepted. A daily quota is used up again by then.
 const KNOWN_FOR: Duration = Duration::from_secs(36 * 3600);
@@ -46,6 +47,8 @@ struct Seen {
     accepted_at: Option<Timestamp>,
     /// The first recipients that got each refusal since then.
     runs: HashMap<Kind, Vec<RecipientKey>>,
+    /// When each refusal has last had a whole run.
+    stopped_at: HashMap<Kind, Timestamp>,
     /// The refusals that have stopped all mail and then ended, and until when that is remembered.
     known: HashMap<Kind, Timestamp>,
 }
@@ -163,10 +166,19 @@ impl Seen {
             (self.accepted_at.zip(earlier)).is_some_and(|(accepted_at, earlier)| {
                 earlier.at < accepted_at && now < accepted_at + RECENTLY
             });
-        if is_known || is_run && !takes_other_mail {
+        let is_clear = event.is_dead_address || kind.class == BounceClass::Content;
+        if is_run {
+            self.stopped_at.retain(|_, at| now < *at + KNOWN_FOR);
+            self.stopped_at.insert(kind, now);
+        }
+        // A quota over the last 24 hours lets single messages pass, so one acceptance proves little.
+        let may_be_quota = !is_clear
+            && self.stopped_at.get(&kind).zip(earlier).is_some_and(|(stopped_at, earlier)| {
+                earlier.at <= *stopped_at && earlier.count + 1 < MAX_REFUSALS
+            });
+        if is_known || may_be_quota || is_run && !takes_other_mail {
             return Some(Doubt::Account);
         }
-        let is_clear = event.is_dead_address || kind.class == BounceClass::Content;
         let is_confirmed =
             |earlier: Deferred| takes_other_mail || is_clear || earlier.count + 1 >= MAX_REFUSALS;
         (event.kind == EventKind::Bounced && !earlier.is_some_and(is_confirmed))

@@ -111,7 +111,7 @@ fn a_lone_message_bounces_sooner_if_its_refusal_is_clear() {
 
 #[test]
 fn bad_mail_bounces_once_the_relay_takes_other_mail() {
-    for line in [UNKNOWN, DEAD, SPAM] {
+    for line in [DEAD, SPAM] {
         let mut relay = Relay::new();
         assert_eq!(relay.bounces(0..30, line), 0);
         assert_eq!(relay.says(99, OK).kind, EventKind::Delivered);
@@ -126,5 +126,27 @@ fn a_quota_that_is_used_up_again_bounces_nothing() {
         assert_eq!(relay.bounces(10 * day..40, UNKNOWN), 0, "day {day}");
         relay.now += Duration::from_secs(24 * 3600);
         relay.bounces(10 * day..10 * day + 10, OK);
+    }
+}
+
+#[test]
+fn a_quota_that_lets_single_messages_pass_bounces_nothing() {
+    let mut relay = Relay::new();
+    assert_eq!(relay.bounces(0..30, UNKNOWN), 0);
+    // New mail and the first refused job get the first free places.
+    for (passing, waiting) in [(99, 0..30), (98, 0..30), (0, 1..30), (1, 2..30), (2, 3..30)] {
+        relay.says(passing, OK);
+        assert_eq!(relay.bounces(waiting, UNKNOWN), 0, "after {passing}");
+    }
+}
+
+#[test]
+fn bad_mail_in_unknown_words_bounces_later_if_it_has_looked_like_a_quota() {
+    for (count, expected) in [(2, vec![0, 2]), (30, vec![0, 0, 0, 0, 30])] {
+        let mut relay = Relay::new();
+        for (round, expected) in expected.into_iter().enumerate() {
+            assert_eq!(relay.bounces(0..count, UNKNOWN), expected, "{count} in round {round}");
+            relay.says(99, OK);
+        }
     }
 }
