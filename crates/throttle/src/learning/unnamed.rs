@@ -5,6 +5,7 @@
 //! 3. If the share of refusals stays, it is noise: return to the former rate, and tolerate that share for a while.
 //! 4. If it falls, the cause may have ended by itself. So only a second such trial makes its rate the limit.
 //! 5. The limit grows until step 2, and ends unless a trial confirms it.
+//! 6. A trial or limit that rests on the refusals of one tenant ends when another tenant's mail passes.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::AddAssign;
@@ -67,6 +68,8 @@ pub(crate) struct Unnamed {
     /// The rate, and when it was found.
     limit: Option<(f64, Seconds)>,
     noise: Noise,
+    /// The tenants with refusals since the first trial, as in [`Counts`].
+    refused_of: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -189,6 +192,7 @@ impl Unnamed {
 
     /// Learns from `replies`, which were sent under the limit `rate`.
     pub(crate) fn observe(&mut self, replies: &Replies, rate: f64, now: Seconds) {
+        self.end_if_one_tenants(replies);
         let mut counts = replies.first;
         if self.helped_at.is_some() {
             // The refused mail returns, and may be all that is left.
@@ -217,6 +221,21 @@ impl Unnamed {
         }
     }
 
+    /// A tenant that is alone on a path can cause any pattern of refusals. If the limit is real, it is found again.
+    fn end_if_one_tenants(&mut self, replies: &Replies) {
+        if self.rate().is_none() && self.helped_at.is_none() {
+            self.refused_of = 0;
+            return;
+        }
+        let mut counts = replies.first;
+        counts += replies.retries;
+        self.refused_of |= counts.refused_of;
+        if self.refused_of.count_ones() == 1 && counts.tried_by & !self.refused_of != 0 {
+            (self.limit, self.helped_at, self.refused_of) = (None, None, 0);
+            self.start_anew();
+        }
+    }
+
     fn judge_sample(&mut self, rate: f64, now: Seconds) {
         let sample = self.sample;
         let is_complete =
@@ -231,6 +250,7 @@ impl Unnamed {
                 false => sample.accepted_rate(),
             };
             self.start_anew();
+            self.refused_of |= sample.counts.refused_of;
             self.trial = Some(Trial {
                 rate: (MARGIN * accepted.min(sent)).max(DEEPEST_CUT * sent).max(MIN_RATE),
                 from: now + SETTLING,

@@ -86,3 +86,29 @@ fn one_tenants_refused_mail_slows_no_other() {
     let last = run.attempts.iter().filter(|(at, _)| *at >= 110.0).count();
     assert!(last as f64 > 9.9 * CEILING, "{last}");
 }
+
+#[test]
+fn a_limit_that_only_one_tenant_has_met_binds_no_other() {
+    let (first, other) = ("globex".parse().unwrap(), "acme".parse().unwrap());
+    let bounds = Bounds { start: Some(CEILING), ceiling: CEILING };
+    let replies = |tenant, passed: u32, refused: u32| {
+        let mut replies = Replies { passed: passed + refused, ..Replies::default() };
+        for number in 0..replies.passed {
+            replies.first += Counts::of(Some(tenant), u32::from(number < refused));
+        }
+        replies
+    };
+    for is_other_refused in [false, true] {
+        let (mut pace, mut now) = (Pace::default(), 0.0);
+        // Half of the mail is refused, except during a trial.
+        while pace.unnamed.limit().is_none() {
+            now += 1.0;
+            assert!(now < 60.0, "no limit");
+            let refused = if pace.unnamed.rate().is_some() { 0 } else { 30 };
+            pace.observe(replies(&first, 30, refused), bounds, now);
+        }
+        pace.observe(replies(&other, 1, is_other_refused.into()), bounds, now + 0.1);
+        pace.observe(replies(&other, 1, 0), bounds, now + 0.2);
+        assert_eq!(pace.rate(bounds) < Some(CEILING), is_other_refused);
+    }
+}
