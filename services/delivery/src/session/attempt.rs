@@ -156,6 +156,7 @@ fn update_host(
     if matches!(result, Ok(client::Outcome::Delivered(_))) {
         connection.delivered += 1;
         hosts.succeeded(host);
+        sender.standings.end_refusals(&permit.target);
         if connection.delivered == 1 {
             sender.standings.record_delivery(&permit.target);
         }

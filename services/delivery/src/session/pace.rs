@@ -50,6 +50,9 @@ pub(super) async fn record_outcome(
         }
         Outcome::Delivered(_) => None,
     };
+    if let Some((Limited::Rate | Limited::Connections, _)) = refusal {
+        sender.standings.record_limit(target);
+    }
     let domains = &sender.limiter.domains;
     let provider = site.route.provider_of(&connection.hop.mx_host);
     match refusal {
@@ -114,7 +117,11 @@ pub(super) async fn record_failure(
     let Some((stage, reply)) = refusal.filter(|_| slot.is_learning() && is_provider) else {
         return false;
     };
-    match limited(sender, &target.path.provider, stage, reply) {
+    let limited = limited(sender, &target.path.provider, stage, reply);
+    if let Some(Limited::Rate | Limited::Connections) = limited {
+        sender.standings.record_limit(target);
+    }
+    match limited {
         Some(Limited::Connections) => {
             if record_too_many_connections(slot, reply, began).await > 0 {
                 return true;

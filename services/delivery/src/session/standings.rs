@@ -15,6 +15,8 @@ use crate::connect::admission::Standing;
 pub(super) const SLOW_AFTER: Duration = Duration::from_secs(3);
 /// No mail depends on the reply to QUIT, so a slot waits less for it.
 const QUIT_PATIENCE: Duration = Duration::from_millis(500);
+/// After so many refusals for a limit in a row, an exchanger takes no mail. They are enough to pause its provider.
+const CLOSED_AFTER: u32 = 8;
 /// How many exchangers are remembered, and for how long.
 const MAX_EXCHANGERS: u64 = 100_000;
 const TTL: Duration = Duration::from_secs(3600);
@@ -22,13 +24,16 @@ const TTL: Duration = Duration::from_secs(3600);
 /// The standing of each exchanger on each path. One per worker.
 pub(crate) struct Standings {
     standings: Cache<Target, Standing>,
-    /// The exchangers that have accepted mail, and their paths without an address.
-    accepting: Cache<Target, ()>,
+    /// The exchangers that have accepted mail, and their paths without an address. With the time of the last new
+    /// connection that did.
+    accepting: Cache<Target, Instant>,
+    /// The refusals for a limit since an exchanger's last delivery, up to [`CLOSED_AFTER`], and the time of the last one.
+    refusing: Cache<Target, (u32, Instant)>,
 }
 
 impl Default for Standings {
     fn default() -> Self {
-        Self { standings: cache(), accepting: cache() }
+        Self { standings: cache(), accepting: cache(), refusing: cache() }
     }
 }
 
@@ -43,14 +48,32 @@ impl Standings {
     }
 
     pub(super) fn record_delivery(&self, target: &Target) {
-        self.accepting.insert(target.clone(), ());
-        self.accepting.insert(Target::from(&target.path), ());
+        self.accepting.insert(target.clone(), Instant::now());
+        self.accepting.insert(Target::from(&target.path), Instant::now());
+    }
+
+    /// Records a refusal that names a limit of the rate or the connections.
+    pub(super) fn record_limit(&self, target: &Target) {
+        let count = self.refusing.get(target).map_or(0, |(count, _)| count);
+        if count < CLOSED_AFTER {
+            self.refusing.insert(target.clone(), (count + 1, Instant::now()));
+        }
+    }
+
+    /// Records any delivery, also a later one of its connection.
+    pub(super) fn end_refusals(&self, target: &Target) {
+        if self.refusing.contains_key(target) {
+            self.refusing.invalidate(target);
+        }
     }
 
     /// Whether the refusals of `target` may limit its provider. They may not if it takes no mail while others do.
     pub(super) fn speaks_for_provider(&self, target: &Target) -> bool {
-        self.accepting.contains_key(target)
-            || !self.accepting.contains_key(&Target::from(&target.path))
+        let Some(accepted_at) = self.accepting.get(&Target::from(&target.path)) else {
+            return true;
+        };
+        let is_closed = |(count, since)| count == CLOSED_AFTER && since < accepted_at;
+        self.accepting.contains_key(target) && !self.refusing.get(target).is_some_and(is_closed)
     }
 
     /// Runs a `step` that waits for `target`, and sets `slot` aside if that takes long.
@@ -155,6 +178,25 @@ mod tests {
         assert!((SLOW_AFTER..3 * SLOW_AFTER).contains(&first), "{first:?}");
         let second = wait_behind(&standings, 1000).await;
         assert!(second < Duration::from_millis(500), "{second:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_exchanger_that_has_stopped_taking_mail_speaks_only_until_another_takes_some() {
+        let (closed, open) = (target("google", "192.0.2.1"), target("google", "192.0.2.2"));
+        let standings = Standings::default();
+        standings.record_delivery(&closed);
+        for _ in 0..CLOSED_AFTER {
+            standings.record_delivery(&open);
+            assert!(standings.speaks_for_provider(&closed));
+            tokio::time::advance(Duration::from_secs(1)).await;
+            standings.record_limit(&closed);
+        }
+        assert!(standings.speaks_for_provider(&closed), "the whole provider may be closed");
+        tokio::time::advance(Duration::from_secs(1)).await;
+        standings.record_delivery(&open);
+        assert!(!standings.speaks_for_provider(&closed));
+        standings.end_refusals(&closed);
+        assert!(standings.speaks_for_provider(&closed));
     }
 
     #[test]
