@@ -1,6 +1,6 @@
 //! The slots of one path in this worker: which waiter has each slot, and which waiters have none.
 //!
-//! Has no I/O. Asks the waiters only for the class of their next message.
+//! Has no I/O. Asks the waiters only for the class and the tenant of their mail.
 //!
 //! When a slot becomes free, it goes to a waiter without a slot, without a request to Redis. If another waiter has to
 //! give up a slot for it, this is decided when that waiter asks whether it may keep its slot.
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use self::aside::Aside;
 use crate::Address;
-use crate::waiter::Waiter;
+use crate::waiter::{TenantTurns, Waiter};
 
 /// A slot's number within this process. Older slots have lower numbers.
 pub(crate) type SlotId = u64;
@@ -37,6 +37,7 @@ pub(crate) struct SlotTable {
     next_slot_waiter: SlotWaiterId,
     /// Decides which class gets the next free slot.
     turns: ClassTurns,
+    tenants: TenantTurns,
     preemption: Preemption,
     /// The recent maximum number of slots, and when it was reached.
     peak: (usize, Instant),
@@ -85,6 +86,7 @@ impl SlotTable {
             slot_waiters: BTreeMap::new(),
             next_slot_waiter: 0,
             turns: ClassTurns::default(),
+            tenants: TenantTurns::default(),
             preemption: Preemption::None,
             peak: (0, Instant::now()),
         }
@@ -256,9 +258,9 @@ impl SlotTable {
         Some((self.next_slot_waiter, wakeup))
     }
 
-    /// Hands the free slot `id` to the next waiter: transactional before bulk, eight to one, then to the exchanger with
-    /// the fewest slots, and then by arrival. No exchanger gets more than `limit` connections. Returns false if there is
-    /// no such waiter, or if another worker gets the slot.
+    /// Hands the free slot `id` to the next waiter: transactional before bulk, eight to one, then tenants in turn,
+    /// then to the exchanger with the fewest slots, and then by arrival. No exchanger gets more than `limit` connections.
+    /// Returns false if there is no such waiter, or if another worker gets the slot.
     pub(crate) fn hand_over(&mut self, id: SlotId, limit: u32) -> bool {
         if self.slot_waiters.is_empty() || self.is_for_other_worker(id) || self.is_revoked(id) {
             return false;
@@ -286,9 +288,12 @@ impl SlotTable {
             return false;
         };
         let of_class = candidates.into_iter().filter(|(of, _)| *of == class);
-        let Some((_, slot_waiter)) = of_class.min_by_key(|(_, one)| held(&one.address)) else {
+        let place =
+            |one: &SlotWaiter| (self.tenants.place(class, &*one.waiter), held(&one.address));
+        let Some((_, slot_waiter)) = of_class.min_by_key(|(_, one)| place(one)) else {
             return false;
         };
+        self.tenants.record(class, &*slot_waiter.waiter);
         entry.address = slot_waiter.address.clone();
         entry.waiter = Arc::clone(&slot_waiter.waiter);
         (entry.since, entry.is_vacated) = (Instant::now(), false);
@@ -326,7 +331,7 @@ impl SlotTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::waiter::tests::FakeWaiter;
+    use crate::waiter::tests::{ARRIVALS, FakeWaiter, TURNS, of_tenant};
 
     fn waiter(class: impl Into<Option<Class>>) -> Arc<dyn Waiter> {
         FakeWaiter::new(class)
@@ -382,6 +387,18 @@ mod tests {
         slot_table.insert(0, &mx(), &waiter(None), Instant::now());
         slot_table.add_waiter(&mx(), &waiter(Class::Bulk)).unwrap();
         assert!(slot_table.should_yield_to_waiter(0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tenants_take_turns_however_many_waiters_they_have() {
+        let mut slot_table = table_with(&[Class::Bulk]);
+        let ids = ARRIVALS.map(|name| slot_table.add_waiter(&mx(), &of_tenant(name)).unwrap().0);
+        for expected in TURNS {
+            assert!(slot_table.hand_over(0, 1));
+            let served = ids.iter().position(|id| slot_table.take_assigned(*id).is_some()).unwrap();
+            assert_eq!(ARRIVALS[served], expected);
+            slot_table.remove_waiter(ids[served]);
+        }
     }
 
     #[tokio::test(start_paused = true)]

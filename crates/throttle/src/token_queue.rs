@@ -1,8 +1,8 @@
 //! The waiters for tokens of one path in this worker, and their order.
 //!
 //! One waiter has the turn: only this waiter asks for tokens, and sleeps until there can be one. Before each request,
-//! the turn goes to the first waiter in the order: transactional before bulk, eight to one, and by arrival within a
-//! class. So a new waiter can get the next token.
+//! the turn goes to the first waiter in the order: transactional before bulk, eight to one, then tenants in turn,
+//! and then by arrival. So a new waiter can get the next token.
 //!
 //! Invariant: if there are waiters, one of them has the turn or was called to take it. A waiter that stops for any
 //! reason passes the turn on. Only the waiter with the turn is woken.
@@ -14,7 +14,7 @@ use model::{Class, ClassTurns};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::waiter::Waiter;
+use crate::waiter::{TenantTurns, Waiter};
 
 /// A ticket's number. Older tickets have lower numbers.
 type TicketId = u64;
@@ -29,6 +29,7 @@ struct Order {
     turn: Option<TicketId>,
     next: TicketId,
     turns: ClassTurns,
+    tenants: TenantTurns,
 }
 
 #[derive(Debug)]
@@ -38,7 +39,7 @@ struct Entry {
 }
 
 impl TokenQueue {
-    /// A ticket that comes after all others of its class.
+    /// A ticket that comes after all others of its class and tenant.
     pub(crate) fn join(&self, waiter: &Arc<dyn Waiter>) -> Ticket<'_> {
         let class = waiter.class();
         let wakeup = Arc::new(Notify::new());
@@ -93,12 +94,12 @@ impl Order {
 
     /// Gives the turn to the first waiter in the order, and wakes it if the turn has changed.
     fn pass_on(&mut self) {
-        let class = self.next_class(None);
-        let mut waiting = self.waiting.iter();
         // A waiter's class may have changed since the call of `next_class`.
-        let first = waiting
-            .find(|(_, waiting)| Some(waiting.waiter.class()) == class)
-            .or_else(|| self.waiting.first_key_value());
+        let first = self.next_class(None).and_then(|class| {
+            let of_class = self.waiting.iter().filter(|(_, one)| one.waiter.class() == class);
+            of_class.min_by_key(|(_, one)| self.tenants.place(class, &*one.waiter))
+        });
+        let first = first.or_else(|| self.waiting.first_key_value());
         let Some((id, waiting)) = first else {
             self.turn = None;
             return;
@@ -149,8 +150,11 @@ impl Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut order = self.queue.order();
-        order.waiting.remove(&self.id);
+        let left = order.waiting.remove(&self.id);
         if order.turn == Some(self.id) {
+            if let Some(Entry { waiter, .. }) = left {
+                order.tenants.record(waiter.class(), &*waiter);
+            }
             order.turn = None;
             order.pass_on();
         }
@@ -160,7 +164,7 @@ impl Drop for Ticket<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::waiter::tests::FakeWaiter;
+    use crate::waiter::tests::{ARRIVALS, FakeWaiter, TURNS, of_tenant};
 
     fn waiter(class: Class) -> Arc<dyn Waiter> {
         FakeWaiter::new(class)
@@ -208,6 +212,13 @@ mod tests {
         let served = served(&queue, tickets);
         let bulk: Vec<usize> = (0..served.len()).filter(|turn| served[*turn] == "bulk").collect();
         assert_eq!(bulk, [8, 17]);
+    }
+
+    #[test]
+    fn tenants_take_turns_however_many_waiters_they_have() {
+        let queue = TokenQueue::default();
+        let join = |name| (name, Class::Transactional, queue.join(&of_tenant(name)));
+        assert_eq!(served(&queue, ARRIVALS.map(join).into()), TURNS);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The interface of everything that shares a path within one worker.
 
-use model::Class;
+use model::{Class, Tenant};
 
 /// Something that opens connections and takes tokens on a path; in a worker, this is a site. Its pointer identifies
 /// it.
@@ -11,6 +11,11 @@ pub trait Waiter: Send + Sync {
     /// The class of the next message. `None` if there is nothing to send.
     fn next_class(&self) -> Option<Class>;
 
+    /// The tenant of all waiting mail of `class`. `None` if there are several: such waiters take turns as one more tenant.
+    fn sole_tenant(&self, _class: Class) -> Option<Tenant> {
+        None
+    }
+
     /// Only transactional mail fits under a cap. If there is some, it must be next.
     fn skip_bulk(&self) {}
 }
@@ -19,6 +24,36 @@ impl dyn Waiter {
     /// The waiter's class in wait queues. An idle waiter counts as bulk.
     pub(crate) fn class(&self) -> Class {
         self.next_class().unwrap_or(Class::Bulk)
+    }
+}
+
+/// Lets the tenants take turns within each class, in the order of their names. So a tenant with a thousand sites gets
+/// no more of a path than a tenant with one (ADR 65).
+#[derive(Debug, Default)]
+pub(crate) struct TenantTurns {
+    /// The tenants that were served last.
+    transactional: Option<Tenant>,
+    bulk: Option<Tenant>,
+}
+
+impl TenantTurns {
+    /// The place of `waiter` among those of `class`. The lowest is next.
+    pub(crate) fn place(&self, class: Class, waiter: &dyn Waiter) -> (bool, Option<Tenant>) {
+        let last = match class {
+            Class::Transactional => &self.transactional,
+            Class::Bulk => &self.bulk,
+        };
+        let tenant = waiter.sole_tenant(class);
+        (tenant <= *last, tenant)
+    }
+
+    /// Notes that `waiter` has had its turn.
+    pub(crate) fn record(&mut self, class: Class, waiter: &dyn Waiter) {
+        let last = match class {
+            Class::Transactional => &mut self.transactional,
+            Class::Bulk => &mut self.bulk,
+        };
+        *last = waiter.sole_tenant(class);
     }
 }
 
@@ -33,6 +68,28 @@ pub(crate) mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
+
+    /// A waiter with transactional mail of this tenant, or of several.
+    pub(crate) fn of_tenant(name: &str) -> Arc<dyn Waiter> {
+        struct OfTenant(Option<Tenant>);
+
+        impl Waiter for OfTenant {
+            fn next_class(&self) -> Option<Class> {
+                Some(Class::Transactional)
+            }
+
+            fn sole_tenant(&self, _: Class) -> Option<Tenant> {
+                self.0.clone()
+            }
+        }
+
+        Arc::new(OfTenant((name != "several").then(|| name.parse().unwrap())))
+    }
+
+    /// Tenants in the order in which their waiters arrive, and in which they are served.
+    pub(crate) const ARRIVALS: [&str; 7] =
+        ["acme", "acme", "acme", "acme", "shop", "shop", "several"];
+    pub(crate) const TURNS: [&str; 7] = ["acme", "shop", "several", "acme", "shop", "acme", "acme"];
 
     /// A waiter whose class the test sets.
     #[derive(Debug)]

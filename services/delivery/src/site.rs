@@ -17,7 +17,7 @@ mod worker_waits;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Class, Provider};
+use model::{Class, Provider, Tenant};
 use parking_lot::{Mutex, MutexGuard};
 use routing::Route;
 use throttle::Waiter;
@@ -327,6 +327,10 @@ impl Site {
 impl Waiter for Site {
     fn next_class(&self) -> Option<Class> {
         self.lock().waiting.next_class()
+    }
+
+    fn sole_tenant(&self, class: Class) -> Option<Tenant> {
+        self.lock().waiting.sole_tenant(class).cloned()
     }
 
     fn skip_bulk(&self) {

@@ -113,6 +113,15 @@ impl<J: Waiting> FairQueue<J> {
         })
     }
 
+    /// The tenant of the jobs of `class`, if they have only one.
+    pub(crate) fn sole_tenant(&self, class: Class) -> Option<&Tenant> {
+        let tenants = match class {
+            Class::Transactional => &self.transactional.tenants,
+            Class::Bulk => &self.bulk.tenants,
+        };
+        tenants.front().filter(|_| tenants.len() == 1)
+    }
+
     /// Passes the turn of bulk mail on to transactional mail.
     pub(crate) fn skip_bulk(&mut self) {
         self.turns = ClassTurns::default();
