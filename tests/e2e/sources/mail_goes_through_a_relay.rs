@@ -121,7 +121,7 @@ async fn a_refused_login_is_named_and_bounces_nothing() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn a_refused_account_is_named_and_bounces_nothing() -> anyhow::Result<()> {
-    const WARNING: &str = "mail waits: the relay refuses every message";
+    const WARNING: &str = "mail waits: the relay refuses every message of a sender";
     let setup = Setup::new(PROGRAM).administered().allowing(WARNING);
     let setup = setup.configured(|config| {
         let manners = "dot first 12: say 554 5.2.0 Kontingent E17";

@@ -1,13 +1,18 @@
 //! Tells a relay's refusal of our account from its refusal of a message, whatever its words are (ADR 66).
 //!
-//! Compares the refusal with the relay's other answers in this worker. Only ever defers the refused job, so that one
-//! tenant's bad mail cannot stop the relay for others.
+//! Compares the refusal with the relay's other answers in this worker: to all mail, and to that of the same sender. Only
+//! ever defers the refused job, so that one tenant's bad mail cannot stop the relay for others.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use classify::SmtpStage;
-use model::{BounceClass, EnhancedCode, Event, EventKind, Job, JobId, RecipientKey, Timestamp};
+use model::{
+    Address, BounceClass, Domain, EnhancedCode, Event, EventKind, Job, JobId, RecipientKey, Tenant,
+    Timestamp,
+};
+use moka::policy::EvictionPolicy;
 use moka::sync::Cache;
 use parking_lot::Mutex;
 
@@ -23,10 +28,11 @@ const MAX_REFUSALS: u32 = 5;
 const KNOWN_FOR: Duration = Duration::from_secs(36 * 3600);
 /// A job that is forgotten waits for one more attempt.
 const MAX_JOBS: u64 = 100_000;
+const MAX_GROUPS: u64 = 10_000;
 const MAX_KINDS: usize = 100;
 
-/// Why a refusal is not held against its message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Why a refusal is not held against its message. The stronger reason is the greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Doubt {
     /// There is too little to compare it with yet.
     Open,
@@ -36,17 +42,27 @@ pub(crate) enum Doubt {
 
 /// The recent answers of one relay.
 pub(crate) struct RelayAnswers {
-    seen: Mutex<Seen>,
+    /// Only the groups that have had a refusal.
+    seen: Cache<Group, Arc<Mutex<Seen>>>,
     deferred: Cache<JobId, Deferred>,
 }
 
+/// Mail that a relay may refuse as a whole, because a quota or a permission applies to it.
+#[derive(PartialEq, Eq, Hash)]
+enum Group {
+    All,
+    FromDomain(Tenant, Option<Domain>),
+    Sender(Tenant, Option<Address>),
+}
+
+/// The answers to one group.
 #[derive(Default)]
 struct Seen {
     /// When the attempt began that was accepted last.
     accepted_at: Option<Timestamp>,
     /// The first recipients that got each refusal since then.
     runs: HashMap<Kind, Vec<RecipientKey>>,
-    /// The refusals that have stopped all mail and then ended, and until when that is remembered.
+    /// The refusals that have stopped all of its mail and then ended, and until when that is remembered.
     known: HashMap<Kind, Timestamp>,
 }
 
@@ -65,12 +81,14 @@ struct Deferred {
     kind: Kind,
     at: Timestamp,
     count: u32,
-    doubt: Doubt,
+    /// The result for each of the job's groups.
+    doubts: [Option<Doubt>; 3],
 }
 
 impl Default for RelayAnswers {
     fn default() -> Self {
-        Self { seen: Mutex::default(), deferred: Cache::new(MAX_JOBS) }
+        let seen = Cache::builder().max_capacity(MAX_GROUPS).eviction_policy(EvictionPolicy::lru());
+        Self { seen: seen.build(), deferred: Cache::new(MAX_JOBS) }
     }
 }
 
@@ -88,14 +106,18 @@ impl RelayAnswers {
         let earlier = (job.attempt > 0).then(|| self.deferred.remove(&job.id));
         let (earlier, now) = (earlier.flatten(), event.occurred_at);
         if event.kind == EventKind::Delivered {
-            self.seen.lock().accept(began, earlier);
+            self.accept(job, began, earlier);
             return None;
         }
         let kind = Kind::of(judgement.refused_at?, event)?;
         let earlier = earlier.filter(|earlier| earlier.kind == kind);
-        let doubt = self.seen.lock().refuse(kind, job, earlier, event)?;
+        let doubts = Group::of(job).map(|group| {
+            let seen = self.seen.get_with(group, Arc::default);
+            seen.lock().refuse(kind, job, earlier, event)
+        });
+        let doubt = doubts.into_iter().flatten().max()?;
         let (at, count) = (now, earlier.map_or(1, |earlier| earlier.count + 1));
-        self.deferred.insert(job.id, Deferred { kind, at, count, doubt });
+        self.deferred.insert(job.id, Deferred { kind, at, count, doubts });
         if event.kind == EventKind::Bounced {
             let soon = now.checked_add(PACED_DELAY).ok();
             let soon = soon.filter(|soon| job.attempt == 0 && *soon < job.expires_at);
@@ -109,6 +131,25 @@ impl RelayAnswers {
         (event.bounce_class, event.is_dead_address) = (Some(BounceClass::Policy), false);
         event.detail = doubt.detail().to_owned();
         Some(doubt)
+    }
+
+    fn accept(&self, job: &Job, began: Timestamp, earlier: Option<Deferred>) {
+        for (index, group) in Group::of(job).iter().enumerate() {
+            if let Some(seen) = self.seen.get(group) {
+                let ended = earlier.filter(|earlier| earlier.doubts[index] == Some(Doubt::Account));
+                seen.lock().accept(began, ended.map(|ended| ended.kind));
+            }
+        }
+    }
+}
+
+impl Group {
+    fn of(job: &Job) -> [Self; 3] {
+        [
+            Self::All,
+            Self::FromDomain(job.tenant.clone(), job.from_domain.clone()),
+            Self::Sender(job.tenant.clone(), job.sender.clone()),
+        ]
     }
 }
 
@@ -141,12 +182,13 @@ impl Kind {
 }
 
 impl Seen {
-    fn accept(&mut self, began: Timestamp, earlier: Option<Deferred>) {
+    /// `ended` is the refusal of our account that the accepted job had got before.
+    fn accept(&mut self, began: Timestamp, ended: Option<Kind>) {
         self.accepted_at = self.accepted_at.max(Some(began));
         self.runs.clear();
-        if let Some(earlier) = earlier.filter(|earlier| earlier.doubt == Doubt::Account) {
+        if let Some(kind) = ended {
             self.known.retain(|_, until| began < *until);
-            self.known.insert(earlier.kind, began + KNOWN_FOR);
+            self.known.insert(kind, began + KNOWN_FOR);
         }
     }
 

@@ -36,7 +36,7 @@ impl RefusalWarnings {
         if self.0.entry((relay.clone(), None)).or_insert(()).is_fresh() {
             let remedy = "check your account at the relay, and then run `postrider retry`";
             let reply = without_addresses(&reply.to_string());
-            tracing::warn!(%relay, %reply, remedy, "mail waits: the relay refuses every message");
+            tracing::warn!(%relay, %reply, remedy, "mail waits: the relay refuses every message of a sender");
         }
     }
 }

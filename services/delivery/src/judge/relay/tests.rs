@@ -20,6 +20,8 @@ struct Relay {
     stage: SmtpStage,
     now: Timestamp,
     attempts: HashMap<u8, u32>,
+    /// The tenant and the sender of a job, by its number.
+    author: fn(u8) -> (&'static str, String),
 }
 
 impl Relay {
@@ -34,6 +36,7 @@ impl Relay {
             stage: SmtpStage::RcptTo,
             now: job().accepted_at,
             attempts: HashMap::new(),
+            author: |_| ("acme", "shop@a.example".into()),
         }
     }
 
@@ -42,7 +45,12 @@ impl Relay {
         self.now += Duration::from_secs(1);
         let attempts = self.attempts.entry(number).or_default();
         let id = format!("01a29e53-3ee2-719a-b181-783ca7a4e0{number:02x}");
+        let (tenant, sender) = (self.author)(number);
+        let sender: Address = sender.parse().unwrap();
         let job = Job {
+            tenant: tenant.parse().unwrap(),
+            from_domain: Some(sender.domain().clone()),
+            sender: Some(sender),
             id: id.parse().unwrap(),
             recipient_key: RecipientKey::from_bytes([number; 8]),
             attempt: std::mem::replace(attempts, *attempts + 1),
@@ -127,4 +135,40 @@ fn a_quota_that_is_used_up_again_bounces_nothing() {
         relay.now += Duration::from_secs(24 * 3600);
         relay.bounces(10 * day..10 * day + 10, OK);
     }
+}
+
+#[test]
+fn a_refusal_of_one_sender_bounces_none_while_other_mail_passes() {
+    let authors: [fn(u8) -> (&'static str, String); 4] = [
+        |number| (if number < 99 { "acme" } else { "globex" }, "shop@a.example".into()),
+        |number| ("acme", format!("{}@a.example", if number < 99 { "news" } else { "shop" })),
+        // These two have an envelope sender for each message.
+        |number| ("acme", format!("{number}@{}.example", if number < 99 { "a" } else { "b" })),
+        |number| (if number < 99 { "acme" } else { "globex" }, format!("{number}@a.example")),
+    ];
+    for (case, author) in authors.into_iter().enumerate() {
+        for line in [UNKNOWN, DEAD, SPAM] {
+            let mut relay = Relay { author, ..Relay::new() };
+            for number in (0..10).cycle().take(100) {
+                let event = relay.says(number, line);
+                let is_spared = event.kind == EventKind::Deferred && !event.is_dead_address;
+                assert!(is_spared, "case {case}, {line}: {event:?}");
+                relay.says(99, OK);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_refusal_of_one_sender_delays_no_bounce_of_another() {
+    let author: fn(u8) -> _ =
+        |number| (if number < 50 { "acme" } else { "globex" }, "shop@a.example".into());
+    let mut relay = Relay { author, ..Relay::new() };
+    for number in 0..5 {
+        relay.says(number, DEAD);
+        relay.says(99, OK);
+    }
+    assert_eq!(relay.bounces(0..5, OK), 0);
+    assert_eq!(relay.bounces(50..51, DEAD), 0);
+    assert!(relay.says(50, DEAD).is_dead_address);
 }
