@@ -2,6 +2,7 @@
 
 mod changes_and_exports_are_audited;
 mod erased_data_stays_erased;
+mod erasing_escapes_no_guard;
 
 use serde_json::Value;
 use tests::{Cluster, Http, PATIENCE, eventually};
