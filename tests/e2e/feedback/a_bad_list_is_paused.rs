@@ -55,6 +55,8 @@ async fn a_bad_list_is_paused() -> anyhow::Result<()> {
     println!("campaign: {tried} of {} were tried", list_size());
     assert!(tried <= portion(), "{tried}");
     a_campaign_is_released_for_good(&cluster).await?;
+    a_release_ends_the_wait_after_a_first_portion(&cluster).await?;
+    cluster.administer("guard remove").await?;
     cluster.finish().await
 }
 
@@ -240,8 +242,6 @@ async fn a_tenant_sees_only_its_own(cluster: &Cluster) -> anyhow::Result<()> {
 
 async fn a_campaign_is_released_for_good(cluster: &Cluster) -> anyhow::Result<()> {
     let api = cluster.api(ACME)?;
-    // A release does not end the wait after a first portion.
-    cluster.administer("guard remove").await?;
     let brief = SubmitRequest {
         lifetime_seconds: 3,
         ..campaign(ACME, "spring", "ann+brief@gmail.example")
@@ -265,6 +265,14 @@ async fn a_campaign_is_released_for_good(cluster: &Cluster) -> anyhow::Result<()
     .await?;
     assert_eq!(findings(&api).await?, []);
     Ok(())
+}
+
+async fn a_release_ends_the_wait_after_a_first_portion(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.administer("resume --tenant acme --campaign summer --for-good").await?;
+    eventually("the rest of the campaign is sent", PATIENCE, async || {
+        Ok((offered(cluster, "+summer-")?.len() == portion() + 20).then_some(()))
+    })
+    .await
 }
 
 /// Addresses of which 30 % are dead.

@@ -132,6 +132,11 @@ impl Orders {
         Ok(ended)
     }
 
+    /// Makes the selected mail due, as soon as the workers know the latest orders.
+    pub(super) async fn make_due(&self, selection: &Selection) -> Result<(), Status> {
+        self.hasten(JobFilter::all(selection, Providers::default()), self.soon()).await.map(drop)
+    }
+
     /// Cancels mail that was accepted before `order`, and returns the number of messages. One that
     /// a worker reschedules meanwhile may count twice.
     pub(super) async fn cancel(&self, order: &Order) -> Result<u64, Status> {

@@ -1,5 +1,7 @@
 //! Ends a suspension, and says what the guard will do with its mail.
 
+use std::sync::Arc;
+
 use access::caller::Caller;
 use access::refusal::violations::{Violations, status};
 use api::v1::{ResumeRequest, ResumeResponse};
@@ -21,10 +23,12 @@ impl OperationsService {
         let found = self.snapshots.next().await;
         let found = found.map_err(|error| not_counted(&error))?;
         // This comes first, so that the guard judges none of the resumed mail.
-        let has_changed_release = match request.for_good {
-            true => self.release(caller, &selection).await.map(|()| true)?,
-            false => *caller == Caller::Admin && self.end_release(&selection).await?,
+        let release = match request.for_good {
+            true => Some(self.release(caller, &selection).await?),
+            false => None,
         };
+        let has_changed_release =
+            request.for_good || *caller == Caller::Admin && self.end_release(&selection).await?;
         let (plan, _) = self.jobs.tenants.directory.source_plan().unwrap_or_default();
         let providers = found.providers().without_relays(&plan, &selection);
         let ended = self.orders.resume(&selection, caller.issuer(), providers).await?;
@@ -33,7 +37,14 @@ impl OperationsService {
                  suspensions";
             return Err(status(Code::NotFound, "NOT_SUSPENDED", problem));
         }
-        let (due, still_suspended) = found.released(&ended, &self.orders.suspensions());
+        let freed = match release.filter(|_| ended.is_empty()) {
+            // Without a suspension, the mail may still wait after a first portion.
+            Some(release) => {
+                self.orders.make_due(&selection).await.map(|()| vec![Arc::new(release)])?
+            }
+            None => ended.clone(),
+        };
+        let (due, still_suspended) = found.released(&freed, &self.orders.suspensions());
         tracing::info!(?selection, due, for_good = request.for_good, "suspended mail resumed");
         let was_paused = ended.iter().any(|order| order.is_by_guard() && order.hold.is_none());
         let last = ended.last().and_then(|order| visible(order.clone(), caller));
@@ -49,7 +60,7 @@ impl OperationsService {
     }
 
     /// Exempts mail from the guard.
-    async fn release(&self, caller: &Caller, selection: &Selection) -> Result<(), Status> {
+    async fn release(&self, caller: &Caller, selection: &Selection) -> Result<Order, Status> {
         if *caller != Caller::Admin {
             let problem = "for_good: only the admin key can exempt mail from the guard; ask the operator of this installation";
             return Err(status(Code::PermissionDenied, "SUSPENDED_BY_ADMINISTRATOR", problem));
@@ -73,7 +84,8 @@ impl OperationsService {
             reason: String::new(),
             hold: None,
         };
-        self.orders.put(&release).await
+        self.orders.put(&release).await?;
+        Ok(release)
     }
 
     /// Lets the guard judge a released campaign again. Returns whether it was released.

@@ -40,7 +40,7 @@ impl Orders {
 
 impl CurrentOrders {
     pub(crate) fn is_empty(&self) -> bool {
-        let ByAction { suspend, cancel } = &*self.index;
+        let ByAction { suspend, cancel, .. } = &*self.index;
         let mut all = suspend.orders.values().chain(cancel.orders.values()).flatten();
         !all.any(|order| order.is_in_force(self.now))
     }
@@ -50,6 +50,16 @@ impl CurrentOrders {
         let mail = Selectable::job(job, None);
         let mut cancelling = self.index.cancel.matching(&mail);
         cancelling.any(|order| order.is_in_force(self.now) && job.accepted_at <= order.at)
+    }
+
+    /// Whether `job` is exempt from the guard. Only the release of a campaign covers later mail.
+    pub(crate) fn releases(&self, job: &Job) -> bool {
+        let mail = Selectable::job(job, None);
+        let mut releasing = self.index.release.matching(&mail);
+        releasing.any(|order| {
+            order.is_in_force(self.now)
+                && (order.selection.campaign.is_some() || job.accepted_at <= order.at)
+        })
     }
 
     /// How much longer `job` is suspended, if it is. At most its remaining lifetime.
@@ -81,13 +91,22 @@ impl CurrentOrders {
 struct ByAction {
     suspend: BySelection,
     cancel: BySelection,
+    release: BySelection,
 }
 
 impl ByAction {
     fn new(orders: impl Iterator<Item = Arc<Order>>) -> Self {
-        let orders = orders.filter(|order| order.action != Action::Release);
-        let (suspend, cancel) = orders.partition(|order| order.action == Action::Suspend);
-        Self { suspend: BySelection::new(suspend), cancel: BySelection::new(cancel) }
+        let orders: Vec<_> = orders.collect();
+        let of = |action| {
+            BySelection::new(
+                orders.iter().filter(|order| order.action == action).cloned().collect(),
+            )
+        };
+        Self {
+            suspend: of(Action::Suspend),
+            cancel: of(Action::Cancel),
+            release: of(Action::Release),
+        }
     }
 }
 

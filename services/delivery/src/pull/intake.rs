@@ -144,8 +144,11 @@ impl Intake {
             Ok(placement) => {
                 let orders = self.screen.orders.current();
                 let suspended = orders.suspended_for(&active.job, placement.route.provider());
-                match suspended.or_else(|| self.first_portions.delay(&active.job, self.clock.now()))
-                {
+                let after_portion = || {
+                    let delay = self.first_portions.delay(&active.job, self.clock.now());
+                    delay.filter(|_| !orders.releases(&active.job))
+                };
+                match suspended.or_else(after_portion) {
                     Some(time) => Next::Postpone(time),
                     None => self.under_policies(&active.job, placement).await,
                 }
