@@ -10,7 +10,7 @@ use model::{Address, Event, EventKind, JobId};
 use suppression::Suppressed;
 
 use super::draft::Draft;
-use super::published::Published;
+use super::store::published::Published;
 use super::{Acceptor, EarlierCall, MAX_IN_FLIGHT};
 
 /// The recipients of a message in their order, each with the reason why it needs no job, if any.

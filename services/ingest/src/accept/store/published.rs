@@ -8,8 +8,8 @@ use model::{Address, JobId, Tenant};
 use queue::QueueError;
 use suppression::Suppressed;
 
-use super::readiness::STORAGE_FULL;
-use super::suppressed;
+use crate::accept::readiness::STORAGE_FULL;
+use crate::accept::suppressed;
 
 /// The suggested retry delay when the queue is full or unavailable.
 pub(crate) const RETRY_HINT: Duration = Duration::from_secs(5);

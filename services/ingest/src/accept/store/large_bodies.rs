@@ -7,9 +7,9 @@ use access::refusal::{Reason, Refusal};
 use model::{Body, Clock, JobId};
 use queue::{LargeBodies, LargeBody, PutError, QueueError};
 
-use super::Acceptor;
-use super::draft::Draft;
 use super::published::{Published, RETRY_HINT, refusal};
+use crate::accept::Acceptor;
+use crate::accept::draft::Draft;
 
 /// The sweep skips younger bodies. This is longer than any call or clock error.
 const MIN_SWEEP_AGE: Duration = Duration::from_secs(12 * 3600);

@@ -1,0 +1,204 @@
+//! Stores the content and the jobs of a message in the queue.
+
+pub(crate) mod copy_memory;
+pub(crate) mod lane_chooser;
+pub(crate) mod large_bodies;
+pub(super) mod published;
+
+use std::sync::Arc;
+
+use access::refusal::Refusal;
+use api::v1::SubmittedRecipient;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use model::{Address, Body, Event, EventKind, Job, Packing, Sabotage, Timestamp};
+use queue::{Batching, QueueError, Stage};
+use telemetry::{OpenSpan, SpanKind};
+
+use self::copy_memory::{Copies, size};
+use self::published::{Published, answers};
+use super::draft::{Draft, StoredContent};
+use super::screening::Screened;
+use super::{Acceptor, EarlierCall, MAX_IN_FLIGHT};
+
+/// Larger content is stored once in the object store, and not in every job.
+const INLINE_LIMIT: usize = 256 << 10;
+/// In a traced message, only the jobs of this many recipients are traced.
+const TRACED_RECIPIENTS: usize = 10;
+
+impl Acceptor {
+    /// Stores the content and a job for each recipient that needs one. Fails if every job fails.
+    pub(super) async fn store(
+        &self,
+        draft: &Arc<Draft>,
+        screened: &Screened,
+        earlier: EarlierCall,
+    ) -> Result<Vec<SubmittedRecipient>, Refusal> {
+        let content = self.store_content(draft).await?;
+        self.publish(draft, screened, &content, earlier).await
+    }
+
+    /// Packs small content for the jobs to carry. Writes large content to the object store.
+    async fn store_content(&self, draft: &Draft) -> Result<StoredContent, Refusal> {
+        if draft.content.len() <= INLINE_LIMIT {
+            let (bytes, packing) = Packing::pack(&draft.content);
+            let body = Body::Inline(bytes);
+            return Ok(StoredContent { body, packing });
+        }
+        Ok(StoredContent {
+            body: Box::pin(self.store_large_body(draft)).await?,
+            packing: Packing::Plain,
+        })
+    }
+
+    /// Publishes a job for each recipient that needs one. Fails if every job fails.
+    async fn publish(
+        &self,
+        draft: &Arc<Draft>,
+        screened: &Screened,
+        content: &StoredContent,
+        earlier: EarlierCall,
+    ) -> Result<Vec<SubmittedRecipient>, Refusal> {
+        let copies = self.copy_memory.for_message();
+        let storing = self.traces.part("store", SpanKind::Producer);
+        storing.iter().for_each(|span| span.set("messaging.system", "nats"));
+        let jobs = self.jobs(draft, screened.to_queue(), content).await?;
+        let published: Vec<Published> = stream::iter(traced(jobs, storing.as_ref()))
+            .map(|job| async {
+                let stored = self.publish_job(draft, &job, earlier, &copies).await;
+                Published { recipient: job.recipient, job: job.id, suppressed: None, stored }
+            })
+            .buffered(MAX_IN_FLIGHT)
+            .collect()
+            .await;
+        self.record_jobs_of_body(draft, &content.body, &published).await;
+        answers(screened.with_jobs(published), &draft.tenant)
+    }
+
+    /// Builds a job for each of the `recipients`.
+    ///
+    /// Jobs with inline content are built lazily, to save memory. Jobs of a large message are built
+    /// in advance on a blocking thread, because each needs a checksum of the whole content.
+    async fn jobs<'a>(
+        &self,
+        draft: &'a Arc<Draft>,
+        recipients: Vec<Address>,
+        content: &'a StoredContent,
+    ) -> Result<Box<dyn Iterator<Item = Job> + Send + 'a>, Refusal> {
+        if matches!(content.body, Body::Inline(_)) {
+            let recipients = recipients.into_iter();
+            return Ok(Box::new(recipients.map(|one| draft.job(&one, content))));
+        }
+        let (draft, content) = (Arc::clone(draft), content.clone());
+        let tenant = draft.tenant.clone();
+        let make = move || -> Vec<Job> {
+            let recipients = recipients.iter();
+            recipients.map(|one| draft.job(one, &content)).collect()
+        };
+        let jobs = self.memory.compute(&tenant, make).await?;
+        Ok(Box::new(jobs.into_iter()))
+    }
+
+    async fn publish_job(
+        &self,
+        draft: &Draft,
+        job: &Job,
+        earlier: EarlierCall,
+        copies: &Copies<'_>,
+    ) -> Result<(), QueueError> {
+        match job.send_at {
+            Some(at) => self.schedule(job, at, earlier, copies).await?,
+            None => self.make_ready(job, earlier, copies).await?,
+        }
+        let accepted = Event {
+            next_attempt_at: job.send_at,
+            message: Some(Arc::clone(&draft.summary)),
+            ..Event::of(job, EventKind::Accepted, 0, job.accepted_at)
+        };
+        // The job is durable even if its event is lost.
+        self.record(&accepted).await;
+        Ok(())
+    }
+
+    /// Stores a job that is to be sent at the time `at`.
+    async fn schedule(
+        &self,
+        job: &Job,
+        at: Timestamp,
+        earlier: EarlierCall,
+        copies: &Copies<'_>,
+    ) -> Result<(), QueueError> {
+        let (publisher, to) = (&self.publisher, job.destination());
+        let lane = self.lanes.regular_lane(job);
+        let stream = lane.stream(job.class, Stage::Deferred);
+        let _permit = copies.acquire(size(job), stream).await;
+        let payload = api::encode_job(job).into();
+        let batching = match earlier {
+            EarlierCall::Unknown => Batching::Single,
+            EarlierCall::None | EarlierCall::Accepted => Batching::Allowed,
+        };
+        let storing = publisher.schedule(job.class, to, job.id, at, payload, batching);
+        let stored = Box::pin(storing).await;
+        stored.map_err(QueueError::for_scheduled_job)
+    }
+
+    /// Publishes the job to its lane, or to an overflow lane if that is full.
+    async fn make_ready(
+        &self,
+        job: &Job,
+        earlier: EarlierCall,
+        copies: &Copies<'_>,
+    ) -> Result<(), QueueError> {
+        let lane = match earlier {
+            EarlierCall::Unknown => self.lanes.regular_lane(job),
+            EarlierCall::None | EarlierCall::Accepted => self.lanes.choose(job),
+        };
+        let _permit = copies.acquire(size(job), lane.stream(job.class, Stage::Ready)).await;
+        if Sabotage::AnswerBeforeStored.is_on() {
+            self.make_ready_detached(job);
+            return Ok(());
+        }
+        let (class, to) = (job.class, job.destination());
+        let (publisher, payload) = (&self.publisher, Bytes::from(api::encode_job(job)));
+        let ready = |lane| publisher.ready(lane, class, to, job.id, payload.clone());
+        // An earlier call may have put the job into an overflow lane, so this can create a
+        // duplicate. Workers check the completion record before they send a repeated job or one
+        // from an overflow lane.
+        let stored = match earlier {
+            EarlierCall::Unknown => {
+                let again = publisher.ready_again(lane, class, to, job.id, payload.clone());
+                again.await
+            }
+            EarlierCall::None | EarlierCall::Accepted => ready(lane).await,
+        };
+        match stored {
+            Err(QueueError::Full(_)) if !lane.is_overflow() => {
+                Box::pin(ready(self.lanes.overflow(job))).await
+            }
+            stored => stored,
+        }
+    }
+
+    /// Sabotage: publishes the job in the background and ignores the result.
+    #[allow(clippy::disallowed_methods, reason = "sabotage: a detached task")]
+    fn make_ready_detached(&self, job: &Job) {
+        let (publisher, lane) = (self.publisher.clone(), self.lanes.choose(job).clone());
+        let (class, to, id) = (job.class, job.destination().clone(), job.id);
+        let payload = api::encode_job(job).into();
+        tokio::spawn(async move { publisher.ready(&lane, class, &to, id, payload).await });
+    }
+}
+
+/// Adds the message's trace context, if any, to the first [`TRACED_RECIPIENTS`] jobs.
+fn traced(
+    jobs: impl Iterator<Item = Job>,
+    storing: Option<&OpenSpan>,
+) -> impl Iterator<Item = Job> {
+    let traceparent = storing.map(OpenSpan::traceparent).unwrap_or_default();
+    jobs.enumerate().map(move |(index, job)| match index {
+        0..TRACED_RECIPIENTS if !traceparent.is_empty() => {
+            Job { traceparent: traceparent.clone(), ..job }
+        }
+        _ => job,
+    })
+}
