@@ -44,11 +44,12 @@ impl Acceptor {
                     .to_owned(),
             );
         };
+        // The check of the From domain has already warned, with the remedy that fits.
         if !self.alignment.may_track(&draft.tenant, &draft.author) {
             links.messages.add(1, &["unchanged"]);
             let author = &draft.author;
             return Some(format!(
-                "opens and clicks are not tracked: {author} is not a verified sending domain; add and verify it"
+                "opens and clicks are not tracked: {author} is not a verified sending domain"
             ));
         }
         let (mut rewriter, content) =
