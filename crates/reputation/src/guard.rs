@@ -1,7 +1,7 @@
 //! The guard: decides which mail is paused because of its dead addresses or complaints (ADR 61).
 //!
 //! A [`Window`] holds recent [`Counts`]. [`TenantResults`] has one for each campaign and class, and judges them by the
-//! tenant's [`Policy`]. All of it is stored as [`GuardRecord`]s. [`Backlogs`] and [`Readers`], which decide about
+//! tenant's [`Policy`]. All of it is stored as [`GuardRecord`]s. [`TenantBacklogs`] and [`Readers`], which decide about
 //! transactional mail that already waits, are only in memory (ADR 63).
 //!
 //! Invariant: a tenant's record has a bounded size, whatever names it gives its campaigns and From domains.
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use model::{Tenant, Timestamp};
 use serde::{Deserialize, Serialize};
 
-pub use self::backlog::{Backlogs, MAX_HOLDS, MAX_SPARED, Step};
+pub use self::backlog::{MAX_HOLDS, MAX_SPARED, Step, TenantBacklogs};
 pub use self::cohort::Progress;
 pub use self::counts::{Counts, Outcome, Share};
 pub use self::policy::{Action, Policies, Policy, Settings};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use model::{Cohort, JobId, Timestamp};
-use reputation::guard::{Backlogs, LEASE, Policy, Progress, Ruling, Stage, Step};
+use reputation::guard::{LEASE, Policy, Progress, Ruling, Stage, Step, TenantBacklogs};
 
 /// A job, and what the test knows about it.
 #[derive(Clone, Copy)]
@@ -17,7 +17,7 @@ struct Job {
 
 #[derive(Default)]
 struct Queue {
-    backlogs: Backlogs,
+    backlogs: TenantBacklogs,
     now: Timestamp,
     submitted: u32,
     waiting: VecDeque<Job>,

@@ -246,7 +246,7 @@ fn waiting(counts: &Counts) -> u64 {
 }
 
 /// A warning for each time whose events the log lacks, and one for what its size limit has removed.
-pub(crate) fn gaps(coverage: Option<&LogCoverage>) -> Vec<Html> {
+pub(crate) fn log_warnings(coverage: Option<&LogCoverage>) -> Vec<Html> {
     let gaps = coverage.into_iter().flat_map(|coverage| &coverage.gaps);
     let warnings = gaps.map(|gap| {
         let text =

@@ -50,8 +50,7 @@ pub(crate) struct Visit {
     pub(crate) app: Arc<App>,
     pub(crate) api: Client,
     pub(crate) caller: Caller,
-    /// Asks the API whether the session still lasts.
-    pub(crate) session: WhoAmIRequest,
+    pub(crate) session_id: String,
     pub(crate) browser: IpAddr,
     /// The tenant that the URL names, or else that of the key. An admin key gets the first tenant, if there is one.
     pub(crate) tenant: String,
@@ -71,14 +70,14 @@ impl Visit {
     /// Fails with UNAUTHENTICATED without a session, or if the API refuses it or its key.
     pub(crate) async fn begin(app: Arc<App>, mut request: Request) -> Result<Self, Status> {
         let session = app.sessions.current(request.headers());
-        let (session, key) =
+        let (session_id, key) =
             session.ok_or_else(|| Status::unauthenticated("there is no session"))?;
         let peer = request.extensions().get::<SocketAddr>().copied();
         let peer = peer.ok_or_else(|| Status::internal("the request has no connection"))?;
         let browser = browser(peer, request.headers(), &app.trusted_proxies);
         let api = Client::new(&app.channel, &key, browser)?;
-        let session = WhoAmIRequest { session };
-        let caller = api.identity().who_am_i(session.clone()).await?.into_inner();
+        let asked = WhoAmIRequest { session: session_id.clone() };
+        let caller = api.identity().who_am_i(asked).await?.into_inner();
         let tenants = match caller.is_admin {
             true => first_tenants(&api).await?,
             false => Vec::new(),
@@ -105,7 +104,7 @@ impl Visit {
             app,
             api,
             caller,
-            session,
+            session_id,
             browser,
             tenants,
             fills_window,

@@ -50,7 +50,7 @@ pub struct Step {
 
 /// The recent backlogs of one tenant, the oldest first.
 #[derive(Debug, Default)]
-pub struct Backlogs(Vec<Backlog>);
+pub struct TenantBacklogs(Vec<Backlog>);
 
 /// The mail that was accepted after `after`, up to `last`.
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ struct Backlog {
     trials: Vec<Trial>,
 }
 
-impl Backlogs {
+impl TenantBacklogs {
     /// Counts an event.
     pub fn count(&mut self, step: &Step) {
         if matches!(step.progress, Progress::Accepted | Progress::Spared) {

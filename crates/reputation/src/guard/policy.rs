@@ -13,7 +13,7 @@ use super::{Counts, GuardRecord, POLICY_PREFIX, Share};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Suspends bulk mail, and warns of transactional mail. Of that, it holds only [a bad backlog](super::Backlogs).
+    /// Suspends bulk mail, and warns of transactional mail. Of that, it holds only [a bad backlog](super::TenantBacklogs).
     PauseBulk,
     /// Suspends it, whatever its class.
     Pause,

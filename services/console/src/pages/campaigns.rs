@@ -7,7 +7,7 @@ use api::v1::{
 use super::{Outcome, queue, statistics};
 use crate::problem;
 use crate::query::term;
-use crate::report::{RANGES, Report, gaps, start};
+use crate::report::{RANGES, Report, log_warnings, start};
 use crate::view::{Card, Html, Icon, Look, Page, Url, code, columns, empty, link, stack};
 use crate::visit::Visit;
 
@@ -54,7 +54,7 @@ pub(crate) async fn list(visit: Visit) -> Outcome {
         }
         false => page,
     };
-    let page = page.actions([report.range_tabs()]).with_all(gaps(answer.coverage.as_ref()));
+    let page = page.actions([report.range_tabs()]).with_all(log_warnings(answer.coverage.as_ref()));
     Ok(page.with(Card::new("").with(table)).into())
 }
 
@@ -104,7 +104,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let page = page
         .actions([report.range_tabs()])
         .actions(controls(&visit, &name).into_iter().filter(|_| is_waiting))
-        .with_all(gaps(over_time.coverage.as_ref()))
+        .with_all(log_warnings(over_time.coverage.as_ref()))
         .with_all(queue::suspensions(&visit, &suspensions))
         .with(report.tiles(&total))
         .with(report.volume(&over_time.rows))

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use api::v1::watch_request::Start;
-use api::v1::{Event, WatchRequest, WatchResponse};
+use api::v1::{Event, WatchRequest, WatchResponse, WhoAmIRequest};
 use axum::response::IntoResponse as _;
 use axum::response::sse::{self, KeepAlive, Sse};
 use tokio_stream::StreamExt as _;
@@ -49,10 +49,10 @@ pub(crate) async fn events(visit: Visit) -> Outcome {
     // A connection has a limited number of calls, and those of the shared one are for pages.
     let api = visit.api.on(visit.app.endpoint.connect_lazy());
     let answers = api.messages().watch(request).await?.into_inner();
-    let session = visit.session.clone();
+    let asked = WhoAmIRequest { session: visit.session_id.clone() };
     let check_session = move |batch| {
-        let (mut identity, session) = (api.identity(), session.clone());
-        async move { identity.who_am_i(session).await.map(|_| batch) }
+        let (mut identity, asked) = (api.identity(), asked.clone());
+        async move { identity.who_am_i(asked).await.map(|_| batch) }
     };
     let batches = answers
         .map_while(Result::ok)

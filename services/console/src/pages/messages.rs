@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::{Answer, Outcome, PAGE_SIZE, done, next_page, recipients};
 use crate::client::Client;
-use crate::report::{RANGES, at, gaps, start};
+use crate::report::{RANGES, at, log_warnings, start};
 use crate::view::Column::{Aside, Label, Main};
 use crate::view::{
     Card, Field, Form, Html, Icon, Look, Page, Table, ago, button, capital, code, empty, facts,
@@ -84,7 +84,7 @@ pub(super) async fn results(
     let columns = [Main("Message"), Label("Status"), Aside("Campaign"), Aside("Accepted")];
     let table = Table::new(&columns, found.entries.iter().map(|entry| row(visit, entry)));
     let table = table.next_page(next_page(visit, &found.next_page_token));
-    (gaps(found.coverage.as_ref()), table.or(none))
+    (log_warnings(found.coverage.as_ref()), table.or(none))
 }
 
 fn row(visit: &Visit, entry: &LogEntry) -> Vec<Html> {

@@ -9,7 +9,7 @@ use tonic::Status;
 use super::{Answer, Outcome, domains, first_command, keys, messages, queue, reputation};
 use crate::problem;
 use crate::query::term;
-use crate::report::{Report, ended, gaps, no_mail};
+use crate::report::{Report, ended, log_warnings, no_mail};
 use crate::view::Column::{Main, Number, Prose};
 use crate::view::{
     Card, Chart, Html, Page, Table, Tone, Unit, badge, button, columns, link, meter, number,
@@ -40,7 +40,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     }
     let page = page
         .actions([report.range_tabs()])
-        .with_all(gaps(over_time.coverage.as_ref()))
+        .with_all(log_warnings(over_time.coverage.as_ref()))
         .with(report.tiles(&total))
         .with(report.volume(&over_time.rows))
         .with(rates(&report, &over_time.rows, &standing.policy.unwrap_or_default()))

@@ -5,7 +5,7 @@ use api::v1::{Counts, Dimension, StatisticsRow};
 
 use super::Outcome;
 use crate::problem;
-use crate::report::{Report, gaps, no_mail};
+use crate::report::{Report, log_warnings, no_mail};
 use crate::view::Column::{Main, Number, Prose};
 use crate::view::{Card, Page, Table, Tone, columns, meter, percent, span, tabs};
 use crate::visit::Visit;
@@ -40,7 +40,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
         .with(report.groups(name, filter, answer.rows, value));
     let page = page
         .actions([report.range_tabs()])
-        .with_all(gaps(answer.coverage.as_ref()))
+        .with_all(log_warnings(answer.coverage.as_ref()))
         .with(report.tiles(&total))
         .with(groups)
         .with(columns(report.bounce_reasons(&total), delivery_times(&total)));

@@ -23,8 +23,8 @@ use message_log::MessageLog;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant, Timestamp};
 use queue::{ChangeError, Cursor, Directory, EventReader, Queue, RecordedBatch, Since};
 use reputation::guard::{
-    Backlogs, GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
-    Readers, Repeats,
+    GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Readers, Repeats,
+    TenantBacklogs,
 };
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -91,7 +91,7 @@ struct Lead {
     tallies: HashMap<String, Tally>,
     repeats: Repeats,
     /// The tenants with recent transactional mail.
-    backlogs: HashMap<String, Backlogs>,
+    backlogs: HashMap<String, TenantBacklogs>,
 }
 
 impl Guard {

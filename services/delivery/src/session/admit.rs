@@ -9,8 +9,8 @@ use futures_util::future::select_all;
 use throttle::{Wait, Waiter};
 use tokio::time::sleep;
 
+use super::peer::{Peer, Permit, limits};
 use super::sender::Sender;
-use super::target::{Peer, Permit, limits};
 use crate::site::Site;
 use crate::site::claim::{Claim, SiteSource};
 

@@ -10,8 +10,8 @@ use model::{BounceClass, Sabotage, Source};
 use smtp::client::{self, Content, Envelope, Party, SessionError, Transaction, Verb};
 
 use super::outgoing::{Outgoing, panicked, unsigned};
+use super::peer::Permit;
 use super::sender::Sender;
-use super::target::Permit;
 use super::{pace, reroute};
 use crate::connect::Connection;
 use crate::connect::handshake::error_chain;

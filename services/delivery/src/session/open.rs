@@ -8,8 +8,8 @@ use tokio::time::timeout;
 
 use super::admit::{admit, wait_for_slot};
 use super::pace;
+use super::peer::{Peer, Permit};
 use super::sender::Sender;
-use super::target::{Peer, Permit};
 use crate::connect::admission::{Admission, Standing};
 use crate::connect::dial::SourceFault;
 use crate::connect::{Blame, Connection, NotConnected};

@@ -8,8 +8,8 @@ use model::{Address, Provider, Reply, Timestamp};
 use smtp::client::{Outcome, Party};
 use throttle::{Answer, Attempt, Limits, SlotGuard};
 
+use super::peer::Permit;
 use super::sender::Sender;
-use super::target::Permit;
 use crate::connect::{Connection, NotConnected};
 use crate::job::ActiveJob;
 use crate::judge::stage;
