@@ -316,8 +316,18 @@ def forms_change_what_they_say(admin):
     use("/webhooks/shop", "Rotate secret", "whsec_")
     use("/webhooks/shop", "Replay", "The replay has begun")
     use("/webhooks/shop", "Switch off", "Disabled")
+    admin.press("Switch on")
+    admin.sees("The webhook is on")
+    admin.sees("It may have missed events")
+    webhooks = lambda: call("GET /v1/webhooks")["webhooks"]
+    eventually("the first replay has ended", lambda: not any(it["replay"] for it in webhooks()))
+    admin.press("Replay")
+    expect(admin.page.get_by_role("dialog").locator("option:checked")).to_have_text("The time that it has missed")
+    admin.page.get_by_role("dialog").get_by_role("button").last.click()
+    admin.sees("The replay has begun")
+    eventually("the gap is filled", lambda: not any(it["missed_since"] for it in webhooks()))
     use("/webhooks/shop", "Remove", "The webhook was removed")
-    assert [it["name"] for it in call("GET /v1/webhooks")["webhooks"]] == ["trap"]
+    assert [it["name"] for it in webhooks()] == ["trap"]
 
     waiting = send("defer@gmail.example", "Later", campaign="later")
     admin.open(f"/messages/{waiting}")

@@ -30,10 +30,10 @@ pub(super) async fn card(visit: &Visit, view: &str) -> Card {
         Ok(content) => content,
         Err(status) if status.code() == Code::NotFound => {
             let advice = html!(
-                "Content is kept for a few days, and only if that is switched on in the {}.",
+                "Content is kept for a few days, while the log has room, and only if that is switched on in the {}.",
                 link(visit.url("/settings"), "settings")
             );
-            return Card::new("").with(empty(Icon::MAIL, "The content was not kept", advice));
+            return Card::new("").with(empty(Icon::MAIL, "There is no kept content", advice));
         }
         Err(status) => return Card::new("").with(problem::log_block(&status)),
     };

@@ -169,8 +169,9 @@ pub(super) fn suspensions(visit: &Visit, suspensions: &[Suspension]) -> Option<C
         let selection = suspension.selection.clone().unwrap_or_default();
         let may_resume = visit.caller.is_admin || suspension.by_tenant && visit.may(Scope::Send);
         let by = if suspension.by.is_empty() { "the operator" } else { &suspension.by };
+        let part = suspension.accepted_until.map_or("", |_| "a backlog in the ");
         parts![
-            stack(capital(&describe(&selection)), &suspension.warning),
+            stack(capital(&format!("{part}{}", describe(&selection))), &suspension.warning),
             stack(&suspension.reason, format!("by {by}")),
             ago(suspension.until, visit.now),
             Html::all(may_resume.then(|| resume_button(visit, &selection))),

@@ -104,12 +104,13 @@ pub(super) fn check(name: &str, result: CheckResult, found: &str, remedy: &str) 
     parts![capital(name), result, stack(sentence(found), sentence(remedy))]
 }
 
-/// A notice for each part of the mail that the guard has paused, or warns of.
+/// A notice for each part of the mail that the guard has paused, and then for those that it warns of.
 pub(super) fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
-    let notices = findings.iter().map(|finding| {
+    let (paused, warned): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.is_paused);
+    let notices = paused.into_iter().chain(warned).map(|finding| {
         let selection = finding.selection.clone().unwrap_or_default();
         let (tone, verb) = match finding.is_paused {
-            true if finding.accepted_until.is_some() => (Tone::Bad, "holds a backlog of"),
+            true if finding.accepted_until.is_some() => (Tone::Bad, "holds a backlog in"),
             true => (Tone::Bad, "has paused"),
             false => (Tone::Warning, "warns of"),
         };
@@ -120,19 +121,16 @@ pub(super) fn findings(visit: &Visit, findings: &[GuardFinding]) -> Vec<Html> {
                 ago(Some(end), visit.now)
             )
         });
+        let goes_on = (!finding.is_paused).then(|| html!(" This warning stops no mail."));
         let resume = (finding.is_paused && visit.caller.is_admin)
             .then(|| queue::resume_button(visit, &selection));
         let text = html!(
             r#"{}{}<div class="actions">{}</div>"#,
             sentence(&finding.reason),
-            Html::all(waiting),
+            Html::all(waiting.or(goes_on)),
             Html::all(resume)
         );
-        notice(
-            tone,
-            &format!("The guard {verb} the mail of the {}", queue::describe(&selection)),
-            text,
-        )
+        notice(tone, &format!("The guard {verb} the {}", queue::describe(&selection)), text)
     });
     notices.collect()
 }

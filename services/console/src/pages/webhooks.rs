@@ -4,8 +4,8 @@ use api::json::short;
 use api::v1::{
     AddWebhookRequest, EventKind, ListWebhookAttemptsRequest, ListWebhooksRequest,
     RemoveWebhookRequest, ReplayWebhookRequest, RotateWebhookSecretRequest,
-    SetWebhookEnabledRequest, TestWebhookRequest, Webhook, WebhookAttempt, WebhookSettings,
-    WebhookState,
+    SetWebhookEnabledRequest, TestWebhookRequest, Webhook, WebhookAttempt, WebhookFormat,
+    WebhookSettings, WebhookState,
 };
 use tonic::Status;
 
@@ -18,6 +18,8 @@ use crate::view::{
 };
 use crate::visit::Visit;
 
+/// The period of a replay that begins at `missed_since`. Any other is a number of hours.
+const MISSED: &str = "missed";
 const KINDS: [EventKind; 10] = [
     EventKind::Accepted,
     EventKind::Deferred,
@@ -54,6 +56,11 @@ fn kinds(webhook: &Webhook) -> Html {
 async fn all(visit: &Visit) -> Result<Vec<Webhook>, Status> {
     let request = ListWebhooksRequest { tenant: visit.tenant.clone(), ..Default::default() };
     Ok(visit.api.webhooks().list(request).await?.into_inner().webhooks)
+}
+
+async fn named(visit: &Visit, name: &str) -> Result<Webhook, Status> {
+    let webhook = all(visit).await?.into_iter().find(|webhook| webhook.name == name);
+    webhook.ok_or_else(|| Status::not_found("the webhook was removed"))
 }
 
 pub(crate) async fn list(visit: Visit) -> Outcome {
@@ -112,8 +119,7 @@ pub(crate) async fn show(visit: Visit) -> Outcome {
     let name = visit.text("name");
     let request = ListWebhookAttemptsRequest { tenant: visit.tenant.clone(), name: name.clone() };
     let attempts = visit.api.webhooks().list_attempts(request).await?.into_inner().attempts;
-    let webhook = all(&visit).await?.into_iter().find(|webhook| webhook.name == name);
-    let webhook = webhook.ok_or_else(|| Status::not_found("the webhook was removed"))?;
+    let webhook = named(&visit, &name).await?;
     let trouble = (!webhook.detail.is_empty())
         .then(|| notice(Tone::Bad, "It gets no events", sentence(&webhook.detail)));
     let missed = webhook.missed_since.map(|since| {
@@ -159,15 +165,6 @@ fn attempt(attempt: &WebhookAttempt) -> Vec<Html> {
 
 fn controls(visit: &Visit, webhook: &Webhook) -> [Html; 5] {
     let form = |action, verb| Form::new(url(visit, &webhook.name).segment(action), verb);
-    let mut hours = Field::select("hours", "The events of");
-    if webhook.missed_since.is_some() {
-        hours = hours.choice(0, "The time that it has missed", "");
-    }
-    let hours = hours.choice(1, "The last hour", "").choice(24, "The last 24 hours", "").choice(
-        72,
-        "The last 3 days",
-        "",
-    );
     let switch = match webhook.state() {
         WebhookState::Disabled => {
             form("switch", "Switch on").hidden("enabled", "true").button(Look::Plain)
@@ -184,12 +181,25 @@ fn controls(visit: &Visit, webhook: &Webhook) -> [Html; 5] {
         form("rotate", "Rotate secret")
             .about("You get a new secret. For 24 hours, requests are signed with the old one too.")
             .dialog("Rotate secret", Look::Plain),
-        form("replay", "Replay events")
-            .about("Stored events are sent again, also those that had arrived. listmonk counts those twice.")
-            .field(hours)
-            .dialog("Replay", Look::Plain),
+        with_period(form("replay", "Replay events"), webhook).dialog("Replay", Look::Plain),
         form("test", "Send a test").button(Look::Primary),
     ]
+}
+
+fn with_period(replay: Form, webhook: &Webhook) -> Form {
+    let mut period = Field::select("period", "The events of");
+    if webhook.missed_since.is_some() {
+        period = period.choice(MISSED, "The time that it has missed", "");
+    }
+    for (hours, label) in [(1, "The last hour"), (24, "The last 24 hours"), (72, "The last 3 days")]
+    {
+        period = period.choice(hours, label, "");
+    }
+    let about = match webhook.format() == WebhookFormat::Listmonk {
+        true => "Stored events are sent again. listmonk counts those that had arrived twice.",
+        false => "Stored events are sent again, also those that had arrived.",
+    };
+    replay.about(about).field(period)
 }
 
 pub(crate) async fn test(visit: Visit) -> Outcome {
@@ -204,15 +214,13 @@ pub(crate) async fn test(visit: Visit) -> Outcome {
 }
 
 pub(crate) async fn replay(visit: Visit) -> Outcome {
-    let hours: u16 = visit.parse("hours", "a number")?.unwrap_or(1);
     let name = visit.text("name");
-    let since = match hours {
-        0 => all(&visit)
-            .await?
-            .iter()
-            .find(|webhook| webhook.name == name)
-            .and_then(|webhook| webhook.missed_since),
-        _ => Some(at(visit.now.as_second() - i64::from(hours) * 3600)),
+    let since = match visit.text("period").as_str() {
+        MISSED => named(&visit, &name).await?.missed_since,
+        _ => {
+            let hours: u16 = visit.parse("period", "a number of hours")?.unwrap_or(1);
+            Some(at(visit.now.as_second() - i64::from(hours) * 3600))
+        }
     };
     let request = ReplayWebhookRequest { tenant: visit.tenant.clone(), name, since };
     visit.api.webhooks().replay(request).await?;
