@@ -88,7 +88,7 @@ egress:
   affinity: {}
   priorityClassName: ""
 
-# The service that receives bounces and complaints, and pauses mail that has too many. Needs config.domains.
+# The service that receives bounces and complaints. Needs config.domains.
 feedback:
   enabled: false
   replicas: 2
