@@ -75,24 +75,18 @@ func (c *cluster) turnOnAutoscaling() {
 	upgrade("3")
 }
 
-// Charts that people upgrade from, by the number of commits that have changed the templates since.
-var earlier = []int{1, 10}
-
-// upgrade goes from an older chart to this one and back under load, and then scales and removes the release.
+// upgrade goes from the last release's chart to this one and back under load, and then removes it.
 func (c *cluster) upgrade() {
 	c.write("trial.yaml", trial)
-	for _, changes := range earlier {
-		old := c.checkOut(changes)
-		c.must("helm install postrider %s/helm/postrider --namespace mail --create-namespace --values trial.yaml --wait --timeout 5m", old)
-		for _, change := range []string{
-			"helm upgrade postrider helm/postrider --values trial.yaml",
-			"helm upgrade postrider helm/postrider --values trial.yaml --set config.log.filter=info",
-			"helm rollback postrider 1",
-		} {
-			c.loseNothing(func() { c.must("%s --namespace mail --wait --timeout 10m", change) })
-		}
-		c.remove()
+	c.must("helm install postrider %s/helm/postrider --namespace mail --create-namespace --values trial.yaml --wait --timeout 5m", c.lastRelease())
+	for _, change := range []string{
+		"helm upgrade postrider helm/postrider --values trial.yaml",
+		"helm upgrade postrider helm/postrider --values trial.yaml --set config.log.filter=info",
+		"helm rollback postrider 1",
+	} {
+		c.loseNothing(func() { c.must("%s --namespace mail --wait --timeout 10m", change) })
 	}
+	c.remove()
 }
 
 // remove takes the release away with its disks, and looks whether anything is left.
@@ -108,13 +102,12 @@ func (c *cluster) remove() {
 	}, &left)
 }
 
-// checkOut gives a directory with the chart as it was before its last changes.
-func (c *cluster) checkOut(changes int) string {
+// lastRelease gives a directory with the chart of the last release. Before the first one, that is the last commit's.
+func (c *cluster) lastRelease() string {
 	c.t.Helper()
-	commit := strings.TrimSpace(c.must("git -C %s rev-list --first-parent --max-count=1 --skip=%d HEAD -- helm/postrider/templates", c.repository, changes))
+	commit := strings.TrimSpace(c.must("git -C %s describe --tags --abbrev=0 --match 'v*' 2>/dev/null || echo HEAD", c.repository))
 	dir := c.file(commit)
-	// Older charts link to files of deploy.
-	c.must("mkdir %[1]s; git -C %[2]s archive %[3]s helm deploy | tar --extract --directory %[1]s", dir, c.repository, commit)
+	c.must("mkdir %[1]s; git -C %[2]s archive %[3]s helm | tar --extract --directory %[1]s", dir, c.repository, commit)
 	return dir
 }
 

@@ -79,7 +79,7 @@ func TestImmutableFields(t *testing.T) {
 		component, group, _ := strings.Cut(strings.TrimPrefix(workload.name, "postrider-"), "-")
 		want := map[string]string{"app.kubernetes.io/name": "postrider", "app.kubernetes.io/instance": release, "app.kubernetes.io/component": component}
 		if group != "" {
-			want["pool"] = group
+			want["group"] = group
 		}
 		if !maps.Equal(workload.selector, want) {
 			t.Errorf("the selector of %s has changed: %v", workload.name, workload.selector)

@@ -58,7 +58,7 @@ delivery:
 		t.Error("group b does not have its own values")
 	}
 	// Selectors are immutable: with another label, no existing release could be upgraded.
-	if a.Spec.Selector.MatchLabels["pool"] != "a" {
+	if a.Spec.Selector.MatchLabels["group"] != "a" {
 		t.Errorf("the selector has changed: %v", a.Spec.Selector.MatchLabels)
 	}
 }
@@ -80,7 +80,6 @@ config: { nats: { servers: ["nats://a:4222"] } }`: "config.nats.monitors",
 		`nats: { storage: { size: 40GB } }`:                                    "size",
 		`delivery: { groups: [] }`:                                             "groups",
 		`delivery: { groups: [{ ehloName: a }, { ehloName: b }] }`:             "its own name",
-		`delivery: { pools: [{ ehloName: a }] }`:                               "renamed to delivery.groups",
 		`delivery: { hostNetwork: true }`:                                      "networkPolicy.from",
 		`config: { delivery: { drain_deadline: soon } }`:                       `"soon" is no duration`,
 		`feedback: { enabled: true }`:                                          "config.domains",

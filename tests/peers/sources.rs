@@ -92,9 +92,8 @@ async fn a_killed_proxy_loses_nothing_and_returns() -> anyhow::Result<()> {
     shows(&cluster, "source list", "down").await?;
     books.read_until_ended(MESSAGES, &mut api.events().await?, Duration::from_secs(300)).await?;
     let ledger = cluster.ledger()?;
-    assert!(ledger.iter().all(|entry| [Some(first), Some(second)].contains(&entry.client)));
-    let taken_over =
-        ledger.iter().find(|entry| entry.client == Some(second) && entry.time > killed);
+    assert!(ledger.iter().all(|entry| [first, second].contains(&entry.client)));
+    let taken_over = ledger.iter().find(|entry| entry.client == second && entry.time > killed);
     let pause = taken_over.context("nothing was left to send")?.time.duration_since(killed);
     let reconciled = books.reconcile(ledger);
     println!("taken over after {pause:#}, with {} duplicates", reconciled.duplicates.len());

@@ -431,7 +431,7 @@ impl Cluster {
 fn lane_map(raw: &RawNats) -> anyhow::Result<LaneMap> {
     let nats = Nats::try_from(raw.clone()).context("read the section nats")?;
     let settings = nats.settings(Duration::ZERO);
-    Ok(LaneMap::new(&settings.egress_group, settings.hashed_lanes, &settings.own_lanes))
+    Ok(LaneMap::new(settings.hashed_lanes, &settings.own_lanes))
 }
 
 impl Drop for Cluster {

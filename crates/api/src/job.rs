@@ -11,7 +11,7 @@ use crate::internal;
 ///
 /// Give a higher version only to jobs that use a new field, so that older workers can still send
 /// all other jobs during an upgrade.
-pub const JOB_VERSION: u32 = 3;
+const JOB_VERSION: u32 = 1;
 
 /// Why bytes are not a job or an event that this build can act on.
 #[derive(Debug, thiserror::Error)]
@@ -28,8 +28,8 @@ pub enum DecodeError {
         readable: u32,
     },
     /// A job that only a newer build can send as it was meant.
-    #[error("the job has {0}, which this build does not support; upgrade it")]
-    Unsupported(&'static str),
+    #[error("the job has a field that this build does not know; upgrade it")]
+    UnknownField,
     /// A field holds what the model does not allow.
     #[error("field {0} is missing or not valid")]
     Field(&'static str),
@@ -56,18 +56,13 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         Packing::Lz4 => internal::Packing::Lz4,
     };
     let sender_domain = job.sender.as_ref().map(Address::domain);
-    let from_domain = job.from_domain.as_ref().filter(|domain| Some(*domain) != sender_domain);
+    let from_domain = Some(&job.from_domain).filter(|domain| Some(*domain) != sender_domain);
     let wire = internal::Job {
-        version: match job.pool.is_some() {
-            _ if job.is_tracked => 3,
-            true => 2,
-            false => 1,
-        },
+        version: JOB_VERSION,
         id: Bytes::copy_from_slice(job.id.as_bytes()),
         message_id: Bytes::copy_from_slice(job.message_id.as_bytes()),
         tenant: job.tenant.to_string(),
         class: class_to_wire(job.class).into(),
-        egress_group: job.egress_group.to_string(),
         destination: job.destination().to_string(),
         sender: job.sender.as_ref().map(ToString::to_string).unwrap_or_default(),
         recipient: job.recipient.to_string(),
@@ -79,9 +74,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         tags: job.labels.tags.clone().into_iter().collect(),
         campaign: job.labels.campaign.clone(),
         list: job.labels.list.clone(),
-        engagement: job.engagement,
         pool: job.pool.as_ref().map(ToString::to_string).unwrap_or_default(),
-        route: None,
         dsn: dsn_to_wire(&job.dsn),
         require_tls: job.require_tls,
         tls_optional: job.tls_optional,
@@ -91,7 +84,6 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         body: Some(body),
         body_size: job.body_size,
         is_tracked: job.is_tracked,
-        data_key_id: String::new(),
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
         from_domain: from_domain.map(ToString::to_string).unwrap_or_default(),
@@ -112,8 +104,8 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         text => Some(text.parse().map_err(|_| Field("sender"))?),
     };
     let from_domain = match wire.from_domain.as_str() {
-        "" => sender.as_ref().map(|sender| sender.domain().clone()),
-        text => Some(text.parse().map_err(|_| Field("from_domain"))?),
+        "" => sender.as_ref().ok_or(Field("from_domain"))?.domain().clone(),
+        text => text.parse().map_err(|_| Field("from_domain"))?,
     };
     let packing = match internal::Packing::try_from(wire.packing) {
         Ok(internal::Packing::Unspecified) => Packing::Plain,
@@ -123,7 +115,6 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
     let body = match wire.body.ok_or(Field("body"))? {
         internal::job::Body::Inline(content) => Body::Inline(content),
         internal::job::Body::Blob(blob) => Body::Blob(blob.name),
-        internal::job::Body::Template(_) => return Err(Field("body.template")),
     };
     let recipient: Address = wire.recipient.parse().map_err(|_| Field("recipient"))?;
     Ok(Job {
@@ -131,7 +122,6 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         message_id: MessageId::from_bytes(exactly(&wire.message_id, "message_id")?),
         tenant: wire.tenant.parse().map_err(|_| Field("tenant"))?,
         class: class_from_wire(wire.class).ok_or(Field("class"))?,
-        egress_group: wire.egress_group.parse().map_err(|_| Field("egress_group"))?,
         pool: optional(&wire.pool, "pool")?,
         sender,
         from_domain,
@@ -146,7 +136,6 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
             campaign: wire.campaign,
             list: wire.list,
         },
-        engagement: wire.engagement,
         dsn: wire.dsn.map(dsn_from_wire).unwrap_or_default(),
         require_tls: wire.require_tls,
         tls_optional: wire.tls_optional,
@@ -180,15 +169,10 @@ pub(crate) fn exactly<const N: usize>(
 /// it. `size` is the length of the bytes that `wire` was decoded from.
 fn check_supported(wire: &internal::Job, size: usize) -> Result<(), DecodeError> {
     DecodeError::check_version(wire.version, JOB_VERSION)?;
-    let route = wire.route.as_ref().and_then(|route| route.kind.as_ref());
-    let unsupported = if matches!(route, Some(internal::route::Kind::SmartHost(_))) {
-        "a smart host"
-    } else if wire.encoded_len() < size {
-        "an unknown field"
-    } else {
-        return Ok(());
-    };
-    Err(DecodeError::Unsupported(unsupported))
+    match wire.encoded_len() < size {
+        true => Err(DecodeError::UnknownField),
+        false => Ok(()),
+    }
 }
 
 fn dsn_to_wire(dsn: &Dsn) -> Option<internal::Dsn> {
@@ -206,7 +190,7 @@ fn dsn_from_wire(dsn: internal::Dsn) -> Dsn {
 
 #[cfg(test)]
 mod tests {
-    use model::{Class, EgressGroup, Timestamp};
+    use model::{Class, Timestamp};
 
     use super::*;
 
@@ -217,10 +201,9 @@ mod tests {
             message_id: MessageId::fresh(),
             tenant: "acme".parse().unwrap(),
             class: Class::Bulk,
-            egress_group: EgressGroup::default(),
-            pool: None,
+            pool: "warm".parse().ok(),
             sender: None,
-            from_domain: Some("shop.example".parse().unwrap()),
+            from_domain: "shop.example".parse().unwrap(),
             recipient: "ann@example.com".parse().unwrap(),
             recipient_key: RecipientKey::of(&"ann@example.com".parse().unwrap()),
             attempt: 3,
@@ -228,7 +211,6 @@ mod tests {
             send_at: None,
             expires_at: Timestamp::from_second(1_700_100_000).unwrap(),
             labels: Labels { tags: [("a".into(), "b".into())].into(), ..Labels::default() },
-            engagement: 5,
             dsn: Dsn { ret: "HDRS".into(), ..Dsn::default() },
             require_tls: true,
             tls_optional: true,
@@ -237,7 +219,7 @@ mod tests {
             checksum: Job::checksum_of(b"", &body),
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
-            is_tracked: false,
+            is_tracked: true,
             body: Body::Inline(body),
             packing: Packing::Plain,
         }
@@ -248,17 +230,6 @@ mod tests {
         for packing in [Packing::Plain, Packing::Lz4] {
             let job = Job { packing, ..job() };
             assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
-        }
-    }
-
-    #[test]
-    fn only_a_job_for_pools_or_tracking_needs_a_newer_worker() {
-        let pooled = Job { pool: "warm".parse().ok(), ..job() };
-        let tracked = Job { is_tracked: true, ..job() };
-        for (job, version) in [(job(), 1), (pooled, 2), (tracked, 3)] {
-            let bytes = Bytes::from(encode_job(&job));
-            assert_eq!(internal::Job::decode(bytes.clone()).unwrap().version, version);
-            assert_eq!(decode_job(bytes).unwrap(), job);
         }
     }
 
@@ -275,21 +246,9 @@ mod tests {
 
     #[test]
     fn a_job_that_needs_a_newer_build_is_not_read_in_part() {
-        let plain = encode_job(&job());
-        let with = |more: &[u8]| decode_job([&plain, more].concat().into());
-        let route = |kind| internal::Job {
-            route: Some(internal::Route { kind: Some(kind) }),
-            ..internal::Job::default()
-        };
-        let name = "relay".to_owned();
-        let relayed = route(internal::route::Kind::SmartHost(internal::SmartHost { name }));
         let field_1000 = vec![0xc0, 0x3e, 1];
-        for more in [relayed.encode_to_vec(), field_1000] {
-            assert!(matches!(with(&more), Err(DecodeError::Unsupported(_))));
-        }
-        // Earlier builds wrote this route into every job.
-        let direct = route(internal::route::Kind::Mx(internal::MxRoute {}));
-        assert!(with(&direct.encode_to_vec()).is_ok());
+        let decoded = decode_job([encode_job(&job()), field_1000].concat().into());
+        assert!(matches!(decoded, Err(DecodeError::UnknownField)));
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub use event::{
     event_to_wire, kind_from_wire, kind_to_wire,
 };
 pub use failure::{decode_failure, encode_failure};
-pub use job::{DecodeError, JOB_VERSION, decode_job, encode_job};
+pub use job::{DecodeError, decode_job, encode_job};
 pub use limits::{encode_limits, limits_from_wire, limits_to_wire};
 pub use logged::{logged_event, take_details};
 pub use order::{encode_order, read_order, selection_to_wire};

@@ -9,7 +9,7 @@ use crate::internal;
 use crate::{DecodeError, v1};
 
 /// The newest version of the record's schema that this build writes and reads.
-const VERSION: u32 = 2;
+const VERSION: u32 = 1;
 
 /// The bytes of an order.
 pub fn encode_order(order: &Order) -> Vec<u8> {
@@ -19,11 +19,7 @@ pub fn encode_order(order: &Order) -> Vec<u8> {
         Action::Release => internal::OrderAction::Release,
     };
     let wire = internal::OrderRecord {
-        // An older build would ignore the class, and hold back or cancel the other class too.
-        version: match order.selection.class {
-            Some(_) => VERSION,
-            None => 1,
-        },
+        version: VERSION,
         action: action.into(),
         selection: Some(selection_to_wire(&order.selection)),
         at: Some(timestamp_to_wire(order.at)),
@@ -45,9 +41,7 @@ fn decode(bytes: Bytes) -> Result<Order, DecodeError> {
     use DecodeError::Field;
 
     let wire = internal::OrderRecord::decode(bytes)?;
-    if wire.version > VERSION {
-        return Err(DecodeError::TooNew { version: wire.version, readable: VERSION });
-    }
+    DecodeError::check_version(wire.version, VERSION)?;
     let action = match internal::OrderAction::try_from(wire.action) {
         Ok(internal::OrderAction::Suspend) => Action::Suspend,
         Ok(internal::OrderAction::Cancel) => Action::Cancel,
@@ -163,13 +157,6 @@ mod tests {
         };
         let read = read_order("", &encode_order(&order).into());
         assert_eq!(read.as_ref(), Ok(&order));
-        let version = |order: &Order| {
-            let record = internal::OrderRecord::decode(&*encode_order(order));
-            record.unwrap().version
-        };
-        let mut of_both_classes = order.clone();
-        of_both_classes.selection.class = None;
-        assert_eq!((version(&of_both_classes), version(&order)), (1, 2));
         assert!(read_order("", &Bytes::new()).is_err());
     }
 }

@@ -1,9 +1,6 @@
 //! Sending domains as the directory stores them.
 
-use model::{
-    DkimAlgorithm, DkimKey, DnsFault, DnsPart, DomainState, KeyStage, ReturnPathLabel,
-    SendingDomain,
-};
+use model::{DkimAlgorithm, DkimKey, DnsFault, DnsPart, DomainState, KeyStage, SendingDomain};
 use prost::Message as _;
 
 use crate::convert::{timestamp_from_wire, timestamp_to_wire};
@@ -11,14 +8,12 @@ use crate::internal;
 use crate::{DecodeError, v1};
 
 /// The newest version of the record's schema that this build writes and reads.
-const DOMAIN_VERSION: u32 = 2;
+const DOMAIN_VERSION: u32 = 1;
 
 /// The bytes of a domain for the directory.
 pub fn encode_domain(domain: &SendingDomain) -> Vec<u8> {
-    // Builds that know only version 1 would use the default label.
-    let has_own_label = domain.return_path_label != ReturnPathLabel::default();
     let wire = internal::DomainRecord {
-        version: if has_own_label { DOMAIN_VERSION } else { 1 },
+        version: DOMAIN_VERSION,
         tenant: domain.tenant.to_string(),
         name: domain.name.to_string(),
         added_at: Some(timestamp_to_wire(domain.added_at)),
@@ -27,8 +22,8 @@ pub fn encode_domain(domain: &SendingDomain) -> Vec<u8> {
         dkim_keys: domain.keys.iter().map(key_to_wire).collect(),
         dns_faults: domain.faults.iter().map(fault_to_wire).collect(),
         return_path_label: domain.return_path_label.to_string(),
-        key_is_published: Some(domain.key_is_published),
-        return_path_is_published: Some(domain.return_path_is_published),
+        key_is_published: domain.key_is_published,
+        return_path_is_published: domain.return_path_is_published,
         tracking_label: domain.tracking_label.as_ref().map(ToString::to_string).unwrap_or_default(),
         tracking_host_works: domain.tracking_host_works,
     };
@@ -43,10 +38,6 @@ pub(crate) fn decode_domain(bytes: &[u8]) -> Result<SendingDomain, DecodeError> 
     let keys = wire.dkim_keys.into_iter().map(key_from_wire);
     let faults = wire.dns_faults.into_iter().map(fault_from_wire);
     let state = state_from_wire(wire.state).ok_or(DecodeError::Field("state"))?;
-    let label = match wire.return_path_label.as_str() {
-        "" => Ok(ReturnPathLabel::default()),
-        label => label.parse(),
-    };
     Ok(SendingDomain {
         tenant: wire.tenant.parse().map_err(|_| DecodeError::Field("tenant"))?,
         name: wire.name.parse().map_err(|_| DecodeError::Field("name"))?,
@@ -55,11 +46,12 @@ pub(crate) fn decode_domain(bytes: &[u8]) -> Result<SendingDomain, DecodeError> 
         since: time(&wire.since).ok_or(DecodeError::Field("since"))?,
         faults: faults.collect::<Option<_>>().ok_or(DecodeError::Field("dns_faults"))?,
         keys: keys.collect::<Option<_>>().ok_or(DecodeError::Field("dkim_keys"))?,
-        return_path_label: label.map_err(|_| DecodeError::Field("return_path_label"))?,
-        key_is_published: wire.key_is_published.unwrap_or(state.was_verified()),
-        return_path_is_published: wire
-            .return_path_is_published
-            .unwrap_or(state == DomainState::Verified),
+        return_path_label: wire
+            .return_path_label
+            .parse()
+            .map_err(|_| DecodeError::Field("return_path_label"))?,
+        key_is_published: wire.key_is_published,
+        return_path_is_published: wire.return_path_is_published,
         tracking_label: wire.tracking_label.parse().ok(),
         tracking_host_works: wire.tracking_host_works,
     })
@@ -221,28 +213,6 @@ mod tests {
     #[test]
     fn a_domain_is_read_as_it_was_written() {
         assert_eq!(decode_domain(&encode_domain(&domain())).unwrap(), domain());
-    }
-
-    #[test]
-    fn a_domain_of_an_older_build_behaves_as_before() {
-        for (state, is_proven, has_return_path) in [
-            (v1::DomainState::Pending, false, false),
-            (v1::DomainState::Verified, true, true),
-            (v1::DomainState::Degraded, true, false),
-        ] {
-            let wire = internal::DomainRecord {
-                version: 1,
-                state: state.into(),
-                return_path_label: String::new(),
-                key_is_published: None,
-                return_path_is_published: None,
-                ..internal::DomainRecord::decode(&encode_domain(&domain())[..]).unwrap()
-            };
-            let read = decode_domain(&wire.encode_to_vec()).unwrap();
-            assert_eq!(read.return_path(), "bounces.shop.example");
-            assert_eq!(read.is_proven(), is_proven, "{state:?}");
-            assert_eq!(read.has_return_path(), has_return_path, "{state:?}");
-        }
     }
 
     #[test]

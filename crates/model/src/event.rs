@@ -209,7 +209,7 @@ impl Event {
             hop: None,
             sender: job.sender.clone().filter(|_| job.wants_bounce_mail),
             traceparent: job.traceparent.clone(),
-            from_domain: job.from_domain.clone(),
+            from_domain: Some(job.from_domain.clone()),
             message: None,
         }
     }

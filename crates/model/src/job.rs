@@ -6,14 +6,11 @@ pub(crate) mod turns;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::str::FromStr;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::tenant::{NameError, check_name};
 use crate::{Address, Domain, JobId, MessageId, Packing, PoolName, RecipientKey, Tenant};
 
 /// The class of a message. The two classes never share a queue.
@@ -41,38 +38,6 @@ impl Class {
 impl fmt::Display for Class {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
-    }
-}
-
-/// The workers that own the source addresses a job must leave from.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct EgressGroup(Arc<str>);
-
-impl EgressGroup {
-    /// The name as text.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl Default for EgressGroup {
-    fn default() -> Self {
-        Self("default".into())
-    }
-}
-
-impl fmt::Display for EgressGroup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl FromStr for EgressGroup {
-    type Err = NameError;
-
-    fn from_str(text: &str) -> Result<Self, NameError> {
-        check_name(text)?;
-        Ok(Self(text.into()))
     }
 }
 
@@ -121,14 +86,12 @@ pub struct Job {
     pub tenant: Tenant,
     /// The class, which selects its queue.
     pub class: Class,
-    /// Which workers may send it.
-    pub egress_group: EgressGroup,
     /// The pool that the message names. `None`: the rules choose.
     pub pool: Option<PoolName>,
     /// The envelope sender; `None` is the null reverse-path.
     pub sender: Option<Address>,
-    /// The domain in From. Older builds did not store it.
-    pub from_domain: Option<Domain>,
+    /// The domain in From.
+    pub from_domain: Domain,
     /// The envelope recipient.
     pub recipient: Address,
     /// The key of the recipient in the suppression list.
@@ -143,8 +106,6 @@ pub struct Job {
     pub expires_at: Timestamp,
     /// The sender's own labels.
     pub labels: Labels,
-    /// 0 (unknown) or 1 (least) to 5 (most).
-    pub engagement: u32,
     /// The sender's options for delivery status notifications.
     pub dsn: Dsn,
     /// RFC 8689: verified TLS all the way, or not at all.

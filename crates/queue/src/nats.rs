@@ -5,7 +5,6 @@ pub(crate) mod commit;
 pub(crate) mod connection;
 pub(crate) mod dial;
 pub(crate) mod group;
-pub(crate) mod ingest_heartbeat;
 pub(crate) mod recreated;
 pub(crate) mod time;
 pub(crate) mod timeout;

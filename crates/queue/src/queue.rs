@@ -59,8 +59,7 @@ impl Queue {
         });
         let client = dial(options, &settings).await?;
         let jetstream = jetstream_over(client.clone());
-        let lanes =
-            LaneMap::new(&settings.egress_group, settings.hashed_lanes, &settings.own_lanes);
+        let lanes = LaneMap::new(settings.hashed_lanes, &settings.own_lanes);
         Ok(Self {
             client,
             publisher: Publisher::new(jetstream.clone(), lanes.clone()),
@@ -129,13 +128,13 @@ impl Queue {
 
     /// Whether the queue was set up with only one hashed lane. `None` if it is not set up yet.
     pub async fn has_one_lane(&self) -> Result<Option<bool>, SetupError> {
-        crate::stores::streams::has_one_lane(&self.jetstream, &self.settings).await
+        crate::stores::streams::has_one_lane(&self.jetstream).await
     }
 
     /// Replaces the number of hashed lanes in the settings. Call it before [`set_up`](Self::set_up).
     pub fn set_hashed_lanes(&mut self, count: u32) {
         self.settings.hashed_lanes = count;
-        self.lanes = LaneMap::new(&self.settings.egress_group, count, &self.settings.own_lanes);
+        self.lanes = LaneMap::new(count, &self.settings.own_lanes);
         self.publisher = Publisher::new(self.jetstream.clone(), self.lanes.clone());
     }
 
@@ -190,7 +189,7 @@ impl Queue {
         ingests::count(self.client.clone())
     }
 
-    /// The live workers of this egress group, including this one.
+    /// The live workers, including this one.
     pub fn members(&self) -> Members {
         Members::new(self.jetstream.clone(), &self.settings)
     }
@@ -366,7 +365,7 @@ impl Queue {
         let (known, senders) = watch::channel(None);
         let report = move |running: &Running| drop(known.send_replace(Some(running.clone())));
         let warm_up = Duration::from_millis(1500);
-        (senders, heartbeats::exchange(self.client.clone(), WEBHOOK_SENDERS, "", warm_up, report))
+        (senders, heartbeats::exchange(self.client.clone(), WEBHOOK_SENDERS, warm_up, report))
     }
 
     /// Whether a process sends webhooks. If none does, this takes five seconds.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ByteSize, EgressGroup};
+use model::ByteSize;
 
 use crate::OwnLanes;
 
@@ -35,8 +35,6 @@ pub struct Settings {
     pub hashed_lanes: u32,
     /// Providers whose domains are not hashed, because they have lanes of their own.
     pub own_lanes: Vec<OwnLanes>,
-    /// The egress group whose lanes this process uses.
-    pub egress_group: EgressGroup,
     /// The storage limit for ready jobs, over all lanes and both classes.
     pub ready_bytes: ByteSize,
     /// The storage limit for events.

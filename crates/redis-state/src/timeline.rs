@@ -2,7 +2,7 @@
 //!
 //! A timeline is a set of fields. One has the job's message, and every other is an event under its id, so a repeated
 //! event replaces itself. Most jobs end after an attempt or two, so the [`early`] events are one compressed string.
-//! Later events are in a hash, and so are all events that earlier versions wrote. A message is a sorted set of its jobs, without the job whose id follows from the message's id
+//! Later events are in a hash. A message is a sorted set of its jobs, without the job whose id follows from the message's id
 //! (ADR 12). [`write`] and [`read`] are the two directions.
 //!
 //! Invariant: a job keeps its first and last [`KEPT_AT_EACH_END`] events, and a message its first

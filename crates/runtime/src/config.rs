@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use config::{Config, Environment, File, FileFormat, Map, Source, Value, ValueKind};
+use config::{Config, Environment, File, FileFormat, Map, Value, ValueKind};
 use serde::de::DeserializeOwned;
 
 use crate::Fault;
-
-/// The former and the current name of each renamed section. Both names work.
-const RENAMED_SECTIONS: [(&str, &str); 1] = [("admin", "health")];
 
 /// Why the configuration cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -58,11 +55,14 @@ pub fn load_config<Raw: DeserializeOwned, Valid>(
     lists: &[String],
     validate: impl FnOnce(Raw) -> Result<Valid, ConfigError>,
 ) -> Result<Valid, ConfigError> {
-    let file = match file {
-        Some(path) if path.is_file() => File::from(path).format(format_of(path)).collect()?,
+    let builder = Config::builder();
+    let builder = match file {
+        Some(path) if path.is_file() => {
+            builder.add_source(File::from(path).format(format_of(path)))
+        }
         // A pipe, which the library does not accept as a file.
-        Some(path) => File::from_str(&read(path)?, format_of(path)).collect()?,
-        None => Map::new(),
+        Some(path) => builder.add_source(File::from_str(&read(path)?, format_of(path))),
+        None => builder,
     };
     let mut environment = Environment::with_prefix("POSTRIDER")
         .prefix_separator("__")
@@ -75,10 +75,7 @@ pub fn load_config<Raw: DeserializeOwned, Valid>(
     for key in lists {
         environment = environment.with_list_parse_key(key);
     }
-    let config = Config::builder()
-        .add_source(Layer::new(file))
-        .add_source(Layer::new(environment.collect()?))
-        .build()?;
+    let config = builder.add_source(environment).build()?;
     let mut faults = Vec::new();
     let readable = keep_readable::<Raw>(config.cache.into_table()?, &[], lists, &mut faults);
     let valid = validate(Value::from(readable).try_deserialize()?);
@@ -127,37 +124,6 @@ fn keep_readable<Raw: DeserializeOwned>(
         faults.push(Fault { key, problem });
     }
     readable
-}
-
-/// The values of the file or of the environment, under the current names of their sections.
-#[derive(Debug, Clone)]
-struct Layer(Map<String, Value>);
-
-impl Layer {
-    /// If `values` has a key under both names, the current name wins.
-    fn new(values: Map<String, Value>) -> Self {
-        let mut renamed = Map::new();
-        for (key, value) in values {
-            // The file has keys such as "admin", the environment such as "admin.listen".
-            let (section, rest) = key.split_at(key.find('.').unwrap_or(key.len()));
-            if let Some((_, current)) = RENAMED_SECTIONS.iter().find(|(old, _)| *old == section) {
-                renamed.entry(format!("{current}{rest}")).or_insert(value);
-            } else {
-                renamed.insert(key, value);
-            }
-        }
-        Self(renamed)
-    }
-}
-
-impl Source for Layer {
-    fn clone_into_box(&self) -> Box<dyn Source + Send + Sync> {
-        Box::new(self.clone())
-    }
-
-    fn collect(&self) -> Result<Map<String, Value>, config::ConfigError> {
-        Ok(self.0.clone())
-    }
 }
 
 fn refuse(faults: Vec<Fault>) -> Result<(), ConfigError> {
@@ -270,25 +236,6 @@ mod tests {
         assert_eq!(raw.limit, 3);
         let missing = load_config(Some(Path::new("/nowhere")), &[], Ok::<Raw, _>);
         assert!(missing.unwrap_err().to_string().starts_with("read /nowhere: "));
-    }
-
-    #[test]
-    fn a_renamed_section_works_under_both_names() {
-        let listen = |sections: &[&str], variable: Option<&str>| {
-            let text = sections.iter().map(|it| format!("{it}.listen = 'file {it}'\n"));
-            let file = File::from_str(&text.collect::<String>(), FileFormat::Toml);
-            let variable = variable.map(|it| (format!("{it}.listen"), format!("env {it}").into()));
-            let config = Config::builder()
-                .add_source(Layer::new(file.collect().unwrap()))
-                .add_source(Layer::new(variable.into_iter().collect()));
-            let config = config.build().unwrap();
-            assert!(config.get_table("admin").is_err());
-            config.get_string("health.listen").unwrap()
-        };
-        assert_eq!(listen(&["admin"], None), "file admin");
-        assert_eq!(listen(&["health", "admin"], None), "file health");
-        assert_eq!(listen(&["admin"], Some("health")), "env health");
-        assert_eq!(listen(&["health"], Some("admin")), "env admin");
     }
 
     #[test]

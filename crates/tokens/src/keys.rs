@@ -33,21 +33,17 @@ struct Secret {
     header_field: hmac::Key,
     unsubscribe: hmac::Key,
     tracking: hmac::Key,
-    /// Earlier versions made one token for all purposes with this key. It only checks now.
-    legacy: hmac::Key,
 }
 
 impl Secret {
     fn new(secret: &[u8; 32]) -> Self {
-        let legacy = hmac::Key::new(HMAC_SHA256, secret);
-        let derive =
-            |label: &[u8]| hmac::Key::new(HMAC_SHA256, hmac::sign(&legacy, label).as_ref());
+        let root = hmac::Key::new(HMAC_SHA256, secret);
+        let derive = |label: &[u8]| hmac::Key::new(HMAC_SHA256, hmac::sign(&root, label).as_ref());
         Self {
             return_path: derive(b"return path"),
             header_field: derive(b"header field"),
             unsubscribe: derive(b"unsubscribe"),
             tracking: derive(b"tracking"),
-            legacy,
         }
     }
 
@@ -73,10 +69,6 @@ impl Keys {
 
     pub(crate) fn verify(&self, purpose: Purpose, found: &[u8], text: &[u8]) -> bool {
         self.secrets().any(|secret| verify(secret.key(purpose), found, text))
-    }
-
-    pub(crate) fn verify_legacy(&self, found: &[u8], text: &[u8]) -> bool {
-        self.secrets().any(|secret| verify(&secret.legacy, found, text))
     }
 
     fn secrets(&self) -> impl Iterator<Item = &Secret> {

@@ -25,9 +25,7 @@ impl Token {
     pub fn list_in(&self, text: &str, keys: &Keys) -> Option<String> {
         let bytes = BASE32.decode(text.as_bytes()).ok()?;
         let (mac, list) = bytes.split_at_checked(MAC_BYTES)?;
-        let is_legacy = || keys.verify_legacy(mac, &[&self.dated(), list].concat());
-        let is_ours = !list.is_empty()
-            && (keys.verify(Unsubscribe, mac, &self.with_list(list)) || is_legacy());
+        let is_ours = !list.is_empty() && keys.verify(Unsubscribe, mac, &self.with_list(list));
         String::from_utf8(list.to_vec()).ok().filter(|_| is_ours)
     }
 

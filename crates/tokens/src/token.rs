@@ -13,9 +13,6 @@ use crate::{Keys, Purpose};
 const PAYLOAD_BYTES: usize = 1 + TENANT_TAG_BYTES + 16 + 8;
 const TENANT_TAG_BYTES: usize = 4;
 const WEEK_SECONDS: i64 = 7 * 86_400;
-/// How long a token of an earlier version is a return path. It is also in its message's unsubscribe link, so it counts
-/// only for as long as servers retry before they send a bounce.
-const LEGACY_RETURN_PATH_AGE: Duration = Duration::from_secs(7 * 86_400);
 
 /// The tenant in a token: the beginning of a hash of its name. With a thousand tenants, two have the same value with
 /// a probability of 1 in 10,000.
@@ -86,18 +83,13 @@ impl Token {
         let (payload, mac) = bytes.split_at(PAYLOAD_BYTES);
         let this_week = week(now);
         let token = Self::read(payload, this_week).ok_or(Invalid::NoToken)?;
-        let is_legacy = !keys.verify(purpose, mac, &token.signed(purpose));
-        if is_legacy
-            && !keys.verify_legacy(mac, &token.dated())
-            && !Sabotage::ForgedReturnPath.is_on()
+        if !keys.verify(purpose, mac, &token.signed(purpose)) && !Sabotage::ForgedReturnPath.is_on()
         {
             return Err(Invalid::Forged);
         }
-        let max_age = match purpose {
-            Purpose::Unsubscribe => return Ok(token),
-            Purpose::ReturnPath if is_legacy => max_age.min(LEGACY_RETURN_PATH_AGE),
-            Purpose::ReturnPath | Purpose::HeaderField | Purpose::Tracking => max_age,
-        };
+        if purpose == Purpose::Unsubscribe {
+            return Ok(token);
+        }
         let age = u64::from(this_week.saturating_sub(token.week));
         if age > max_age.as_secs().div_ceil(WEEK_SECONDS.unsigned_abs()) {
             return Err(Invalid::Expired);
@@ -138,7 +130,7 @@ impl Token {
     }
 
     /// The token with the whole number of its week, so that an expired token does not become valid again after 256 weeks.
-    pub(crate) fn dated(&self) -> Vec<u8> {
+    fn dated(&self) -> Vec<u8> {
         [self.payload().as_slice(), &self.week.to_be_bytes()].concat()
     }
 
@@ -254,20 +246,6 @@ mod tests {
             assert_eq!(found.job(), token.job());
             assert_eq!(found.list_in(list, &keys(1)).as_deref(), Some("news"));
         }
-    }
-
-    #[test]
-    fn tokens_of_earlier_versions_still_work() {
-        // Made in the week of `NOW`, for the list "news".
-        let text = "xcbcwm5na4dqobyha4dqobyha4dqobyha4eqscijbeeqscp4r5sfsp3eohvdkva";
-        let list = "sbpe24xjoitmft6rnzsxo4y";
-        let after = |days: i64, used| Token::check(text, used, &keys(1), days_ago(-days), MAX_AGE);
-        assert_eq!(after(13, ReturnPath).unwrap().job().as_bytes(), &[7; 16]);
-        assert_eq!(after(14, ReturnPath), Err(Invalid::Expired));
-        assert!(after(60, HeaderField).is_ok());
-        assert_eq!(after(71, HeaderField), Err(Invalid::Expired));
-        let link = after(1000, Unsubscribe).unwrap();
-        assert_eq!(link.list_in(list, &keys(1)).as_deref(), Some("news"));
     }
 
     #[test]

@@ -24,9 +24,7 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- if .Values.simulator.enabled -}}
 {{- $config = mustMergeOverwrite $config (include "postrider.config.simulator" . | fromJson) -}}
 {{- end -}}
-{{- /* `admin` is the former name of the section `health`. */ -}}
-{{- $config = mustMergeOverwrite $config (dict "health" (deepCopy (.Values.config.admin | default dict))) -}}
-{{- mustMergeOverwrite $config (omit (deepCopy .Values.config) "admin") | mustToPrettyJson -}}
+{{- mustMergeOverwrite $config (deepCopy .Values.config) | mustToPrettyJson -}}
 {{- end -}}
 
 {{/* The chart's own nats-servers, whose volumes are checked before they start. Messages that are ready and events have limits; they take half of the storage at most. */}}
@@ -114,9 +112,6 @@ Postrider's configuration as JSON: what follows from the cluster, and on top of 
 {{- if and $.Values.nats.enabled (ne (int .spec.replicas) (int $.Values.nats.replicas)) -}}
 {{- fail (printf "nats.replicas is %d and cannot be changed, because mail would be lost. docs/kubernetes.md describes how to move to another number" (int .spec.replicas)) -}}
 {{- end -}}
-{{- end -}}
-{{- if hasKey .Values.delivery "pools" -}}
-{{- fail "delivery.pools was renamed to delivery.groups: rename the key in your values. Its entries stay the same" -}}
 {{- end -}}
 {{- $groups := dict -}}
 {{- range .Values.delivery.groups -}}

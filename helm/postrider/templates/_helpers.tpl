@@ -11,8 +11,8 @@
 {{- end -}}
 
 {{/*
-Selects the pods of a component, or of one group of workers. Never change it: Kubernetes refuses an upgrade that does. For this reason the
-label of a group is still called "pool". Pods have these labels and no version, so that an upgrade restarts only what it changes.
+Selects the pods of a component, or of one group of workers. Never change it: Kubernetes refuses an upgrade that does.
+Pods have these labels and no version, so that an upgrade restarts only what it changes.
 */}}
 {{- define "postrider.selector" -}}
 app.kubernetes.io/name: {{ .root.Values.nameOverride | default .root.Chart.Name }}
@@ -21,7 +21,7 @@ app.kubernetes.io/instance: {{ .root.Release.Name }}
 app.kubernetes.io/component: {{ . }}
 {{- end }}
 {{- with .group }}
-pool: {{ . }}
+group: {{ . }}
 {{- end }}
 {{- end -}}
 

@@ -37,11 +37,9 @@ pub struct Entry {
     pub provider: String,
     /// The session's id.
     pub session: String,
-    /// The address that the client connected from; `None` in the ledgers of earlier versions.
-    #[serde(default)]
-    pub client: Option<IpAddr>,
+    /// The address that the client connected from.
+    pub client: IpAddr,
     /// The client's name in EHLO or HELO.
-    #[serde(default)]
     pub ehlo_name: String,
     /// The reverse-path; empty for `<>`.
     pub sender: String,
@@ -60,7 +58,6 @@ pub struct Entry {
     /// The TLS version; none in plain text.
     pub tls: Option<String>,
     /// Whether REQUIRETLS was asked for (RFC 8689).
-    #[serde(default)]
     pub require_tls: bool,
     /// The reply's code; `None` if there was no reply.
     pub code: Option<u16>,
@@ -156,7 +153,7 @@ mod tests {
 
     fn entry(recipient: &str) -> Entry {
         Entry {
-            client: None,
+            client: IpAddr::from([127, 0, 0, 1]),
             ehlo_name: String::new(),
             time: Timestamp::UNIX_EPOCH,
             provider: "gmail".into(),

@@ -185,7 +185,7 @@ impl Session {
             time,
             provider: self.exchanger.provider.name.clone(),
             session: self.id.to_string(),
-            client: Some(self.client),
+            client: self.client,
             ehlo_name: self.hello.clone(),
             sender: text(sender.address.as_ref()),
             recipient: recipient.to_string(),

@@ -67,7 +67,7 @@ async fn submit(
 /// The messages that `providers` have accepted from `address`.
 fn accepted(cluster: &Cluster, address: &str, providers: &[&str]) -> anyhow::Result<usize> {
     let (address, ledger): (IpAddr, _) = (address.parse()?, cluster.ledger()?);
-    let entries = ledger.iter().filter(|entry| entry.client == Some(address));
+    let entries = ledger.iter().filter(|entry| entry.client == address);
     let entries = entries.filter(|entry| providers.contains(&entry.provider.as_str()));
     Ok(entries.filter(|entry| entry.outcome == Outcome::Accepted).count())
 }

@@ -52,6 +52,6 @@ async fn send(cluster: &Cluster, to: &str) -> anyhow::Result<String> {
     api.has_event(&id, EventKind::Delivered).await?;
     let events = api.get(&id).await?.jobs.remove(0).events;
     anyhow::ensure!(events.iter().all(|event| event.attempt <= 1), "{events:?}");
-    let client = cluster.ledger()?.pop().and_then(|entry| entry.client);
-    Ok(client.map(|client| client.to_string()).unwrap_or_default())
+    let client = cluster.ledger()?.pop().map(|entry| entry.client.to_string());
+    Ok(client.unwrap_or_default())
 }

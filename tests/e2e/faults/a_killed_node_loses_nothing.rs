@@ -16,7 +16,7 @@ const WORKERS: usize = 3;
 const CONNECTIONS: u32 = 6;
 const NODES: usize = 3;
 /// The stream whose leader dies: the simulator's gmail.example is in its lane.
-const STREAM: &str = "T-default-h0";
+const STREAM: &str = "T-h0";
 
 #[tokio::test]
 async fn a_killed_node_loses_nothing() -> anyhow::Result<()> {

@@ -68,8 +68,7 @@ async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
         arrived.iter().filter(|time| in_worker.contains(*time)).count() as f64
     });
     let overtaking = median(overtaking.collect()).unwrap_or_default();
-    let postponed =
-        broker::streams(cluster.nats_url()?).await?["DB-default-h0"].state.last_sequence;
+    let postponed = broker::streams(cluster.nats_url()?).await?["DB-h0"].state.last_sequence;
     println!(
         "{overtaking} messages overtook a transactional one; {postponed} writes postponed jobs"
     );

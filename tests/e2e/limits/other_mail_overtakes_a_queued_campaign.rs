@@ -25,7 +25,7 @@ async fn other_mail_overtakes_a_queued_campaign() -> anyhow::Result<()> {
     let waiting = jobs(cluster.nats_url()?).await?;
     println!("waiting: {waiting:?}");
     assert_eq!(waiting.values().sum::<u64>() as usize, campaign + FEW);
-    assert!(waiting["B-default-h0"] as usize <= IN_FRONT, "{waiting:?}");
+    assert!(waiting["B-h0"] as usize <= IN_FRONT, "{waiting:?}");
 
     cluster.stack()?.start_worker("worker-1")?;
     few.read_until_ended(FEW, &mut globex.events().await?, PATIENCE).await?;

@@ -4,7 +4,7 @@
 
 use anyhow::{Context as _, ensure};
 use delivery::config::RawProviderLimits;
-use model::{Domain, EgressGroup, JobId};
+use model::{Domain, JobId};
 use queue::LaneMap;
 use tests::{Cluster, PATIENCE, Setup, bulk, eventually, limited, provider, submit_all};
 
@@ -84,7 +84,7 @@ async fn goes_first(
 
 /// A domain in that hashed lane, with its own exchanger at the provider.
 fn domain_in(lane: u32) -> anyhow::Result<Domain> {
-    let lanes = LaneMap::new(&EgressGroup::default(), LANES, &[]);
+    let lanes = LaneMap::new(LANES, &[]);
     let name = format!("h{lane}");
     for number in 0..100 {
         let domain: Domain = format!("d{number}.hosted.example").parse()?;

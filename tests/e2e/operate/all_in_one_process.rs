@@ -23,8 +23,7 @@ impl Running {
         let dir = dir.to_string_lossy();
         let mut process = verbs
             .command(&["all", "--embedded", "--mailsim", "--data-dir", &dir])
-            // The former name of POSTRIDER__HEALTH__LISTEN still works.
-            .env("POSTRIDER__ADMIN__LISTEN", "127.0.0.1:0")
+            .env("POSTRIDER__HEALTH__LISTEN", "127.0.0.1:0")
             .env("POSTRIDER__INGEST__LISTEN", "127.0.0.1:0")
             .env("POSTRIDER__MAILSIM__DNS_LISTEN", "127.0.0.1:0")
             .env("POSTRIDER__MAILSIM__MX_PORT", "0")

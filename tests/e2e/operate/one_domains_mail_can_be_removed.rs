@@ -18,8 +18,8 @@ use crate::support::drained::drained;
 const MESSAGES: usize = 50;
 const LATER: Duration = Duration::from_secs(15);
 /// The subjects of the removed domain: ready jobs and schedules.
-const REMOVED: [&str; 2] = ["*.*.*.*.gmail_example", "*.*.*.*.gmail_example.>"];
-const LEFT: [&str; 2] = ["*.*.*.*.yahoo_example", "*.*.*.*.yahoo_example.>"];
+const REMOVED: [&str; 2] = ["*.*.*.gmail_example", "*.*.*.gmail_example.>"];
+const LEFT: [&str; 2] = ["*.*.*.yahoo_example", "*.*.*.yahoo_example.>"];
 
 #[tokio::test]
 async fn one_domains_mail_can_be_removed() -> anyhow::Result<()> {

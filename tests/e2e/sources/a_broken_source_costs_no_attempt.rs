@@ -32,7 +32,7 @@ async fn mail_uses_the_sources_that_work() -> anyhow::Result<()> {
     let first = first_attempts(&cluster.api(0)?, mail, PATIENCE).await?;
     assert!(first.values().all(|event| event.kind() == EventKind::Delivered), "{first:?}");
     for entry in cluster.ledger()? {
-        assert_eq!(entry.client, "127.0.9.1".parse().ok());
+        assert_eq!(entry.client.to_string(), "127.0.9.1");
         let waited = entry.time.duration_since(submitted);
         assert!(
             entry.recipient.starts_with("ann") || waited >= SignedDuration::from_secs(3),
@@ -72,7 +72,7 @@ async fn mail_waits_while_its_pool_is_down() -> anyhow::Result<()> {
 
     cluster.administer("pool add-rule good --sender-domain acme.example").await?;
     api.has_event(&waiting.message_id, EventKind::Delivered).await?;
-    let clients: Vec<_> = cluster.ledger()?.iter().map(|entry| entry.client).collect();
-    assert_eq!(clients, ["127.0.9.1".parse().ok()]);
+    let clients: Vec<_> = cluster.ledger()?.iter().map(|entry| entry.client.to_string()).collect();
+    assert_eq!(clients, ["127.0.9.1"]);
     cluster.finish().await
 }

@@ -57,9 +57,9 @@ async fn three_workers_keep_to_pools_weights_and_limits() -> anyhow::Result<()> 
     let ledger = cluster.ledger()?;
     assert!(ledger.len() >= count, "{}", ledger.len());
     for (n, expected) in (1..).zip([33.3, 33.3, 33.3, 50.0, 33.3, 16.7]) {
-        let (address, kind) =
-            (format!("127.0.9.{n}").parse().ok(), if n <= 3 { "receipt" } else { "campaign" });
-        let own: Vec<&Entry> = ledger.iter().filter(|entry| entry.client == address).collect();
+        let (address, kind) = (format!("127.0.9.{n}"), if n <= 3 { "receipt" } else { "campaign" });
+        let own: Vec<&Entry> =
+            ledger.iter().filter(|entry| entry.client.to_string() == address).collect();
         let ehlo_name = format!("s{n}.acme.example");
         let is_wrong =
             |entry: &&&Entry| !entry.recipient.starts_with(kind) || entry.ehlo_name != ehlo_name;
@@ -113,7 +113,7 @@ async fn a_pool_at_its_limit_delays_no_other_in_a_providers_own_lane() -> anyhow
     api.submit(SubmitRequest { pool, ..bulk("ann@gmail.example") }).await?;
     let ahead = eventually("the other pool's message arrives", PATIENCE, async || {
         let ledger = cluster.ledger()?;
-        Ok(ledger.iter().position(|entry| entry.client == "127.0.9.1".parse().ok()))
+        Ok(ledger.iter().position(|entry| entry.client.to_string() == "127.0.9.1"))
     });
     assert!(ahead.await? < 200);
 

@@ -111,6 +111,6 @@ async fn messages_name_the_pool(cluster: &Cluster) -> anyhow::Result<()> {
         Ok(Some(cluster.ledger()?).filter(|all| all.len() == 2))
     })
     .await?;
-    assert!(ledger.iter().all(|entry| entry.client == "127.0.9.1".parse().ok()), "{ledger:?}");
+    assert!(ledger.iter().all(|entry| entry.client.to_string() == "127.0.9.1"), "{ledger:?}");
     Ok(())
 }

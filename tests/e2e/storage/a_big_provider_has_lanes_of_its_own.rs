@@ -28,7 +28,7 @@ async fn own_lanes_spread_mail_over_all_workers() -> anyhow::Result<()> {
     let waiting = jobs(cluster.nats_url()?).await?;
     assert_eq!(waiting.values().sum::<u64>() as usize, 2 * FEW);
     let streams: Vec<&str> = waiting.keys().map(String::as_str).collect();
-    let own = ["B-default-gmail-0", "B-default-gmail-1", "T-default-gmail-0", "T-default-gmail-1"];
+    let own = ["B-gmail-0", "B-gmail-1", "T-gmail-0", "T-gmail-1"];
     assert_eq!(streams, own, "{waiting:?}");
 
     let workers = ["worker-1", "worker-2"];
@@ -66,7 +66,7 @@ async fn deferred_mail_waits_in_own_lanes() -> anyhow::Result<()> {
     }
     let waiting = jobs(cluster.nats_url()?).await?;
     let streams: Vec<&str> = waiting.keys().map(String::as_str).collect();
-    assert_eq!(streams, ["DT-default-gmail-0", "DT-default-gmail-1"], "{waiting:?}");
+    assert_eq!(streams, ["DT-gmail-0", "DT-gmail-1"], "{waiting:?}");
 
     for sent in sent {
         api.cancel_new(&sent.message_id).await?;
@@ -96,7 +96,7 @@ async fn adding_own_lanes_keeps_queued_mail() -> anyhow::Result<()> {
     }
     let planned = api.submit(far_ahead("ann@gmail.example")?).await?;
     let waiting = jobs(cluster.nats_url()?).await?;
-    let is_hashed = |stream: &String| stream.starts_with("DT-default-h");
+    let is_hashed = |stream: &String| stream.starts_with("DT-h");
     assert!(waiting.keys().all(is_hashed), "{waiting:?}");
 
     for service in ["worker-1", "ingest"] {
@@ -137,7 +137,7 @@ async fn own_lanes_with_mail_cannot_be_removed() -> anyhow::Result<()> {
     assert_eq!(cluster.ends("worker-1").await?, Some(1));
     let log = cluster.log("worker-1")?;
     assert!(
-        log.contains("stream T-default-gmail-0 holds 1 messages") && log.contains("nats.own_lanes"),
+        log.contains("stream T-gmail-0 holds 1 messages") && log.contains("nats.own_lanes"),
         "{log}"
     );
     cluster.finish().await

@@ -2,10 +2,8 @@
 
 use anyhow::ensure;
 use api::v1::{EventKind, SubmitRequest};
-use futures_util::StreamExt as _;
 use model::MessageId;
 use tests::{Api, PATIENCE, Setup, bulk, deliver_all, evaluate, eventually};
-use tokio::time::timeout;
 
 use crate::PROGRAM;
 use crate::support::broker;
@@ -24,9 +22,6 @@ async fn a_delivered_message_leaves_little() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).start_with(1).await?;
     let (api, redis) = (cluster.api(0)?, cluster.stack()?.redis().url.clone());
     let nats = cluster.nats_url()?;
-    // Compression begins three seconds after ingest's first heartbeat.
-    let heartbeats = async_nats::connect(nats).await?.subscribe("ingests").await?;
-    timeout(PATIENCE, heartbeats.take(4).count()).await?;
     // On a busy machine, a round may have too few events in each batch.
     let mut sent = 0;
     eventually("events take little room", PATIENCE, async || {

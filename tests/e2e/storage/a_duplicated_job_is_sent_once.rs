@@ -217,7 +217,7 @@ impl PulledJob {
 
     /// Stores it as one that has come due.
     async fn come_due(&self) -> anyhow::Result<()> {
-        let due = format!("dr.t.default.{}.{}", self.lane.key(), self.domain.token());
+        let due = format!("dr.t.{}.{}", self.lane.key(), self.domain.token());
         let stored = self.jetstream.publish(due, self.payload.clone()).await?;
         stored.await?;
         Ok(())

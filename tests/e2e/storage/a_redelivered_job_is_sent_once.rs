@@ -104,7 +104,7 @@ async fn a_reopened_queue_puts_leases_in_doubt() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let url = cluster.nats_url()?;
     let (worker, ours) = Worker::with_jobs(url).await?;
-    let stream = format!("B-default-{}", worker.lane.key());
+    let stream = format!("B-{}", worker.lane.key());
     broker::make_consumer_anew(url, &stream).await?;
     worker.pull().await?;
     ensure!(ours.iter().all(|(_, lease)| lease.may_be_shared()));
@@ -118,7 +118,7 @@ async fn pulls_end_after_a_consumer_reset() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).start_with(0).await?;
     let url = cluster.nats_url()?;
     let (worker, ours) = Worker::with_jobs(url).await?;
-    let stream = format!("B-default-{}", worker.lane.key());
+    let stream = format!("B-{}", worker.lane.key());
     let forgetting = async {
         sleep(WAITING).await;
         broker::make_consumer_anew(url, &stream).await
@@ -193,7 +193,7 @@ async fn a_consumer_reset_sends_nothing_twice() -> anyhow::Result<()> {
         .allowing("pull failed, trying again")
         .configured(|config| config.nats.ack_wait = "30s".into());
     one_sends_it(setup, LOW_RATE, async |cluster| {
-        broker::make_consumer_anew(cluster.nats_url()?, "T-default-h0").await
+        broker::make_consumer_anew(cluster.nats_url()?, "T-h0").await
     })
     .await
 }

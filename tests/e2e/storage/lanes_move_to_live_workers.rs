@@ -42,7 +42,7 @@ async fn lanes_move_to_live_workers() -> anyhow::Result<()> {
 async fn a_missing_stream_blocks_no_takeover() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).saying_anything();
     let mut cluster = setup.configured(|config| config.nats.lanes = 4).start_with(2).await?;
-    broker::remove_stream(cluster.nats_url()?, "DB-default-h0").await?;
+    broker::remove_stream(cluster.nats_url()?, "DB-h0").await?;
     cluster.kill("worker-1").await?;
     cluster.shared_out(&["worker-2"], PATIENCE).await?;
     cluster.finish().await

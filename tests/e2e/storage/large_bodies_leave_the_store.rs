@@ -153,21 +153,18 @@ async fn bodies_without_jobs_are_removed() -> anyhow::Result<()> {
     assert_eq!(refused.await.unwrap_err().code(), Code::ResourceExhausted);
     store_is_empty(&cluster).await?;
 
-    // One body has a ready job. A crash has left another, and an earlier version a third.
+    // One body has a ready job. A crash has left another.
     api.submit(request).await?;
     let (queue, tenant) = (connect(&cluster).await?, "acme".parse::<model::Tenant>()?);
-    let [crashed, old] =
-        [(); 2].map(|()| LargeBody::new(tenant.clone(), MessageId::fresh(), 1, SystemClock.now()));
+    let crashed = LargeBody::new(tenant, MessageId::fresh(), 1, SystemClock.now());
     let blobs = queue.blobs().await?;
     blobs.large().put(&crashed, &"x".into()).await?;
-    let objects = jetstream.get_object_store("bodies").await?;
-    objects.put(old.name.as_str(), &mut &content[..]).await?;
     let before = SystemClock.now() - HOUR;
     let removed = blobs.large().sweep(before, |_| None).await?;
     assert_eq!(removed, 0, "their calls may be in progress");
     let unreadable = blobs.large().sweep(before + 2 * HOUR, |_| None).await;
     assert!(unreadable.is_err(), "an unreadable job may need any body");
-    assert_eq!(sweep(&queue).await?, 2);
+    assert_eq!(sweep(&queue).await?, 1);
 
     cluster.stack()?.start_worker("worker-1")?;
     drained(cluster.nats_url()?).await?;

@@ -106,7 +106,7 @@ async fn a_lane_with_mail_cannot_be_removed() -> anyhow::Result<()> {
     })?;
     assert_eq!(cluster.ends("worker-1").await?, Some(1));
     let log = cluster.log("worker-1")?;
-    assert!(log.contains("stream T-default-h") && log.contains("use the former lanes"), "{log}");
+    assert!(log.contains("stream T-h") && log.contains("use the former lanes"), "{log}");
     cluster.finish().await
 }
 

@@ -82,7 +82,7 @@ async fn a_deferred_body_is_stored_apart_and_removed() -> anyhow::Result<()> {
     let (job, body) = eventually("the job waits", PATIENCE, async || {
         let streams = broker::streams(url).await?;
         let bytes = |name: &str| streams.get(name).map_or(0, |info| info.state.bytes);
-        let job = bytes("DT-default-h0") + bytes("DT-default-h1");
+        let job = bytes("DT-h0") + bytes("DT-h1");
         Ok((job > 0).then_some((job, bytes("BODIES"))))
     })
     .await?;

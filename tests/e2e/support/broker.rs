@@ -9,7 +9,7 @@ use async_nats::jetstream::consumer::{FromConsumer as _, PullConsumer, pull};
 use async_nats::jetstream::stream::{Config, Info};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use model::{ByteSize, EgressGroup};
+use model::ByteSize;
 use queue::{Settings, SyncPolicy};
 
 /// A stream that does not belong to Postrider.
@@ -26,7 +26,6 @@ pub(crate) fn settings(url: &str) -> Settings {
         replicas: 1,
         hashed_lanes: 4,
         own_lanes: vec![],
-        egress_group: EgressGroup::default(),
         ready_bytes: ByteSize(1 << 30),
         event_bytes: ByteSize(1 << 30),
         event_age: Duration::from_secs(3600),
@@ -153,11 +152,11 @@ pub(crate) async fn empty_stream(url: &str, name: &str) -> anyhow::Result<()> {
     purged.map(drop).with_context(|| format!("empty {name}"))
 }
 
-/// Puts `count` heartbeats of another egress group's worker into the bucket, so that its revisions grow.
+/// Puts `count` heartbeats of another worker into the bucket, so that its revisions grow.
 pub(crate) async fn put_heartbeats(url: &str, count: usize) -> anyhow::Result<()> {
     let heartbeats = connect(url).await?.get_key_value("workers").await?;
     for _ in 0..count {
-        heartbeats.put("other.worker", Bytes::new()).await?;
+        heartbeats.put("other", Bytes::new()).await?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Finds domains that share a lane.
 
 use anyhow::Context as _;
-use model::{Domain, EgressGroup, JobId};
+use model::{Domain, JobId};
 use queue::LaneMap;
 
 /// The default number of lanes.
@@ -10,7 +10,7 @@ const LANES: u32 = 4;
 /// `count` provider names `{stem}{number}` whose domains share a lane with the provider `other`,
 /// with the default number of lanes.
 pub(crate) fn beside(other: &str, stem: &str, count: usize) -> anyhow::Result<Vec<String>> {
-    let (lanes, job) = (LaneMap::new(&EgressGroup::default(), LANES, &[]), JobId::fresh());
+    let (lanes, job) = (LaneMap::new(LANES, &[]), JobId::fresh());
     let lane_of = |name: &str| {
         let domain: Domain = format!("{name}.example").parse().context("no domain")?;
         anyhow::Ok(lanes.lane(&domain, job).clone())

@@ -92,12 +92,9 @@ impl Selection {
             self.campaign.as_deref(),
             self.domain.as_ref().map(Domain::as_str),
             self.provider.as_ref().map(Provider::as_str),
+            self.class.map(Class::as_str),
         ];
-        let parts = parts.into_iter().map(Option::unwrap_or_default);
-        // A selection without a class keeps the id that older builds gave it.
-        let parts = parts.chain(self.class.map(Class::as_str));
-        let parts: Vec<&[u8]> = parts.map(str::as_bytes).collect();
-        MessageId::derived(&parts).to_string()
+        MessageId::derived(&parts.map(|part| part.unwrap_or_default().as_bytes())).to_string()
     }
 }
 

@@ -114,7 +114,7 @@ impl PoolRule {
     pub fn matches_job(&self, job: &Job) -> bool {
         allows(&self.tenant, Some(&job.tenant))
             && allows(&self.class, Some(&job.class))
-            && includes(&self.sender_domain, job.from_domain.as_ref())
+            && includes(&self.sender_domain, Some(&job.from_domain))
             && includes(&self.domain, Some(job.destination()))
     }
 

@@ -48,12 +48,11 @@ pub(crate) async fn is_heard(client: &Client, subject: &'static str) -> Result<b
     Ok(matches!(heard, Ok(Some(_))))
 }
 
-/// Exchanges heartbeats on `subject`, forever. Each is the process's id, followed by `mark`. After it has listened for
+/// Exchanges heartbeats on `subject`, forever. Each is the process's id. After it has listened for
 /// `warm_up`, it calls `report` every second.
 pub(crate) async fn exchange(
     client: Client,
     subject: &'static str,
-    mark: &'static str,
     warm_up: Duration,
     report: impl Fn(&Running),
 ) {
@@ -64,7 +63,7 @@ pub(crate) async fn exchange(
         }
     };
     let mut running = Running {
-        own_id: Bytes::from(uuid::Uuid::now_v7().simple().to_string() + mark),
+        own_id: Bytes::from(uuid::Uuid::now_v7().simple().to_string()),
         last_seen: BTreeMap::new(),
     };
     let started = Instant::now();

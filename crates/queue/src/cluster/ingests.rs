@@ -4,9 +4,10 @@ use async_nats::Client;
 use tokio::sync::watch;
 
 use super::heartbeats::{self, HEARTBEAT_TTL, Running};
-use crate::nats::ingest_heartbeat::{READS_COMPRESSED, SUBJECT};
 use crate::{Queue, QueueError};
 
+/// The subject of the heartbeats.
+const SUBJECT: &str = "ingests";
 /// The assumed number of processes during the first [`HEARTBEAT_TTL`].
 const INITIAL_COUNT: u32 = 4;
 
@@ -16,7 +17,7 @@ pub(crate) fn count(client: Client) -> (watch::Receiver<u32>, impl Future<Output
     let report = move |running: &Running| {
         count.send_replace(u32::try_from(running.count()).unwrap_or(u32::MAX));
     };
-    (counted, heartbeats::exchange(client, SUBJECT, READS_COMPRESSED, HEARTBEAT_TTL, report))
+    (counted, heartbeats::exchange(client, SUBJECT, HEARTBEAT_TTL, report))
 }
 
 impl Queue {

@@ -29,11 +29,10 @@ const HEARTBEAT_TTL: Duration = Duration::from_secs(5);
 /// How long the bucket keeps a heartbeat. This only cleans up the keys of dead workers.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The live workers of this egress group, including this one.
+/// The live workers, including this one.
 #[derive(Debug)]
 pub struct Members {
     own_id: String,
-    group: String,
     alive: watch::Sender<BTreeSet<String>>,
     jetstream: jetstream::Context,
     replicas: usize,
@@ -44,13 +43,7 @@ impl Members {
     pub(crate) fn new(jetstream: jetstream::Context, settings: &Settings) -> Self {
         let own_id = uuid::Uuid::now_v7().simple().to_string();
         let alone = BTreeSet::from([own_id.clone()]);
-        Self {
-            own_id,
-            group: settings.egress_group.to_string(),
-            alive: watch::Sender::new(alone),
-            jetstream,
-            replicas: settings.replicas,
-        }
+        Self { own_id, alive: watch::Sender::new(alone), jetstream, replicas: settings.replicas }
     }
 
     /// This worker's id. Each start gets a new one.
@@ -96,7 +89,7 @@ impl Members {
     /// Deletes this worker's heartbeat, so that the others need not wait for it to expire.
     pub async fn leave(&self) {
         let left = match self.jetstream.get_key_value(WORKERS).await {
-            Ok(store) => store.delete(self.key()).await.map_err(QueueError::from_request),
+            Ok(store) => store.delete(&self.own_id).await.map_err(QueueError::from_request),
             Err(error) => Err(QueueError::from_request(error)),
         };
         if let Err(error) = left {
@@ -117,7 +110,7 @@ impl Members {
         loop {
             tokio::select! {
                 _ = beats.tick() => {
-                    let beat = store.put(self.key(), "".into()).await;
+                    let beat = store.put(&self.own_id, "".into()).await;
                     let revision = beat.map_err(QueueError::from_request)?;
                     // Another worker has created the bucket again, and revisions begin at 1. The watch does not notice:
                     // it waits for revisions after the last one of the old bucket.
@@ -131,10 +124,9 @@ impl Members {
                     let Some(entry) = entry else { return Ok(()) };
                     let entry = entry.map_err(QueueError::from_request)?;
                     last_revision = last_revision.max(entry.revision);
-                    let Some(member) = self.member(&entry.key) else { continue };
                     match entry.operation {
-                        Operation::Put => drop(last_seen.insert(member, Instant::now())),
-                        Operation::Delete | Operation::Purge => drop(last_seen.remove(&member)),
+                        Operation::Put => drop(last_seen.insert(entry.key, Instant::now())),
+                        Operation::Delete | Operation::Purge => drop(last_seen.remove(&entry.key)),
                     }
                 }
             }
@@ -163,15 +155,5 @@ impl Members {
             ..kv::Config::default()
         };
         self.jetstream.create_or_update_key_value(config).await.map_err(QueueError::from_request)
-    }
-
-    fn key(&self) -> String {
-        format!("{}.{}", self.group, self.own_id)
-    }
-
-    /// The worker id in `key`, if the worker belongs to this egress group.
-    fn member(&self, key: &str) -> Option<String> {
-        let (group, member) = key.rsplit_once('.')?;
-        (group == self.group).then(|| member.to_owned())
     }
 }

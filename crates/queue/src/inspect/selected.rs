@@ -141,7 +141,7 @@ pub(crate) fn jobs_of(message: &StreamMessage) -> Vec<(JobId, Bytes)> {
         .or_else(|| scheduled_batch::jobs(headers, payload).map(|(_, jobs)| jobs));
     batch.unwrap_or_else(|| {
         // Callers need the id only for schedules, which have it in their subject.
-        let id = message.subject.split('.').nth(5);
+        let id = message.subject.split('.').nth(4);
         let id = id.and_then(|id| id.parse().ok());
         let id = id.unwrap_or_else(|| JobId::from_bytes([0; 16]));
         vec![(id, payload.clone())]
@@ -149,5 +149,5 @@ pub(crate) fn jobs_of(message: &StreamMessage) -> Vec<(JobId, Bytes)> {
 }
 
 fn domain_in(subject: &str) -> Option<Domain> {
-    Domain::from_token(subject.split('.').nth(4)?)
+    Domain::from_token(subject.split('.').nth(3)?)
 }

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use model::{Class, Domain, EgressGroup, JobId};
+use model::{Class, Domain, JobId};
 
 use crate::LaneName;
 
@@ -44,35 +44,30 @@ enum Kind {
     Own(Domain),
 }
 
-/// One partition of an egress group's queue.
+/// One partition of the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lane {
-    group: EgressGroup,
     key: String,
     kind: Kind,
 }
 
 impl Lane {
     /// A lane for a share of the domains.
-    pub(crate) fn hashed(group: &EgressGroup, number: u32) -> Self {
-        Self::new(group, format!("h{number}"), Kind::Hashed)
+    pub(crate) fn hashed(number: u32) -> Self {
+        Self { key: format!("h{number}"), kind: Kind::Hashed }
     }
 
     /// A lane for jobs that exceed their tenant's share.
-    pub(crate) fn overflow(group: &EgressGroup, number: u32) -> Self {
-        Self::new(group, format!("o{number}"), Kind::Overflow)
+    pub(crate) fn overflow(number: u32) -> Self {
+        Self { key: format!("o{number}"), kind: Kind::Overflow }
     }
 
     /// A lane that belongs to the provider of the domain `owner`.
-    pub(crate) fn own(group: &EgressGroup, name: &LaneName, number: u32, owner: &Domain) -> Self {
-        Self::new(group, format!("{name}-{number}"), Kind::Own(owner.clone()))
+    pub(crate) fn own(name: &LaneName, number: u32, owner: &Domain) -> Self {
+        Self { key: format!("{name}-{number}"), kind: Kind::Own(owner.clone()) }
     }
 
-    fn new(group: &EgressGroup, key: String, kind: Kind) -> Self {
-        Self { group: group.clone(), key, kind }
-    }
-
-    /// Its name within the egress group: "h0", "o0" for an overflow lane, "gmail-0" for a provider's own.
+    /// Its name: "h0", "o0" for an overflow lane, "gmail-0" for a provider's own.
     pub fn key(&self) -> &str {
         &self.key
     }
@@ -98,7 +93,7 @@ impl Lane {
         }
     }
 
-    /// The stream that holds this lane's jobs of `class` in `stage`: "T-default-h0".
+    /// The stream that holds this lane's jobs of `class` in `stage`: "T-h0".
     pub fn stream(&self, class: Class, stage: Stage) -> String {
         let kind = match (stage, class) {
             (Stage::Ready, Class::Transactional) => "T",
@@ -106,7 +101,7 @@ impl Lane {
             (Stage::Deferred, Class::Transactional) => "DT",
             (Stage::Deferred, Class::Bulk) => "DB",
         };
-        format!("{kind}-{}-{}", self.group, self.key)
+        format!("{kind}-{}", self.key)
     }
 
     /// The subject filter for the jobs in that stream. It does not match schedules.
@@ -137,23 +132,23 @@ impl Lane {
         format!("{INDEX}.{}.>", self.scope(class))
     }
 
-    /// The subject of ready jobs: `q.<class>.<group>.<lane>.<domain>`.
+    /// The subject of ready jobs: `q.<class>.<lane>.<domain>`.
     pub(crate) fn ready_subject(&self, class: Class, to: &Domain) -> String {
         self.subject(READY, class, to)
     }
 
-    /// The subject of a schedule: `ds.<class>.<group>.<lane>.<domain>.<id>`. The id identifies the
+    /// The subject of a schedule: `ds.<class>.<lane>.<domain>.<id>`. The id identifies the
     /// job or the batch.
     pub(crate) fn schedule_subject(&self, class: Class, to: &Domain, id: JobId) -> String {
         format!("{}.{id}", self.subject(SCHEDULED, class, to))
     }
 
-    /// The subject of a batch index: `dl.<class>.<group>.<lane>.<domain>.<id>`.
+    /// The subject of a batch index: `dl.<class>.<lane>.<domain>.<id>`.
     pub(crate) fn index_subject(&self, class: Class, to: &Domain, id: JobId) -> String {
         format!("{}.{id}", self.subject(INDEX, class, to))
     }
 
-    /// The subject on which schedules become due: `dr.<class>.<group>.<lane>.<domain>`.
+    /// The subject on which schedules become due: `dr.<class>.<lane>.<domain>`.
     pub(crate) fn due_subject(&self, class: Class, to: &Domain) -> String {
         self.subject(DUE, class, to)
     }
@@ -167,13 +162,13 @@ impl Lane {
             Class::Transactional => 't',
             Class::Bulk => 'b',
         };
-        format!("{class}.{}.{}", self.group, self.key)
+        format!("{class}.{}", self.key)
     }
 }
 
 impl fmt::Display for Lane {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.group, self.key)
+        f.write_str(&self.key)
     }
 }
 
@@ -183,36 +178,33 @@ mod tests {
 
     #[test]
     fn a_lane_names_its_streams_and_subjects() {
-        let lane = Lane::hashed(&EgressGroup::default(), 0);
-        assert_eq!(lane.stream(Class::Transactional, Stage::Ready), "T-default-h0");
-        assert_eq!(lane.stream(Class::Bulk, Stage::Deferred), "DB-default-h0");
+        let lane = Lane::hashed(0);
+        assert_eq!(lane.stream(Class::Transactional, Stage::Ready), "T-h0");
+        assert_eq!(lane.stream(Class::Bulk, Stage::Deferred), "DB-h0");
         let domain = "d1.example".parse().unwrap();
-        assert_eq!(lane.ready_subject(Class::Bulk, &domain), "q.b.default.h0.d1_example");
-        assert_eq!(lane.due_subject(Class::Transactional, &domain), "dr.t.default.h0.d1_example");
+        assert_eq!(lane.ready_subject(Class::Bulk, &domain), "q.b.h0.d1_example");
+        assert_eq!(lane.due_subject(Class::Transactional, &domain), "dr.t.h0.d1_example");
         let job = JobId::fresh();
         assert_eq!(
             lane.schedule_subject(Class::Bulk, &domain, job),
-            format!("ds.b.default.h0.d1_example.{job}")
+            format!("ds.b.h0.d1_example.{job}")
         );
     }
 
     #[test]
     fn an_own_lane_names_its_provider_and_has_streams_of_every_kind() {
         let (name, owner) = ("gmail".parse().unwrap(), "gmail.com".parse().unwrap());
-        let lane = Lane::own(&EgressGroup::default(), &name, 1, &owner);
+        let lane = Lane::own(&name, 1, &owner);
         assert_eq!(lane.owner(), Some(&owner));
         assert_eq!(lane.stages(), Stage::ALL);
-        assert_eq!(lane.stream(Class::Bulk, Stage::Deferred), "DB-default-gmail-1");
-        assert_eq!(
-            lane.ready_subject(Class::Transactional, &owner),
-            "q.t.default.gmail-1.gmail_com"
-        );
-        assert_eq!(lane.due_subject(Class::Bulk, &owner), "dr.b.default.gmail-1.gmail_com");
+        assert_eq!(lane.stream(Class::Bulk, Stage::Deferred), "DB-gmail-1");
+        assert_eq!(lane.ready_subject(Class::Transactional, &owner), "q.t.gmail-1.gmail_com");
+        assert_eq!(lane.due_subject(Class::Bulk, &owner), "dr.b.gmail-1.gmail_com");
     }
 
     #[test]
     fn overflow_lanes_hold_only_ready_jobs() {
-        let lane = Lane::overflow(&EgressGroup::default(), 0);
+        let lane = Lane::overflow(0);
         assert!(lane.is_overflow() && lane.owner().is_none());
         assert_eq!((lane.key(), lane.stages()), ("o0", &[Stage::Ready][..]));
     }

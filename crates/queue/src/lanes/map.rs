@@ -8,7 +8,7 @@
 
 use std::collections::HashMap;
 
-use model::{Domain, EgressGroup, JobId, Tenant};
+use model::{Domain, JobId, Tenant};
 use sha2::{Digest as _, Sha256};
 
 use crate::{Lane, OwnLanes};
@@ -25,27 +25,27 @@ pub struct LaneMap {
 }
 
 impl LaneMap {
-    /// Creates the lanes of `group`: `hashed` hashed lanes (at least one), half as many overflow
+    /// Creates the lanes: `hashed` hashed lanes (at least one), half as many overflow
     /// lanes (rounded up), and the providers' `own` lanes.
-    pub fn new(group: &EgressGroup, hashed: u32, own: &[OwnLanes]) -> Self {
+    pub fn new(hashed: u32, own: &[OwnLanes]) -> Self {
         let hashed = hashed.max(1);
         let mut map = Self {
-            hashed: (0..hashed).map(|number| Lane::hashed(group, number)).collect(),
-            overflow: (0..hashed.div_ceil(2)).map(|number| Lane::overflow(group, number)).collect(),
+            hashed: (0..hashed).map(Lane::hashed).collect(),
+            overflow: (0..hashed.div_ceil(2)).map(Lane::overflow).collect(),
             own: Vec::new(),
             owners: HashMap::new(),
         };
         for provider in own {
-            map.add_provider(group, provider);
+            map.add_provider(provider);
         }
         map
     }
 
-    fn add_provider(&mut self, group: &EgressGroup, provider: &OwnLanes) {
+    fn add_provider(&mut self, provider: &OwnLanes) {
         let Some(owner) = provider.domains.first() else {
             return;
         };
-        let lane = |number| Lane::own(group, &provider.name, number, owner);
+        let lane = |number| Lane::own(&provider.name, number, owner);
         let domains = provider.domains.iter().cloned();
         self.owners.extend(domains.map(|domain| (domain, self.own.len())));
         self.own.push((0..provider.lanes.max(1)).map(lane).collect());
@@ -127,7 +127,7 @@ mod tests {
             domains: ["gmail.com", "googlemail.com"].map(|name| name.parse().unwrap()).into(),
             lanes,
         };
-        LaneMap::new(&EgressGroup::default(), 4, &[own])
+        LaneMap::new(4, &[own])
     }
 
     fn gmail() -> Domain {
@@ -136,10 +136,7 @@ mod tests {
 
     #[test]
     fn domains_spread_over_the_lanes_and_few_move_when_one_is_added() {
-        let (four, five) = (
-            LaneMap::new(&EgressGroup::default(), 4, &[]),
-            LaneMap::new(&EgressGroup::default(), 5, &[]),
-        );
+        let (four, five) = (LaneMap::new(4, &[]), LaneMap::new(5, &[]));
         let (mut sizes, mut moved): (HashMap<&Lane, u32>, u32) = (HashMap::new(), 0);
         for number in 0..2000 {
             let (domain, job) = (domain(number), JobId::fresh());
@@ -155,7 +152,7 @@ mod tests {
 
     #[test]
     fn there_are_half_as_many_overflow_lanes() {
-        let map = LaneMap::new(&EgressGroup::default(), 3, &[]);
+        let map = LaneMap::new(3, &[]);
         assert!(map.overflow(&"acme".parse().unwrap()).is_overflow());
         assert_eq!(map.lanes().filter(|lane| lane.is_overflow()).count(), 2);
         assert_eq!(map.lanes().count(), 5);
@@ -181,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_providers_domains_share_its_lanes_and_no_other_domain_does() {
-        let (map, before) = (with_own(2), LaneMap::new(&EgressGroup::default(), 4, &[]));
+        let (map, before) = (with_own(2), LaneMap::new(4, &[]));
         let job = JobId::fresh();
         let lane = map.lane(&"googlemail.com".parse().unwrap(), job);
         assert_eq!(lane, map.lane(&gmail(), job));
@@ -193,8 +190,7 @@ mod tests {
 
     #[test]
     fn candidate_lanes_include_former_lanes() {
-        let (now, then, at_first) =
-            (with_own(5), with_own(2), LaneMap::new(&EgressGroup::default(), 4, &[]));
+        let (now, then, at_first) = (with_own(5), with_own(2), LaneMap::new(4, &[]));
         let mut has_moved = HashSet::new();
         for _ in 0..100 {
             let job = JobId::fresh();

@@ -80,7 +80,6 @@ fn distribute<'a>(lanes: &[&'a Lane], worker: &str, workers: &BTreeSet<String>) 
 
 #[cfg(test)]
 mod tests {
-    use model::EgressGroup;
 
     use super::*;
     use crate::OwnLanes;
@@ -91,7 +90,7 @@ mod tests {
 
     /// Each worker's hashed lanes.
     fn assignment(lanes: u32, workers: &BTreeSet<String>) -> Vec<Vec<String>> {
-        let map = LaneMap::new(&EgressGroup::default(), lanes, &[]);
+        let map = LaneMap::new(lanes, &[]);
         let hashed = |worker: &String| {
             let owned = map.owned_by(worker, workers).into_iter();
             let hashed = owned.filter(|lane| !lane.is_overflow());
@@ -127,7 +126,7 @@ mod tests {
             lanes,
         };
         let own = [1, 2, 3].map(provider);
-        let map = LaneMap::new(&EgressGroup::default(), 4, &own);
+        let map = LaneMap::new(4, &own);
         let own = |worker: &String| {
             let owned = map.owned_by(worker, workers).into_iter();
             let own = owned.filter(|lane| lane.owner().is_some());

@@ -14,7 +14,7 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _, future, stream};
 use model::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 
-use self::compression::{Compression, decompress_events};
+use self::compression::{compress, decompress_events};
 use super::cursor::Cursor;
 use super::streams::{EVENT_SUBJECT, EVENTS};
 use crate::QueueError;
@@ -112,15 +112,11 @@ async fn publish_batches(
         let next = if batch.events.len() < BUSY_EVENTS { LINGER } else { BUSY_LINGER };
         Some((batch, (incoming, next)))
     });
-    let compression = Compression::default();
     let publishing = batches.map(|batch| {
-        let payload = compression.compress(encode(&batch.events));
+        let payload = compress(encode(&batch.events));
         publish_batch(&jetstream, payload, batch)
     });
-    tokio::select! {
-        () = publishing.buffer_unordered(IN_FLIGHT).collect::<()>() => {}
-        () = compression.follow_readers(jetstream.client()) => {}
-    }
+    publishing.buffer_unordered(IN_FLIGHT).collect::<()>().await;
 }
 
 /// Collects events until the batch is full, or for `time` after the first. Returns `None` when the

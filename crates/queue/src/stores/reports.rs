@@ -59,8 +59,7 @@ pub(crate) fn streams(settings: &Settings) -> [Config; 2] {
     [
         Config { retention: RetentionPolicy::WorkQueue, ..stream(REPORTS, REPORTS_SHARE) },
         Config {
-            // Earlier versions stored all mail under the first subject.
-            subjects: vec![subject(UNREAD), format!("{}.>", subject(UNREAD))],
+            subjects: vec![format!("{}.>", subject(UNREAD))],
             max_age: UNREAD_AGE,
             ..stream(UNREAD, UNREAD_SHARE)
         },

@@ -66,7 +66,7 @@ pub(crate) async fn set_up(
     lanes: &LaneMap,
     settings: &Settings,
 ) -> Result<(), SetupError> {
-    check_orphans(jetstream, lanes, settings).await?;
+    check_orphans(jetstream, lanes).await?;
     let share = settings.ready_bytes.0 / (lanes.lanes().count() * Class::ALL.len()) as u64;
     for lane in lanes.lanes() {
         for class in Class::ALL {
@@ -258,13 +258,9 @@ fn check_replicas(what: &str, existing: usize, wanted: usize) -> Result<(), Setu
 }
 
 /// Fails if a lane that is no longer configured still contains mail. No worker would pull it.
-async fn check_orphans(
-    jetstream: &jetstream::Context,
-    lanes: &LaneMap,
-    settings: &Settings,
-) -> Result<(), SetupError> {
+async fn check_orphans(jetstream: &jetstream::Context, lanes: &LaneMap) -> Result<(), SetupError> {
     let known: HashSet<String> = lanes.lanes().flat_map(lane_streams).collect();
-    let prefixes = ["T", "B", "DT", "DB"].map(|kind| format!("{kind}-{}-", settings.egress_group));
+    let prefixes = ["T-", "B-", "DT-", "DB-"];
     let mut streams = jetstream.streams();
     while let Some(stream) = streams.next().await {
         let asset = |problem| SetupError::Asset { what: "the list of streams".to_owned(), problem };
@@ -324,13 +320,12 @@ pub(crate) async fn missing(
 /// Whether the queue has only one hashed lane. `None` if it is not set up yet.
 pub(crate) async fn has_one_lane(
     jetstream: &jetstream::Context,
-    settings: &Settings,
 ) -> Result<Option<bool>, SetupError> {
     // EVENTS is created after all lanes.
     if config_of(jetstream, EVENTS).await?.is_none() {
         return Ok(None);
     }
-    let second = Lane::hashed(&settings.egress_group, 1).stream(Class::Bulk, Stage::Ready);
+    let second = Lane::hashed(1).stream(Class::Bulk, Stage::Ready);
     Ok(Some(config_of(jetstream, &second).await?.is_none()))
 }
 

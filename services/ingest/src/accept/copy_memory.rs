@@ -100,10 +100,10 @@ mod tests {
             let acquiring = copies.acquire(large, stream.to_owned());
             timeout(Duration::from_secs(60), acquiring).await
         };
-        let stuck = take(&mailing, "T-default-h0").await;
-        assert!(take(&mailing, "T-default-h0").await.is_err());
-        assert!(take(&other, "T-default-h1").await.is_ok());
+        let stuck = take(&mailing, "T-h0").await;
+        assert!(take(&mailing, "T-h0").await.is_err());
+        assert!(take(&other, "T-h1").await.is_ok());
         drop(stuck);
-        assert!(take(&other, "T-default-h0").await.is_ok());
+        assert!(take(&other, "T-h0").await.is_ok());
     }
 }

@@ -10,8 +10,8 @@ use api::TAG_NAME_LIMIT;
 use api::v1::{MessageTracking, SubmitRequest, submit_request::Content};
 use bytes::Bytes;
 use model::{
-    Address, Body, Class, Domain, EgressGroup, Event, EventKind, Job, JobId, Labels, MessageId,
-    MessageSummary, Packing, PoolName, RecipientKey, Tenant, Timestamp,
+    Address, Body, Class, Domain, Event, EventKind, Job, JobId, Labels, MessageId, MessageSummary,
+    Packing, PoolName, RecipientKey, Tenant, Timestamp,
 };
 use suppression::Mail;
 
@@ -224,9 +224,8 @@ impl Draft {
             message_id: self.id,
             tenant: self.tenant.clone(),
             class: self.class,
-            egress_group: EgressGroup::default(),
             pool: self.pool.clone(),
-            from_domain: Some(self.author.clone()),
+            from_domain: self.author.clone(),
             sender: self.sender.clone(),
             recipient: recipient.clone(),
             recipient_key: RecipientKey::of(recipient),
@@ -235,7 +234,6 @@ impl Draft {
             send_at: self.send_at,
             expires_at: self.expires_at,
             labels: self.labels.clone(),
-            engagement: 0,
             dsn: model::Dsn::default(),
             require_tls: self.require_tls,
             tls_optional: self.tls_optional,

@@ -146,9 +146,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use model::{
-        Body, Dsn, EgressGroup, JobId, Labels, MessageId, Packing, RecipientKey, Timestamp,
-    };
+    use model::{Body, Dsn, JobId, Labels, MessageId, Packing, RecipientKey, Timestamp};
     use queue::OwnLanes;
 
     use super::*;
@@ -160,9 +158,8 @@ mod tests {
             message_id: MessageId::fresh(),
             tenant: tenant.parse().unwrap(),
             class: Class::Bulk,
-            egress_group: EgressGroup::default(),
             sender: None,
-            from_domain: None,
+            from_domain: "shop.example".parse().unwrap(),
             recipient: format!("ann@{domain}").parse().unwrap(),
             recipient_key: RecipientKey::from_bytes([0; 8]),
             attempt: 0,
@@ -170,7 +167,6 @@ mod tests {
             send_at: None,
             expires_at: Timestamp::UNIX_EPOCH,
             labels: Labels::default(),
-            engagement: 0,
             pool: None,
             dsn: Dsn::default(),
             require_tls: false,
@@ -208,7 +204,7 @@ mod tests {
             domains: vec!["gmail.example".parse().unwrap()],
             lanes: 2,
         };
-        let lanes = LaneMap::new(&EgressGroup::default(), 1, &[own]);
+        let lanes = LaneMap::new(1, &[own]);
         let chooser = LaneChooser::new(lanes, Backlogs::default());
         let many = chosen(&chooser, "many", "gmail.example", 5000);
         let room = TENANT_SHARE as u64;

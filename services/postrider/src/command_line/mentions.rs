@@ -9,8 +9,8 @@ use super::Cli;
 
 const FOLDERS: [&str; 7] = ["crates", "deploy", "docs", "helm", "proto", "services", "xtask"];
 const EXTENSIONS: [&str; 8] = ["html", "md", "proto", "rs", "toml", "tpl", "txt", "yaml"];
-/// Tests may name wrong commands, and old decisions former ones.
-const SKIPPED: [&str; 4] = ["tests", "tests.rs", "mentions.rs", "adr/history"];
+/// Tests may name wrong commands.
+const SKIPPED: [&str; 3] = ["tests", "tests.rs", "mentions.rs"];
 /// After these, "postrider" is a user, a Helm release, an image or a connection.
 #[rustfmt::skip]
 const NO_COMMAND: [&str; 12] = [

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub struct RawHealthPort {
     /// Address and port where each process answers `/livez`, `/readyz` and `/metrics` over HTTP, such as
     /// "0.0.0.0:7925". Empty: no port. If another process uses the port, this one runs without it until the port is
-    /// free. The former name `admin.listen` also works.
+    /// free.
     pub listen: String,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{ByteSize, EgressGroup, parse_duration, parse_nonzero_duration};
+use model::{ByteSize, parse_duration, parse_nonzero_duration};
 use queue::{Queue, Settings, SetupError, SyncPolicy};
 use runtime::{ConfigError, Faults};
 use schemars::JsonSchema;
@@ -244,7 +244,6 @@ impl TryFrom<RawNats> for Nats {
                 replicas: raw.replicas,
                 hashed_lanes,
                 own_lanes,
-                egress_group: EgressGroup::default(),
                 ready_bytes: ready_bytes?,
                 event_bytes: event_bytes?,
                 event_age: event_age?,

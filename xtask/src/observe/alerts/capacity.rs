@@ -53,7 +53,7 @@ pub(super) fn stream_fills() -> Alert {
             "Start or add the processes that read the stream.",
             "Raise `nats.ready_bytes` for streams of mail, or `nats.event_bytes` for the others.",
         ],
-        faults: vec![vec![(series(&STREAM_USAGE, "stream=\"B-default-h0\""), "0.9x150")]],
+        faults: vec![vec![(series(&STREAM_USAGE, "stream=\"B-h0\""), "0.9x150")]],
     }
 }
 

@@ -3,7 +3,7 @@
 //! The client library stores chunks under a random id, which is lost if the write is interrupted. Here the id is the
 //! object's name, so a partly written object can be removed.
 
-use async_nats::jetstream::object_store::{InfoErrorKind, ObjectInfo, ObjectStore};
+use async_nats::jetstream::object_store::{ObjectInfo, ObjectStore};
 use async_nats::jetstream::stream::Stream;
 use async_nats::{HeaderMap, jetstream};
 use base64::Engine as _;
@@ -78,13 +78,7 @@ impl Objects {
 
     /// Removes whatever is stored of an object. Unlike the client library, leaves no marker behind.
     pub(crate) async fn remove(&self, name: &str) -> Result<(), QueueError> {
-        let id = match self.store.info(name).await {
-            // Objects of earlier versions have a random id.
-            Ok(info) => info.nuid,
-            Err(error) if error.kind() == InfoErrorKind::NotFound => name.to_owned(),
-            Err(error) => return Err(QueueError::from_request(error)),
-        };
-        for subject in [chunk_subject(&id), info_subject(name)] {
+        for subject in [chunk_subject(name), info_subject(name)] {
             let purged = self.stream.purge().filter(subject).await;
             purged.map_err(QueueError::from_request)?;
         }
