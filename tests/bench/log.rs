@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use api::v1::{Dimension, Interval, SearchRequest, StatisticsRequest};
 use clap::Args;
-use cli::client::{ApiClient, ServerArgs};
+use cli::{ApiClient, ServerArgs};
 use model::{Clock as _, SystemClock};
 use postrider::config::{Nats, RawConfig};
 use postrider::local::{Child, Service, Stack, StackOptions};
@@ -63,7 +63,7 @@ pub(crate) async fn run(args: &LogArgs) -> anyhow::Result<()> {
     let mut stack = start(dir).await?;
     stack.start_ingest().await?;
     let (url, key) = (stack.url(), stack.keys()[0].clone());
-    let client = ApiClient::new(&ServerArgs::new(url.clone(), key.clone()))?;
+    let client = ServerArgs::new(url.clone(), key.clone()).client()?;
     search(&client, &mail).await?;
     count(&client, &mail).await?;
     if args.keep.is_some() {

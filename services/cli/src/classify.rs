@@ -51,7 +51,7 @@ struct Line {
 }
 
 /// Prints a result for each input, and errors to standard error. Exit codes: 0 all input was read, 2 some was not.
-pub fn run(args: &ClassifyArgs) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(args: &ClassifyArgs) -> anyhow::Result<ExitCode> {
     let judge = Judge::new()?;
     match &args.input {
         Input::Replies => {

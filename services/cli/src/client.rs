@@ -1,26 +1,27 @@
 //! The commands that use the API. Each has a module of its name, here or in the folder of its group.
 
 mod api_client;
-pub mod apply;
+pub(crate) mod apply;
 mod args;
-pub mod blocklist;
-pub mod domain;
-pub mod events;
-pub mod flow;
-pub mod key;
-pub mod log;
-pub mod message;
-pub mod privacy;
-pub mod reputation;
-pub mod sources;
-pub mod suppression;
-pub mod tenant;
-pub mod tracking;
-pub mod webhook;
+pub(crate) mod blocklist;
+pub(crate) mod domain;
+pub(crate) mod events;
+pub(crate) mod flow;
+mod frame;
+pub(crate) mod key;
+pub(crate) mod log;
+pub(crate) mod message;
+pub(crate) mod privacy;
+pub(crate) mod reputation;
+pub(crate) mod sources;
+pub(crate) mod suppression;
+pub(crate) mod tenant;
+pub(crate) mod tracking;
+pub(crate) mod webhook;
 
-pub use api_client::ApiClient;
-pub(crate) use api_client::report;
-pub use api_client::{endpoint, refuse_flags};
+pub use api_client::{ApiClient, endpoint};
+pub(crate) use args::ClassArg;
 pub(crate) use args::time::time_or_age;
-pub use args::{ClassArg, Output, ServerArgs};
+pub use args::{Output, ServerArgs};
 pub use domain::zone;
+pub(crate) use frame::CommonArgs;

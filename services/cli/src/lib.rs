@@ -8,9 +8,18 @@
     reason = "they panic once nobody reads on; `print` does not"
 )]
 
-pub mod classify;
-pub mod client;
+mod classify;
+mod client;
+mod command;
 pub mod load;
 pub mod print;
 pub mod untrusted_certificate;
-pub mod verify;
+mod verify;
+
+pub use client::{ApiClient, Output, ServerArgs, endpoint};
+pub use command::{Command, EXAMPLES, GROUPS};
+
+// The demo and the playground print and compare as the commands do.
+pub use client::log::stats::{By, page as statistics_page};
+pub use client::zone;
+pub use verify::reconcile::{Findings, Reconciler, Reconciliation};

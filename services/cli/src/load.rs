@@ -21,14 +21,12 @@ use tokio::time::MissedTickBehavior;
 pub use self::mail::text;
 use self::mail::{Mail, Plan, SENDER};
 use self::report::Report;
-use crate::client::{self, ClassArg, Output, ServerArgs};
+use crate::client::{ClassArg, CommonArgs};
+use crate::print::refused;
 
 /// Flags of `load`.
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Messages to submit.
     #[arg(long, default_value_t = 10_000)]
     messages: usize,
@@ -82,37 +80,28 @@ pub struct LoadArgs {
     #[arg(long)]
     without_keys: bool,
 
-    /// How to print the result.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Submits messages, and prints the throughput and latency. Exits with 0 only if every message was
 /// accepted.
-pub async fn run(args: &LoadArgs) -> anyhow::Result<ExitCode> {
-    let mail = match mail(args) {
-        Ok(mail) => mail,
-        Err(error) => return Ok(client::refuse_flags(&error)),
-    };
+pub(crate) async fn run(args: &LoadArgs) -> anyhow::Result<ExitCode> {
+    let mail = mail(args).map_err(refused)?;
     let (answers, mut answered) = mpsc::channel(1024);
     let submit = (0..args.streams).map(|stream| one_stream(args, &mail, stream, answers.clone()));
     let submit = try_join_all(submit);
     drop(answers);
 
-    let mut report = Report::new(args.messages, args.output);
+    let mut report = Report::new(args.messages, args.common.output);
     let count = async {
         while let Some(answer) = answered.recv().await {
             report.count(answer);
         }
     };
     let (submitted, ()) = tokio::join!(submit, count);
-    let Err(error) = submitted else {
-        return report.finish();
-    };
-    match error.chain().find_map(|cause| cause.downcast_ref()) {
-        Some(status) => Ok(client::report(&args.server.server, status)),
-        None => Err(error),
-    }
+    submitted.map_err(|error| args.common.server.blame(error))?;
+    report.finish()
 }
 
 /// The messages that the flags ask for.

@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use jiff::tz::TimeZone;
 use model::escape_lines;
 
-pub use self::error::{EXIT_LATER, EXIT_REFUSED, Failure, print_errors_as_json};
+pub use self::error::{EXIT_LATER, EXIT_REFUSED, Failure, print_errors_as_json, refused};
 pub use self::page::{Page, Tone, wrap};
 pub use self::table::{Cell, Column, Table};
 

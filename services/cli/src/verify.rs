@@ -1,6 +1,7 @@
 //! `postrider verify`: compares accepted messages with their outcomes, for any number of messages.
 
-pub mod reconcile;
+mod ledger;
+pub(crate) mod reconcile;
 mod sorted;
 
 use std::fs::File;
@@ -8,14 +9,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use api::v1::WatchRequest;
 use api::v1::watch_request::Start;
 use clap::Args;
 use model::{Clock as _, SystemClock, parse_nonzero_duration};
 
 use self::reconcile::{Findings, Reconciler, Reconciliation};
-use crate::client::{ApiClient, Output, ServerArgs, refuse_flags, report, time_or_age};
-use crate::print::print;
+use crate::client::{ApiClient, CommonArgs, Output, time_or_age};
+use crate::print::{print, refused};
 
 /// The maximum delay before an event is recorded.
 const MAX_EVENT_LAG: Duration = Duration::from_secs(2);
@@ -23,9 +25,6 @@ const MAX_EVENT_LAG: Duration = Duration::from_secs(2);
 /// Flags of `verify`.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Read events from this time on, given as a time or an age: 2026-01-31T12:00:00Z, 1h.
     /// `nats.event_age` and `nats.event_bytes` limit how long events are kept.
     #[arg(long, value_name = "TIME", value_parser = time_or_age)]
@@ -45,56 +44,42 @@ pub struct VerifyArgs {
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Prints the totals and the first faults. Exit codes: 0 if all records match, 1 if not, 2 for
 /// invalid flags.
-pub async fn run(args: &VerifyArgs) -> anyhow::Result<ExitCode> {
-    if let Some(ledger) = &args.ledger
-        && let Err(error) = File::open(ledger)
-    {
-        let problem = format!("open the ledger {}", ledger.display());
-        return Ok(refuse_flags(&anyhow::Error::new(error).context(problem)));
+pub(crate) async fn run(args: &VerifyArgs) -> anyhow::Result<ExitCode> {
+    if let Some(ledger) = &args.ledger {
+        let opened = File::open(ledger);
+        opened.with_context(|| format!("open the ledger {}", ledger.display())).map_err(refused)?;
     }
-    let client = ApiClient::new(&args.server)?;
+    args.common.server.run(async |client| verify(client, args).await).await
+}
+
+async fn verify(client: &ApiClient, args: &VerifyArgs) -> anyhow::Result<ExitCode> {
     let now = SystemClock.now();
-    let known = args.since..=now;
     tokio::time::sleep(MAX_EVENT_LAG).await;
-    let start = Some(Start::Since(api::timestamp_to_wire(args.since)));
-    let watched = client
-        .messages()
-        .watch(WatchRequest {
-            start,
-            until_now: true,
-            tenant: args.tenant.clone(),
-            ..WatchRequest::default()
-        })
-        .await;
-    let mut events = match watched {
-        Ok(response) => response.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
+    let request = WatchRequest {
+        start: Some(Start::Since(api::timestamp_to_wire(args.since))),
+        until_now: true,
+        tenant: args.tenant.clone(),
+        ..WatchRequest::default()
     };
+    let mut events = client.messages().watch(request).await?.into_inner();
     let overdue_before = args.overdue.and_then(|age| now.checked_sub(age).ok());
     let mut reconciler = Reconciler::with_overdue_cutoff(overdue_before);
-    loop {
-        match events.message().await {
-            Ok(Some(response)) => {
-                if let Some(event) = response.event {
-                    reconciler.happened(&event)?;
-                }
-            }
-            Ok(None) => break,
-            Err(status) => return Ok(report(&args.server.server, &status)),
+    while let Some(response) = events.message().await? {
+        if let Some(event) = response.event {
+            reconciler.happened(&event)?;
         }
     }
     if let Some(ledger) = &args.ledger {
-        reconciler.received(ledger, known)?;
+        reconciler.received(ledger, args.since..=now)?;
     }
     let reconciliation = reconciler.finish()?;
-    print(match args.output {
+    print(match args.common.output {
         Output::Text => to_text(&reconciliation),
         Output::Json => serde_json::to_string(&reconciliation)?,
     })?;

@@ -12,17 +12,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{Parser, Subcommand};
-use cli::client::flow::{limit, suspend, tls, top};
-use cli::client::log::{self, stats, usage};
-use cli::client::message::{cancel, content, send, status, why};
-use cli::client::privacy::{audit, erase, whoami};
-use cli::client::reputation::{self, guard};
-use cli::client::sources::{pool, relay, source};
-use cli::client::{
-    Output, apply, blocklist, domain, events, key, suppression, tenant, tracking, webhook,
-};
+use cli::Output;
 use cli::print::{EXIT_REFUSED, Failure, print, print_unescaped};
-use cli::{classify, load, verify};
 use runtime::{Shutdown, Tasks};
 use telemetry::Telemetry;
 
@@ -130,76 +121,10 @@ impl Service {
 enum Client {
     /// Set up this machine: write the configuration, secrets and systemd units.
     Init(Box<init::InitArgs>),
-    /// Submit one message.
-    Send(Box<send::SendArgs>),
-    /// Show what happened to a message, or to one recipient's job.
-    Status(status::StatusArgs),
-    /// Search past mail by recipient, subject, status and more.
-    Log(Box<log::LogArgs>),
-    /// Count what was delivered, bounced and opened. The default is the last 7 days, or the whole of a campaign.
-    Stats(Box<stats::StatsArgs>),
-    /// Show how much of the daily quota is used.
-    Usage(usage::UsageArgs),
-    /// Print a message, if its tenant keeps content.
-    Content(content::ContentArgs),
-    /// Cancel mail that is not sent yet. Select a message, one recipient's job, a campaign, or a tenant's mail.
-    Cancel(cancel::CancelArgs),
-    /// Manage sending domains and their DNS records.
-    Domain(domain::DomainArgs),
-    /// Manage the addresses that get no mail.
-    Suppression(Box<suppression::SuppressionArgs>),
-    /// Manage tenants and their quotas.
-    Tenant(tenant::TenantArgs),
-    /// Manage API keys.
-    Key(key::KeyArgs),
-    /// Show whose key you are using, and what it may do.
-    Whoami(whoami::WhoamiArgs),
-    /// Show who changed or exported what, when, and from where.
-    Audit(audit::AuditArgs),
-    /// Erase what is stored about a recipient. Cancels the waiting mail, and prints a receipt. It cannot be undone.
-    Erase(erase::EraseArgs),
-    /// Manage the URLs that events are posted to.
-    Webhook(Box<webhook::WebhookArgs>),
-    /// Track opens and clicks.
-    Tracking(Box<tracking::TrackingArgs>),
-    /// Apply tenants, domains, API keys, webhooks, limits and pools from a file. Print the differences first.
-    Apply(apply::ApplyArgs),
-    /// Send mail through another mail server (a smart host).
-    Relay(relay::RelayArgs),
-    /// Manage the addresses that mail leaves from.
-    Source(Box<source::SourceArgs>),
-    /// Manage IP pools, and the rules that choose them.
-    Pool(Box<pool::PoolArgs>),
-    /// Show whether sources or sending domains are on blocklists.
-    Blocklist(blocklist::BlocklistArgs),
-    /// Show how much mail waits, and what holds it back.
-    Top(top::TopArgs),
-    /// Show what a message waits for, and what would speed it up.
-    Why(why::WhyArgs),
-    /// Hold mail back for some time, or list suspensions.
-    Suspend(Box<suspend::SuspendArgs>),
-    /// Release suspended mail.
-    Resume(suspend::ResumeArgs),
-    /// Retry deferred mail now. The limits still apply. Scheduled and suspended mail stays as it is.
-    Retry(suspend::MailArgs),
-    /// Show and change how fast mail goes to each provider.
-    Limit(Box<limit::LimitArgs>),
-    /// Exempt recipients' domains from their own DANE records and MTA-STS policies.
-    Tls(Box<tls::TlsArgs>),
-    /// Show how sources, domains and tenants meet the providers' rules, and what the guard has paused.
-    Reputation(reputation::ReputationArgs),
-    /// Set when mail is paused for dead addresses or complaints.
-    Guard(Box<guard::GuardArgs>),
-    /// Show past events, or new ones as they happen.
-    Events(events::EventsArgs),
+    #[command(flatten)]
+    Api(Box<cli::Command>),
     /// Send 5,000 messages through a cluster on this machine. Starts the cluster, and compares all records at the end.
     Demo(demo::DemoArgs),
-    /// Measure how fast messages are accepted. Submits many generated messages.
-    Load(load::LoadArgs),
-    /// Check that every accepted message has one outcome. Compare with the receiver's ledger if there is one.
-    Verify(verify::VerifyArgs),
-    /// Explain SMTP replies, bounces, complaints and DMARC reports.
-    Classify(classify::ClassifyArgs),
     /// Print all configuration keys, as Markdown.
     ConfigReference,
     /// Print a completion script for a shell.
@@ -235,7 +160,7 @@ pub fn main_with(additions: Additions) -> ExitCode {
         Ok(runtime) => runtime.block_on(run(cli, additions)),
         Err(error) => Err(anyhow::Error::new(error).context("start the runtime")),
     };
-    ended.unwrap_or_else(|error| Failure::new(1, error).print())
+    ended.unwrap_or_else(|error| Failure::from(error).print())
 }
 
 async fn run(cli: Cli, additions: Additions) -> anyhow::Result<ExitCode> {
@@ -311,41 +236,8 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
 async fn run_client(client: &Client) -> anyhow::Result<ExitCode> {
     match client {
         Client::Init(args) => init::run(args),
-        Client::Send(args) => send::run(args).await,
-        Client::Status(args) => status::run(args).await,
-        Client::Log(args) => log::run(args).await,
-        Client::Stats(args) => stats::run(args).await,
-        Client::Usage(args) => usage::run(args).await,
-        Client::Content(args) => content::run(args).await,
-        Client::Cancel(args) => cancel::run(args).await,
-        Client::Domain(args) => domain::run(args).await,
-        Client::Suppression(args) => suppression::run(args).await,
-        Client::Tenant(args) => tenant::run(args).await,
-        Client::Key(args) => key::run(args).await,
-        Client::Whoami(args) => whoami::run(args).await,
-        Client::Audit(args) => audit::run(args).await,
-        Client::Erase(args) => erase::run(args).await,
-        Client::Webhook(args) => webhook::run(args).await,
-        Client::Tracking(args) => tracking::run(args).await,
-        Client::Apply(args) => apply::run(args).await,
-        Client::Relay(args) => relay::run(args).await,
-        Client::Source(args) => source::run(args).await,
-        Client::Pool(args) => pool::run(args).await,
-        Client::Blocklist(args) => blocklist::run(args).await,
-        Client::Top(args) => top::run(args).await,
-        Client::Why(args) => why::run(args).await,
-        Client::Suspend(args) => suspend::suspend(args).await,
-        Client::Retry(args) => suspend::retry(args).await,
-        Client::Limit(args) => limit::run(args).await,
-        Client::Tls(args) => tls::run(args).await,
-        Client::Reputation(args) => reputation::run(args).await,
-        Client::Guard(args) => guard::run(args).await,
-        Client::Resume(args) => suspend::resume(args).await,
-        Client::Events(args) => events::run(args).await,
+        Client::Api(command) => command.run().await,
         Client::Demo(args) => demo::run(args).await,
-        Client::Load(args) => load::run(args).await,
-        Client::Verify(args) => verify::run(args).await,
-        Client::Classify(args) => classify::run(args),
         Client::ConfigReference => {
             print(reference().trim_end())?;
             Ok(ExitCode::SUCCESS)

@@ -15,8 +15,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use api::v1::{WatchRequest, WatchResponse};
 use clap::Args;
-use cli::client::{ApiClient, ServerArgs, refuse_flags};
-use cli::print::{print, print_stderr};
+use cli::print::{print, print_stderr, refused};
+use cli::{ApiClient, ServerArgs};
 use runtime::{Shutdown, Tasks};
 
 use self::progress::Progress;
@@ -56,7 +56,7 @@ pub async fn run(args: &DemoArgs) -> anyhow::Result<ExitCode> {
     if args.kill && args.workers < 2 {
         let problem =
             "--kill needs --workers 2 or more, so that another worker sends the remaining mail";
-        return Ok(refuse_flags(&anyhow::anyhow!(problem)));
+        return Err(refused(problem));
     }
     let shutdown = Shutdown::default();
     tokio::select! {
@@ -79,7 +79,7 @@ async fn run_cluster(args: &DemoArgs, shutdown: &Shutdown) -> anyhow::Result<Exi
     };
     let ledger = stack.ledger();
     let demonstrate = async {
-        let admin = ApiClient::new(&ServerArgs::new(stack.url(), admin_key))?;
+        let admin = ServerArgs::new(stack.url(), admin_key).client()?;
         let records = send_and_watch(args, &mut stack, admin.clone(), &tasks).await?;
         let statistics = match stack.postgres() {
             Ok(_) => Some(Statistics::read(&admin, &ledger).await?),
@@ -211,7 +211,7 @@ async fn send_and_watch(
 }
 
 fn clients(stack: &Stack) -> anyhow::Result<Vec<ApiClient>> {
-    let client = |key: &String| ApiClient::new(&ServerArgs::new(stack.url(), key.clone()));
+    let client = |key: &String| ServerArgs::new(stack.url(), key.clone()).client();
     stack.keys().iter().map(client).collect()
 }
 

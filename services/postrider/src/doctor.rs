@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use cli::client::Output;
+use cli::Output;
 use cli::print::{Cell, Column, Page, Table, print};
 use model::Domain;
 use serde_json::json;

@@ -16,8 +16,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use cli::client::refuse_flags;
-use cli::print::{print, print_stderr};
+use cli::print::{print, print_stderr, refused};
 use model::{Domain, Endpoint};
 
 use self::answers::Answers;
@@ -119,7 +118,7 @@ impl std::error::Error for Refusal {}
 pub(crate) fn run(args: &InitArgs) -> anyhow::Result<ExitCode> {
     match install(args) {
         Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(error) if error.is::<Refusal>() => Ok(refuse_flags(&error)),
+        Err(error) if error.is::<Refusal>() => Err(refused(error)),
         Err(error) => Err(error),
     }
 }

@@ -180,7 +180,7 @@ async fn bind_console(
     let url = config.console.api_url.clone();
     let url = url.unwrap_or_else(|| format!("http://{ingest}"));
     let deps = console::Deps {
-        api: cli::client::endpoint(&url, None).context("use console.api_url")?,
+        api: cli::endpoint(&url, None).context("use console.api_url")?,
         clock: Arc::new(SystemClock),
         health: observed.health.of("console"),
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{SetKeepContentRequest, StatisticsRequest};
-use cli::client::{ApiClient, ServerArgs};
+use cli::{ApiClient, ServerArgs};
 use model::{Clock as _, SystemClock};
 use postrider::local::PostgresServer;
 use tests::meter::median;
@@ -71,7 +71,7 @@ async fn through(bench: &Bench, mode: Mode) -> anyhow::Result<Figures> {
         },
     };
     let mut cell = Cell::start(&dir, layout).await?;
-    let admin = ApiClient::new(&ServerArgs::new(cell.url(), ADMIN_KEY.to_owned()))?;
+    let admin = ServerArgs::new(cell.url(), ADMIN_KEY.to_owned()).client()?;
     if mode != Mode::NoLog {
         cell.start_service("events-service")?;
     }

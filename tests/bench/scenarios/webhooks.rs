@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{AddWebhookRequest, WebhookSettings};
-use cli::client::{ApiClient, ServerArgs};
+use cli::ServerArgs;
 use model::Timestamp;
 use tests::meter::median;
 use tests::{ADMIN_KEY, Api, Hook, Receiver, letter};
@@ -113,7 +113,7 @@ async fn add_webhook(cell: &Cell, receiver: &Receiver) -> anyhow::Result<()> {
         WebhookSettings { url: receiver.url("all"), batch_size: 500, ..WebhookSettings::default() };
     let request =
         AddWebhookRequest { tenant: "bench".into(), name: "all".into(), settings: Some(settings) };
-    let client = ApiClient::new(&ServerArgs::new(cell.url(), ADMIN_KEY.to_owned()))?;
+    let client = ServerArgs::new(cell.url(), ADMIN_KEY.to_owned()).client()?;
     client.webhooks().add(request).await?;
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! A connection to the API that carries the API key.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -12,12 +11,9 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
-use tonic::{Code, Request, Status};
-use tonic_types::StatusExt as _;
+use tonic::{Request, Status};
 
 use super::args::ServerArgs;
-use crate::print::{EXIT_LATER, EXIT_REFUSED, Failure};
-use crate::untrusted_certificate::{explain, refused_certificate};
 
 /// The histories of a thousand recipients exceed gRPC's default limit of 4 MiB.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -77,14 +73,25 @@ services! {
     webhooks: webhooks_client::WebhooksClient,
 }
 
-impl ApiClient {
+impl ServerArgs {
     /// Connects when the first call is made.
-    pub fn new(args: &ServerArgs) -> anyhow::Result<Self> {
-        let endpoint = endpoint(&args.server, args.ca.as_deref())
-            .with_context(|| format!("use --server {}", args.server))?;
-        let header = format!("Bearer {}", args.api_key.trim());
+    pub fn client(&self) -> anyhow::Result<ApiClient> {
+        let endpoint = endpoint(&self.server, self.ca.as_deref())
+            .with_context(|| format!("use --server {}", self.server))?;
+        let header = format!("Bearer {}", self.api_key.trim());
         let key = header.parse().context("the API key contains control characters")?;
-        Ok(Self { channel: endpoint.connect_lazy(), key: WithKey(key) })
+        Ok(ApiClient { channel: endpoint.connect_lazy(), key: WithKey(key) })
+    }
+}
+
+/// Prints why a call failed.
+pub(crate) fn report(server: &str, status: &Status) -> std::process::ExitCode {
+    super::frame::failure(server, status).print()
+}
+
+impl ApiClient {
+    pub(crate) fn new(args: &ServerArgs) -> anyhow::Result<Self> {
+        args.client()
     }
 
     /// All webhooks of a tenant. An empty name stands for all tenants.
@@ -168,85 +175,10 @@ fn with_tls(endpoint: Endpoint, ca: Option<&str>) -> Result<Endpoint, tonic::tra
     trusted.or_else(|_| endpoint.tls_config(public))
 }
 
-/// Prints an error in the flags, and returns exit code 2.
-pub fn refuse_flags(error: &anyhow::Error) -> ExitCode {
-    Failure::new(EXIT_REFUSED, error).print()
-}
-
-/// Prints why a call failed. The exit code says whether to try again: 2 no, 75 later.
-pub(crate) fn report(server: &str, status: &Status) -> ExitCode {
-    failure(server, status).print()
-}
-
-fn failure(server: &str, status: &Status) -> Failure {
-    // Temporary, so that a script keeps its mail until somebody has corrected the certificate.
-    if let Some((problem, remedy)) = refused_certificate(status).map(explain) {
-        let message = format!("the certificate of {server} is not trusted: {problem}");
-        return Failure {
-            hint: Some(format!("{remedy} or --ca-file")),
-            ..Failure::new(EXIT_LATER, message)
-        };
-    }
-    let problem = model::escape_line(status.message());
-    let (label, exit_code) = match status.code() {
-        Code::Unavailable | Code::DeadlineExceeded | Code::Unknown
-            if status.metadata().is_empty() && status.details().is_empty() =>
-        {
-            let hint = match server.starts_with("https:") {
-                true => "is it running? if it does not use TLS, write --server http://host:port",
-                false => "is it running? give its address with --server or POSTRIDER_SERVER",
-            };
-            return Failure {
-                hint: Some(hint.to_owned()),
-                ..Failure::new(EXIT_LATER, format!("no answer from {server}: {problem}"))
-            };
-        }
-        // The server says when to try again, unless waiting cannot help.
-        Code::ResourceExhausted if status.get_details_retry_info().is_none() => {
-            ("refused", EXIT_REFUSED)
-        }
-        Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Aborted => {
-            ("temporary failure", EXIT_LATER)
-        }
-        // Only a broken connection cancels a call.
-        Code::Internal | Code::Cancelled => ("outcome unknown, try again", EXIT_LATER),
-        _ => ("refused", EXIT_REFUSED),
-    };
-    Failure {
-        label,
-        reason: status.get_details_error_info().map(|info| info.reason),
-        ..Failure::new(exit_code, problem)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::io;
-
-    use rustls::CertificateError;
 
     use super::*;
-
-    #[test]
-    fn an_untrusted_certificate_is_a_temporary_failure() {
-        let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let failed = io::Error::new(io::ErrorKind::InvalidData, unknown);
-        let status = Status::from_error(Box::new(failed));
-        let problem = refused_certificate(&status);
-        assert_eq!(problem, Some(&CertificateError::UnknownIssuer));
-        let exit = report("https://127.0.0.1:1", &status);
-        assert_eq!(exit, ExitCode::from(EXIT_LATER));
-    }
-
-    #[test]
-    fn a_broken_connection_is_worth_another_try() {
-        for code in [Code::Unavailable, Code::Internal, Code::Cancelled] {
-            let exit = report("http://127.0.0.1:1", &Status::new(code, "cut"));
-            assert_eq!(exit, ExitCode::from(EXIT_LATER), "{code:?}");
-        }
-        let exit = report("http://127.0.0.1:1", &Status::invalid_argument("no"));
-        assert_eq!(exit, ExitCode::from(EXIT_REFUSED));
-    }
 
     #[tokio::test]
     async fn a_list_has_the_entries_of_all_pages() {

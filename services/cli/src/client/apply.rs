@@ -14,7 +14,6 @@ mod webhook;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::anyhow;
 use clap::Args;
 use model::{Clock as _, SystemClock};
 use serde_json::json;
@@ -24,16 +23,12 @@ use tonic_types::StatusExt as _;
 use self::file::{File, Installation};
 use self::sources::SourceStep;
 use self::step::{Known, Step};
-use super::api_client::{ApiClient, refuse_flags, report};
-use super::args::{Output, ServerArgs};
-use crate::print::{print, print_stderr};
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{print, print_stderr, refused};
 
 /// Flags of `apply`.
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// A TOML file with a [[tenants]] table for each tenant: its `name`, `domains`, `keys`, `quotas`, `tracking` and `webhooks`. It can also have
     /// [[limits]], [[guard]], [[sources]], [[warm_ups]], [[pools]], [[pool_rules]] and [[tls_exemptions]].
     #[arg(long, short, value_name = "FILE")]
@@ -48,27 +43,23 @@ pub struct ApplyArgs {
     #[arg(long)]
     prune: bool,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Exit codes: 0 done, 2 the file is wrong or the API refused, 75 try again later.
-pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
-    let file = match file::read(&args.file) {
-        Ok(file) => file,
-        Err(error) => return Ok(refuse_flags(&error)),
-    };
+pub(crate) async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
+    let file = file::read(&args.file).map_err(refused)?;
     if args.prune && file.tenants.is_empty() && file.is_about_tenants() {
         let problem = "the file has no [[tenants]], and --prune would remove every tenant; correct the file, or remove tenants with: \
                        postrider tenant remove";
-        return Ok(refuse_flags(&anyhow!(problem)));
+        return Err(refused(problem));
     }
-    let client = ApiClient::new(&args.server)?;
-    let steps = match difference(&file, &client).await {
-        Ok(steps) => steps.into_iter(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
+    args.common.server.run(async |client| apply(&file, client, args).await).await
+}
+
+async fn apply(file: &File, client: &ApiClient, args: &ApplyArgs) -> anyhow::Result<()> {
+    let steps = difference(file, client).await?.into_iter();
     let now = SystemClock.now();
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
@@ -78,10 +69,10 @@ pub async fn run(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     } else {
         leave_out(&removed, "not in the file, and removed only with --prune:");
     }
-    show(&changes, args.output)?;
+    show(&changes, args.common.output)?;
     match args.dry_run {
-        true => Ok(ExitCode::SUCCESS),
-        false => make(changes, &client, args).await,
+        true => Ok(()),
+        false => make(changes, client, args.common.output).await,
     }
 }
 
@@ -111,26 +102,22 @@ async fn difference(file: &File, client: &ApiClient) -> Result<Vec<Step>, Status
 }
 
 /// Runs the steps in order, until one fails.
-async fn make(
-    changes: Vec<Step>,
-    client: &ApiClient,
-    args: &ApplyArgs,
-) -> anyhow::Result<ExitCode> {
+async fn make(changes: Vec<Step>, client: &ApiClient, output: Output) -> anyhow::Result<()> {
     for change in changes {
         let line = change.text();
         match change.make(client).await {
             Ok(None) => {}
-            Ok(Some(created)) => print_secret(created, args.output)?,
+            Ok(Some(created)) => print_secret(created, output)?,
             Err(status) if is_configured(&status) => {
                 print_stderr(format!("stays, because it is in the configuration: {line}"));
             }
             Err(status) => {
                 print_stderr(format!("not done: {line}"));
-                return Ok(report(&args.server.server, &status));
+                return Err(status.into());
             }
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Whether a tenant was not removed because the configuration has it. Only the API knows the tenants of `ingest.smtp.networks`.

@@ -21,7 +21,7 @@ pub enum Output {
 
 /// The class of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ClassArg {
+pub(crate) enum ClassArg {
     /// Urgent mail: a receipt, an alert.
     Transactional,
     /// Other mail: a newsletter, a campaign.

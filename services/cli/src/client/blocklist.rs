@@ -2,17 +2,16 @@
 
 use std::process::ExitCode;
 
-use api::json::{short, to_json};
+use api::json::short;
 use api::v1::{
     BlocklistResult, BlocklistState, BlocklistStatus, CheckBlocklistsRequest,
     GetBlocklistStatusRequest, Listing,
 };
 use clap::{Args, Subcommand};
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::Column::{Prose, Text};
-use crate::print::{Cell, Page, Table, Tone, local_time, plural, print};
+use crate::print::{Cell, EXIT_LATER, Page, Table, Tone, local_time, plural};
 
 /// Flags of `blocklist`.
 #[derive(Debug, Args)]
@@ -29,39 +28,32 @@ enum BlocklistCommand {
     Check(CommonArgs),
 }
 
-#[derive(Debug, Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+/// Exit codes: 0 done, 1 `check` has found a listing, 2 refused, 75 try again later.
+pub(crate) async fn run(args: &BlocklistArgs) -> anyhow::Result<ExitCode> {
+    match &args.command {
+        BlocklistCommand::List(common) => {
+            let request = GetBlocklistStatusRequest {};
+            let call =
+                async |client: &ApiClient| client.blocklists().get_blocklist_status(request).await;
+            common.ask(call, |status| page(status).print()).await
+        }
+        BlocklistCommand::Check(common) => {
+            let request = CheckBlocklistsRequest {};
+            let call =
+                async |client: &ApiClient| client.blocklists().check_blocklists(request).await;
+            common.run(call, |status, output| show_check(status.get_ref(), output)).await
+        }
+    }
 }
 
-/// Exit codes: 0 done, 1 `check` has found a listing, 2 refused, 75 try again later.
-pub async fn run(args: &BlocklistArgs) -> anyhow::Result<ExitCode> {
-    let (BlocklistCommand::List(common) | BlocklistCommand::Check(common)) = &args.command;
-    let is_check = matches!(args.command, BlocklistCommand::Check(_));
-    let mut api = ApiClient::new(&common.server)?.blocklists();
-    let answer = match is_check {
-        true => api.check_blocklists(CheckBlocklistsRequest {}).await,
-        false => api.get_blocklist_status(GetBlocklistStatusRequest {}).await,
-    };
-    let status = match answer {
-        Ok(status) => status.into_inner(),
-        Err(status) => return Ok(report(&common.server.server, &status)),
-    };
-    match common.output {
-        Output::Json => print(to_json(&status)?)?,
-        Output::Text => page(&status).print()?,
+fn show_check(status: &BlocklistStatus, output: Output) -> anyhow::Result<ExitCode> {
+    output.message(status, |status| page(status).print())?;
+    if status.is_due {
+        return Ok(EXIT_LATER.into());
     }
     let mut results = status.sources.iter().chain(&status.domains);
-    Ok(match is_check {
-        true if status.is_due => ExitCode::from(crate::print::EXIT_LATER),
-        true if results.any(|result| result.state() == BlocklistState::Listed) => ExitCode::FAILURE,
-        true | false => ExitCode::SUCCESS,
-    })
+    let is_listed = results.any(|result| result.state() == BlocklistState::Listed);
+    Ok(if is_listed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 fn page(status: &BlocklistStatus) -> Page {

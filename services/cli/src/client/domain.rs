@@ -18,9 +18,8 @@ use tonic::{Response, Status};
 
 pub(crate) use self::print::findings;
 pub use self::print::zone;
-use super::api_client::{ApiClient, refuse_flags, report};
-use super::args::ServerArgs;
-use crate::print::Page;
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{Page, print, refused};
 
 /// Flags of `domain`.
 #[derive(Debug, Args)]
@@ -113,7 +112,8 @@ struct DkimArgs {
 impl DkimArgs {
     fn options(&self) -> anyhow::Result<DkimOptions> {
         let (selector, file) = (self.dkim_selector.as_deref(), self.dkim_key_file.as_deref());
-        dkim_options(&self.dkim_algorithms, selector, file).context("--dkim-key-file")
+        let options = dkim_options(&self.dkim_algorithms, selector, file);
+        options.context("--dkim-key-file").map_err(refused)
     }
 }
 
@@ -136,16 +136,12 @@ pub(super) fn dkim_options(
 
 #[derive(Debug, Args)]
 struct ListArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// The tenant of the domains. Needed only with the admin key.
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Format,
+    #[command(flatten)]
+    common: CommonArgs<Format>,
 }
 
 /// How domains are printed.
@@ -160,144 +156,93 @@ enum Format {
 }
 
 /// Exit codes: 0 done, 1 not verified, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &DomainArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &DomainArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         DomainCommand::Add(args) => add(args).await,
         DomainCommand::Show(one) => {
-            let request =
-                GetDomainRequest { tenant: one.list.tenant.clone(), name: one.name.clone() };
-            let client = ApiClient::new(&one.list.server)?;
-            show(&one.list, client.admin().get_domain(request).await)
+            let (tenant, name) = one.names();
+            let request = GetDomainRequest { tenant, name };
+            one.show(async |client| client.admin().get_domain(request).await).await
         }
         DomainCommand::Verify(one) => verify(one).await,
         DomainCommand::Reports(args) => reports::run(args).await,
-        DomainCommand::RotateDkim(args) => rotate(args).await,
-        DomainCommand::SetReturnPath(args) => set_return_path(args).await,
-        DomainCommand::List(list) => list_all(list).await,
+        DomainCommand::RotateDkim(RotateArgs { one, dkim }) => {
+            let ((tenant, name), dkim) = (one.names(), Some(dkim.options()?));
+            let request = RotateDkimRequest { tenant, name, revision: 0, dkim };
+            one.show(async |client| client.admin().rotate_dkim(request).await).await
+        }
+        DomainCommand::SetReturnPath(ReturnPathArgs { one, label }) => {
+            let (tenant, name) = one.names();
+            let request = SetReturnPathRequest { tenant, name, label: label.clone(), revision: 0 };
+            one.show(async |client| client.admin().set_return_path(request).await).await
+        }
+        DomainCommand::List(ListArgs { tenant, common }) => {
+            let call = async |client: &ApiClient| client.domains(tenant).await;
+            common.run(call, |domains, format| format.print(&domains, print::table(&domains))).await
+        }
         DomainCommand::Remove(one) => remove(one).await,
     }
 }
 
-async fn add(args: &AddArgs) -> anyhow::Result<ExitCode> {
-    let dkim = match args.dkim.options() {
-        Ok(dkim) => dkim,
-        Err(error) => return Ok(refuse_flags(&error)),
-    };
-    let OneArgs { name, list } = &args.one;
-    let request = AddDomainRequest {
-        tenant: list.tenant.clone(),
-        name: name.clone(),
-        dkim: Some(dkim),
-        return_path_label: args.return_path_label.clone().unwrap_or_default(),
-    };
-    let client = ApiClient::new(&list.server)?;
-    show(list, client.admin().add_domain(request).await)
-}
-
-async fn rotate(args: &RotateArgs) -> anyhow::Result<ExitCode> {
-    let dkim = match args.dkim.options() {
-        Ok(dkim) => dkim,
-        Err(error) => return Ok(refuse_flags(&error)),
-    };
-    let OneArgs { name, list } = &args.one;
-    let request = RotateDkimRequest {
-        tenant: list.tenant.clone(),
-        name: name.clone(),
-        revision: 0,
-        dkim: Some(dkim),
-    };
-    let client = ApiClient::new(&list.server)?;
-    show(list, client.admin().rotate_dkim(request).await)
-}
-
-async fn set_return_path(args: &ReturnPathArgs) -> anyhow::Result<ExitCode> {
-    let OneArgs { name, list } = &args.one;
-    let request = SetReturnPathRequest {
-        tenant: list.tenant.clone(),
-        name: name.clone(),
-        label: args.label.clone(),
-        revision: 0,
-    };
-    let client = ApiClient::new(&list.server)?;
-    show(list, client.admin().set_return_path(request).await)
-}
-
-/// Prints one domain.
-fn show(
-    args: &ListArgs,
-    answer: Result<Response<SendingDomain>, Status>,
-) -> anyhow::Result<ExitCode> {
-    let domain = match answer {
-        Ok(domain) => domain.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    put(match args.output {
-        Format::Text => return put_page(&print::text(&domain)),
-        Format::Zone => print::zone(&domain),
-        Format::Json => to_json(&domain)?.to_string(),
-    })
-}
-
-fn put_page(page: &Page) -> anyhow::Result<ExitCode> {
-    page.print().map(|()| ExitCode::SUCCESS)
-}
-
-/// Prints `text`, unless it is empty.
-fn put(text: String) -> anyhow::Result<ExitCode> {
-    if !text.is_empty() {
-        crate::print::print(text.trim_end())?;
+impl OneArgs {
+    /// The names of the tenant and of the domain.
+    fn names(&self) -> (String, String) {
+        (self.list.tenant.clone(), self.name.clone())
     }
-    Ok(ExitCode::SUCCESS)
+
+    /// Prints the domain that `call` returns.
+    async fn show(
+        &self,
+        call: impl AsyncFnOnce(&ApiClient) -> Result<Response<SendingDomain>, Status>,
+    ) -> anyhow::Result<ExitCode> {
+        let show = |answer: Response<SendingDomain>, format: Format| {
+            let page = print::text(answer.get_ref());
+            format.print(&[answer.into_inner()], page)
+        };
+        self.list.common.run(call, show).await
+    }
+}
+
+impl Format {
+    /// Prints `domains`. Their text is `page`.
+    fn print(self, domains: &[SendingDomain], page: Page) -> anyhow::Result<()> {
+        match self {
+            Self::Text => page.print(),
+            Self::Zone => match domains.iter().map(zone).collect::<String>().as_str() {
+                "" => Ok(()),
+                zones => print(zones.trim_end()),
+            },
+            Self::Json => domains.iter().try_for_each(|domain| print(to_json(domain)?)),
+        }
+    }
+}
+
+async fn add(args: &AddArgs) -> anyhow::Result<ExitCode> {
+    let ((tenant, name), dkim) = (args.one.names(), Some(args.dkim.options()?));
+    let return_path_label = args.return_path_label.clone().unwrap_or_default();
+    let request = AddDomainRequest { tenant, name, dkim, return_path_label };
+    args.one.show(async |client| client.admin().add_domain(request).await).await
 }
 
 async fn verify(args: &OneArgs) -> anyhow::Result<ExitCode> {
-    let request = VerifyDomainRequest { tenant: args.list.tenant.clone(), name: args.name.clone() };
-    let client = ApiClient::new(&args.list.server)?;
-    let domain = match client.admin().verify_domain(request).await {
-        Ok(verified) => verified.into_inner(),
-        Err(status) => return Ok(report(&args.list.server.server, &status)),
+    let (tenant, name) = args.names();
+    let request = VerifyDomainRequest { tenant, name };
+    let call = async |client: &ApiClient| client.admin().verify_domain(request).await;
+    let show = |answer: Response<SendingDomain>, format: Format| {
+        let (page, state) = (findings(answer.get_ref()), answer.get_ref().state());
+        format.print(&[answer.into_inner()], page)?;
+        Ok(if state == DomainState::Verified { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     };
-    match args.list.output {
-        Format::Text => put_page(&print::findings(&domain)),
-        Format::Zone => put(print::zone(&domain)),
-        Format::Json => put(to_json(&domain)?.to_string()),
-    }?;
-    Ok(match domain.state() {
-        DomainState::Verified => ExitCode::SUCCESS,
-        DomainState::Unspecified | DomainState::Pending | DomainState::Degraded => {
-            ExitCode::FAILURE
-        }
-    })
-}
-
-async fn list_all(args: &ListArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
-    let domains = match client.domains(&args.tenant).await {
-        Ok(domains) => domains,
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    put(match args.output {
-        Format::Text => return put_page(&print::table(&domains)),
-        Format::Zone => domains.iter().map(print::zone).collect(),
-        Format::Json => domains
-            .iter()
-            .map(|domain| to_json(domain).map(|json| format!("{json}\n")))
-            .collect::<Result<_, _>>()?,
-    })
+    args.list.common.run(call, show).await
 }
 
 async fn remove(args: &OneArgs) -> anyhow::Result<ExitCode> {
-    let request = RemoveDomainRequest {
-        tenant: args.list.tenant.clone(),
-        name: args.name.clone(),
-        revision: 0,
+    let (tenant, name) = args.names();
+    let request = RemoveDomainRequest { tenant, name, revision: 0 };
+    let call = async |client: &ApiClient| client.admin().remove_domain(request).await;
+    let show = |_, format| match format {
+        Format::Json => Output::Json.removed(&args.name),
+        Format::Text | Format::Zone => Output::Text.removed(&args.name),
     };
-    let client = ApiClient::new(&args.list.server)?;
-    if let Err(status) = client.admin().remove_domain(request).await {
-        return Ok(report(&args.list.server.server, &status));
-    }
-    put(match args.list.output {
-        Format::Json => serde_json::json!({ "removed": args.name }).to_string(),
-        Format::Text | Format::Zone => format!("removed {}", args.name),
-    })
+    args.list.common.run(call, show).await
 }

@@ -11,11 +11,10 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use model::escape_line;
 
-use super::api_client::{ApiClient, report};
 use super::args::selection::words;
 use super::args::time::time_or_age;
-use super::args::{Output, ServerArgs};
 use super::privacy::audit;
+use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::event::event_line;
 
 /// The kinds of a tenant's events. Webhooks get only these.
@@ -25,9 +24,6 @@ pub(super) const TENANT_KINDS: &str = "accepted, deferred, delivered, bounced, e
 /// Flags of `events`.
 #[derive(Debug, Args)]
 pub struct EventsArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Only events of this message or job.
     #[arg(long)]
     id: Option<String>,
@@ -58,9 +54,8 @@ pub struct EventsArgs {
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Parses the name of a kind of event.
@@ -70,7 +65,7 @@ pub(super) fn kind(text: &str) -> Result<EventKind, String> {
 }
 
 /// Prints events until the last one, or until it is interrupted.
-pub async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
     let start = match (&args.after, args.since) {
         (Some(cursor), _) => Some(Start::AfterCursor(cursor.clone())),
         (None, Some(time)) => Some(Start::Since(api::timestamp_to_wire(time))),
@@ -83,26 +78,20 @@ pub async fn run(args: &EventsArgs) -> anyhow::Result<ExitCode> {
         until_now: args.since.is_some() && !args.follow,
         tenant: args.tenant.clone(),
     };
-    let client = ApiClient::new(&args.server)?;
-    let watched = client.messages().watch(request).await;
-    let mut events = match watched {
-        Ok(response) => response.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
+    args.common.server.run(async |client| watch(client, request, args).await).await
+}
+
+async fn watch(client: &ApiClient, request: WatchRequest, args: &EventsArgs) -> anyhow::Result<()> {
+    let mut events = client.messages().watch(request).await?.into_inner();
     let zone = TimeZone::system();
-    loop {
-        match events.message().await {
-            Ok(Some(response)) => match print(&response, args, &zone) {
-                // The reader has closed the pipe.
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => {
-                    return Ok(ExitCode::SUCCESS);
-                }
-                printed => printed.context("print an event")?,
-            },
-            Ok(None) => return Ok(ExitCode::SUCCESS),
-            Err(status) => return Ok(report(&args.server.server, &status)),
+    while let Some(response) = events.message().await? {
+        match print(&response, args, &zone) {
+            // The reader has closed the pipe.
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
+            printed => printed.context("print an event")?,
         }
     }
+    Ok(())
 }
 
 fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::io::Result<()> {
@@ -113,7 +102,7 @@ fn print(response: &WatchResponse, args: &EventsArgs, zone: &TimeZone) -> std::i
     if args.until.is_some() && time > args.until {
         return Ok(());
     }
-    let line = match args.output {
+    let line = match args.common.output {
         Output::Text => {
             let about = match (event.kind(), &event.hop) {
                 (EventKind::WarmUpChanged, Some(hop)) => {

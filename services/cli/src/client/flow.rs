@@ -1,6 +1,6 @@
 //! The commands that show and change how waiting mail flows.
 
-pub mod limit;
-pub mod suspend;
-pub mod tls;
-pub mod top;
+pub(crate) mod limit;
+pub(crate) mod suspend;
+pub(crate) mod tls;
+pub(crate) mod top;

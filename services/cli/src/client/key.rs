@@ -3,16 +3,15 @@
 use std::process::ExitCode;
 
 use api::json::to_json;
-use api::v1::{ApiKey, CreateKeyRequest, RevokeKeyRequest};
+use api::v1::{ApiKey, CreateKeyRequest, CreateKeyResponse, RevokeKeyRequest};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use model::Scope;
 use serde_json::json;
 
-use super::api_client::{ApiClient, report};
 use super::args::time::time_or_duration;
-use super::args::{Output, ServerArgs};
-use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr};
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{Cell, Column, Table, local_time, print, print_stderr};
 
 /// Flags of `key`.
 #[derive(Debug, Args)]
@@ -26,7 +25,7 @@ enum KeyCommand {
     /// Create an API key and print it. It cannot be shown again.
     Create(CreateArgs),
     /// List API keys, with their scopes and their last use.
-    List(CommonArgs),
+    List(OwnerArgs),
     /// Revoke an API key. Calls and sessions that use it end within 5 seconds.
     Revoke(RevokeArgs),
 }
@@ -50,7 +49,7 @@ struct CreateArgs {
     expires: Option<Timestamp>,
 
     #[command(flatten)]
-    common: CommonArgs,
+    owner: OwnerArgs,
 }
 
 #[derive(Debug, Args)]
@@ -59,50 +58,49 @@ struct RevokeArgs {
     name: String,
 
     #[command(flatten)]
-    common: CommonArgs,
+    owner: OwnerArgs,
 }
 
 #[derive(Debug, Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
+struct OwnerArgs {
     /// The tenant of the keys. Needed only with the admin key.
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 const SCOPES: [&str; Scope::ALL.len()] =
     ["send", "read", "domains", "keys", "webhooks", "content", "erase"];
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &KeyArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         KeyCommand::Create(args) => create(args).await,
-        KeyCommand::List(args) => list(args).await,
+        KeyCommand::List(OwnerArgs { tenant, common }) => {
+            let call = async |client: &ApiClient| client.keys(tenant).await;
+            common.run(call, |keys, output| output.list(&keys, table)).await
+        }
         KeyCommand::Revoke(args) => revoke(args).await,
     }
 }
 
 async fn create(args: &CreateArgs) -> anyhow::Result<ExitCode> {
-    let CommonArgs { server, tenant, output } = &args.common;
     let scopes = args.scopes.iter().filter_map(|scope| scope.parse().ok());
     let request = CreateKeyRequest {
-        tenant: tenant.clone(),
+        tenant: args.owner.tenant.clone(),
         name: args.name.clone(),
         scopes: scopes.map(|scope| api::key_scope_to_wire(scope).into()).collect(),
         networks: args.networks.clone(),
         expires_at: args.expires.map(api::timestamp_to_wire),
         sha256: String::new(),
     };
-    let created = match ApiClient::new(server)?.admin().create_key(request).await {
-        Ok(created) => created.into_inner(),
-        Err(status) => return Ok(report(&server.server, &status)),
-    };
+    let call = async |client: &ApiClient| client.admin().create_key(request).await;
+    args.owner.common.run(call, |created, output| show_new(created.into_inner(), output)).await
+}
+
+fn show_new(created: CreateKeyResponse, output: Output) -> anyhow::Result<()> {
     let key = created.key.unwrap_or_default();
     match output {
         Output::Text => {
@@ -112,44 +110,22 @@ async fn create(args: &CreateArgs) -> anyhow::Result<ExitCode> {
                 "API key {name} of tenant {tenant}; scopes {scopes}; expires {expires}.\nIts secret is shown only this once:"
             ));
             // Alone on standard output, for programs.
-            print(created.secret)?;
+            print(created.secret)
         }
         Output::Json => {
             let mut key = to_json(&key)?;
             key["secret"] = created.secret.into();
-            print(key)?;
+            print(key)
         }
     }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn list(args: &CommonArgs) -> anyhow::Result<ExitCode> {
-    let keys = match ApiClient::new(&args.server)?.keys(&args.tenant).await {
-        Ok(keys) => keys,
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    match args.output {
-        Output::Text => Page::new().table(&table(&keys)).print()?,
-        Output::Json => {
-            for key in &keys {
-                print(to_json(key)?)?;
-            }
-        }
-    }
-    Ok(ExitCode::SUCCESS)
 }
 
 async fn revoke(args: &RevokeArgs) -> anyhow::Result<ExitCode> {
-    let CommonArgs { server, tenant, output } = &args.common;
-    let request = RevokeKeyRequest { tenant: tenant.clone(), name: args.name.clone(), revision: 0 };
-    if let Err(status) = ApiClient::new(server)?.admin().revoke_key(request).await {
-        return Ok(report(&server.server, &status));
-    }
-    match output {
-        Output::Text => print(format!("revoked {}", args.name))?,
-        Output::Json => print(json!({ "revoked": args.name }))?,
-    }
-    Ok(ExitCode::SUCCESS)
+    let RevokeArgs { name, owner: OwnerArgs { tenant, common } } = args;
+    let request = RevokeKeyRequest { tenant: tenant.clone(), name: name.clone(), revision: 0 };
+    let call = async |client: &ApiClient| client.admin().revoke_key(request).await;
+    let text = format!("revoked {name}");
+    common.run(call, |_, output| output.line(text, json!({ "revoked": name }))).await
 }
 
 /// A row for each key.

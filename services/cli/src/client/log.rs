@@ -1,8 +1,8 @@
 //! `postrider log`: searches the message log. Its folder has `stats` and `usage`.
 
 mod output;
-pub mod stats;
-pub mod usage;
+pub(crate) mod stats;
+pub(crate) mod usage;
 
 use std::process::ExitCode;
 
@@ -13,9 +13,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use self::output::{Format, FormatArgs, print_csv, utc, warn_about};
-use super::api_client::{ApiClient, report};
 use super::args::time::time_or_age;
-use super::args::{ClassArg, ServerArgs};
+use crate::client::{ApiClient, ClassArg};
 use crate::print::event::event_details;
 use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr};
 
@@ -31,9 +30,6 @@ const CSV_HEADER: [&str; 24] = [
 /// Flags of `log`.
 #[derive(Debug, Args)]
 pub struct LogArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Only mail to this address, or to all addresses at a domain: @example.com.
     #[arg(long, value_name = "ADDRESS")]
     to: Option<String>,
@@ -161,8 +157,12 @@ impl LogArgs {
 }
 
 /// Prints the results, newest first. Exit codes: 0 also without results, 2 refused, 75 try again later.
-pub async fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
-    let (client, format) = (ApiClient::new(&args.server)?, args.format.chosen());
+pub(crate) async fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
+    args.format.common.server.run(async |client| search(client, args).await).await
+}
+
+async fn search(client: &ApiClient, args: &LogArgs) -> anyhow::Result<()> {
+    let format = args.format.chosen();
     let mut left = match args.limit {
         Some(limit) => limit.get(),
         None if args.all || format == Format::Csv => usize::MAX,
@@ -171,10 +171,7 @@ pub async fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
     let mut request = args.request();
     loop {
         request.page_size = i32::try_from(left.min(MAX_PAGE_SIZE))?;
-        let page = match client.log().search(request.clone()).await {
-            Ok(page) => page.into_inner(),
-            Err(status) => return Ok(report(&args.server.server, &status)),
-        };
+        let page = client.log().search(request.clone()).await?.into_inner();
         let is_first = request.page_token.is_empty();
         if is_first {
             warn_about(&page.coverage.unwrap_or_default(), request.since);
@@ -191,11 +188,11 @@ pub async fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
         left = left.saturating_sub(page.entries.len());
         request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         }
         if left == 0 {
             print_stderr("there is more; use --limit or --all");
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The commands for one message: send it, follow it, and cancel it.
 
-pub mod cancel;
-pub mod content;
-pub mod send;
-pub mod status;
-pub mod why;
+pub(crate) mod cancel;
+pub(crate) mod content;
+pub(crate) mod send;
+pub(crate) mod status;
+pub(crate) mod why;

@@ -1,5 +1,5 @@
 //! The commands about personal data and accountability: `erase`, `audit` and `whoami`.
 
-pub mod audit;
-pub mod erase;
-pub mod whoami;
+pub(crate) mod audit;
+pub(crate) mod erase;
+pub(crate) mod whoami;

@@ -1,10 +1,9 @@
 //! `postrider reputation`: shows how sources, sending domains and tenants stand with the mailbox providers.
 
-pub mod guard;
+pub(crate) mod guard;
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{
     CheckResult, GetReputationRequest, GetReputationResponse, GuardFinding, ReputationCheck,
     SendingResults,
@@ -14,9 +13,8 @@ use model::shell_flag;
 use tonic::Status;
 
 use super::args::selection::words;
-use super::sources::CommonArgs;
-use super::{ApiClient, Output};
-use crate::print::{Cell, Column, Page, Table, Tone, local_time, plural, print};
+use crate::client::{ApiClient, CommonArgs};
+use crate::print::{Cell, Column, Page, Table, Tone, local_time, plural};
 
 /// Flags of `reputation`.
 #[derive(Debug, Args)]
@@ -41,12 +39,10 @@ struct Sender<'a> {
 }
 
 /// Exit codes: 0 shown, 2 refused, 75 try again later.
-pub async fn run(args: &ReputationArgs) -> anyhow::Result<ExitCode> {
-    let show = |found: GetReputationResponse, output| match output {
-        Output::Json => print(to_json(&found)?),
-        Output::Text => args.page(&found).print(),
-    };
-    args.common.run(async |client| args.ask(client).await, show).await
+pub(crate) async fn run(args: &ReputationArgs) -> anyhow::Result<ExitCode> {
+    let call = async |client: &ApiClient| args.ask(client).await;
+    let text = |found: &GetReputationResponse| args.page(found).print();
+    args.common.run(call, |found, output| output.message(&found, text)).await
 }
 
 impl ReputationArgs {

@@ -1,10 +1,10 @@
 //! `postrider source`, `relay` and `pool`: decide which address mail leaves from.
 
 mod check;
-pub mod pool;
-pub mod relay;
+pub(crate) mod pool;
+pub(crate) mod relay;
 mod rule;
-pub mod source;
+pub(crate) mod source;
 pub(super) mod warm_up;
 
 use std::path::{Path, PathBuf};
@@ -12,37 +12,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use serde_json::json;
 use tonic::Status;
 
+use crate::client::{ApiClient, CommonArgs};
+use crate::print::refused;
+
 pub(super) use self::rule::conditions;
-use super::api_client::{ApiClient, refuse_flags, report};
-use super::args::{Output, ServerArgs};
-use crate::print::print;
-
-#[derive(Debug, Args)]
-pub(super) struct CommonArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
-}
-
-impl CommonArgs {
-    /// Makes calls, and shows their result. Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-    pub(super) async fn run<T>(
-        &self,
-        call: impl AsyncFnOnce(&ApiClient) -> Result<T, Status>,
-        show: impl FnOnce(T, Output) -> anyhow::Result<()>,
-    ) -> anyhow::Result<ExitCode> {
-        match call(&ApiClient::new(&self.server)?).await {
-            Ok(result) => show(result, self.output).map(|()| ExitCode::SUCCESS),
-            Err(status) => Ok(report(&self.server.server, &status)),
-        }
-    }
-}
 
 #[derive(Debug, Args)]
 struct RemoveArgs {
@@ -58,12 +33,8 @@ impl RemoveArgs {
         &self,
         remove: impl AsyncFnOnce(&ApiClient, String) -> Result<T, Status>,
     ) -> anyhow::Result<ExitCode> {
-        let show = |_, output| match output {
-            Output::Text => print(format!("removed {}", self.name)),
-            Output::Json => print(json!({ "removed": self.name })),
-        };
         let call = async |client: &ApiClient| remove(client, self.name.clone()).await;
-        self.common.run(call, show).await
+        self.common.run(call, |_, output| output.removed(&self.name)).await
     }
 }
 
@@ -79,10 +50,10 @@ struct LoginArgs {
 }
 
 impl LoginArgs {
-    /// The password, or an empty text. The error has been printed.
-    fn password(&self) -> Result<String, ExitCode> {
+    /// The password, or an empty text.
+    fn password(&self) -> anyhow::Result<String> {
         let read = self.password_file.as_deref().map(read_password).transpose();
-        read.map(Option::unwrap_or_default).map_err(|error| refuse_flags(&error))
+        read.map(Option::unwrap_or_default).map_err(refused)
     }
 }
 

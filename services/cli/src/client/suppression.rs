@@ -12,19 +12,15 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{
     AddSuppressionRequest, ListSuppressionsRequest, Suppression, SuppressionScope,
     WhySuppressedRequest,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use model::{Clock as _, SystemClock};
-use tonic::Status;
 
 use self::remove::RemoveArgs;
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
-use crate::print::Page;
+use crate::client::{ApiClient, CommonArgs, Output, ServerArgs};
 
 /// Flags of `suppression`.
 #[derive(Debug, Args)]
@@ -51,12 +47,9 @@ enum SuppressionCommand {
     Why(WhyArgs),
 }
 
-/// The server and the tenant of the list.
+/// The tenant of the list.
 #[derive(Debug, Args)]
 struct ListOf {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// The tenant of the list. Needed only with the admin key.
     #[arg(long, default_value = "")]
     tenant: String,
@@ -118,9 +111,8 @@ struct AddArgs {
     #[arg(long, value_name = "TIME")]
     until: Option<jiff::Timestamp>,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -128,15 +120,17 @@ struct ListArgs {
     #[command(flatten)]
     of: ListOf,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]
 struct ExportArgs {
     #[command(flatten)]
     of: ListOf,
+
+    #[command(flatten)]
+    server: ServerArgs,
 }
 
 #[derive(Debug, Args)]
@@ -161,6 +155,9 @@ struct ImportArgs {
     /// Only show what the import would stop.
     #[arg(long)]
     dry_run: bool,
+
+    #[command(flatten)]
+    server: ServerArgs,
 }
 
 /// Why addresses of a file are suppressed.
@@ -186,26 +183,27 @@ struct WhyArgs {
 }
 
 /// Exit codes: 0 done, 2 refused, at least in part, 75 try again later.
-pub async fn run(args: &SuppressionArgs) -> anyhow::Result<ExitCode> {
-    let (server, done) = match &args.command {
-        SuppressionCommand::Add(args) => (&args.one.of.server, add(args).await?),
-        SuppressionCommand::Remove(args) => return remove::run(args).await,
-        SuppressionCommand::List(args) => (&args.of.server, list(args).await?),
-        SuppressionCommand::Import(args) => return import::run(args).await,
-        SuppressionCommand::Export(args) => (&args.of.server, export(args).await?),
-        SuppressionCommand::Why(args) => (&args.list.of.server, why(args).await?),
-    };
-    Ok(match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(status) => report(&server.server, &status),
-    })
+pub(crate) async fn run(args: &SuppressionArgs) -> anyhow::Result<ExitCode> {
+    match &args.command {
+        SuppressionCommand::Add(args) => add(args).await,
+        SuppressionCommand::Remove(args) => {
+            args.server.run(async |client| remove::run(client, args).await).await
+        }
+        SuppressionCommand::List(args) => {
+            args.common.server.run(async |client| list(client, args).await).await
+        }
+        SuppressionCommand::Import(args) => {
+            args.server.run(async |client| import::run(client, args).await).await
+        }
+        SuppressionCommand::Export(args) => {
+            args.server.run(async |client| export(client, args).await).await
+        }
+        SuppressionCommand::Why(args) => why(args).await,
+    }
 }
 
-/// The result of the calls to the server.
-type Done = Result<(), Status>;
-
-async fn add(args: &AddArgs) -> anyhow::Result<Done> {
-    let AddArgs { one, note, until, output } = args;
+async fn add(args: &AddArgs) -> anyhow::Result<ExitCode> {
+    let AddArgs { one, note, until, common } = args;
     let request = AddSuppressionRequest {
         tenant: one.of.tenant.clone(),
         all_tenants: one.scope.all_tenants,
@@ -215,42 +213,29 @@ async fn add(args: &AddArgs) -> anyhow::Result<Done> {
         note: note.clone(),
         expires_at: until.map(api::timestamp_to_wire),
     };
-    let client = ApiClient::new(&one.of.server)?;
-    match client.suppressions().add(request).await {
-        Ok(added) => show(&[added.into_inner()], *output, 0).map(Ok),
-        Err(status) => Ok(Err(status)),
-    }
+    let call = async |client: &ApiClient| client.suppressions().add(request).await;
+    common.run(call, |added, output| output.list(&[added.into_inner()], print::table)).await
 }
 
-async fn list(args: &ListArgs) -> anyhow::Result<Done> {
-    let mut pages = 0;
-    let done = each_page(&args.of, |page| {
-        pages += 1;
-        show(page, args.output, pages - 1)
-    });
-    let done = done.await?;
-    if done.is_ok() && pages == 0 && args.output == Output::Text {
+async fn list(client: &ApiClient, args: &ListArgs) -> anyhow::Result<()> {
+    let (output, mut has_header) = (args.common.output, false);
+    let mut table = |page: &[Suppression]| {
+        let mut table = print::table(page);
+        if std::mem::replace(&mut has_header, true) {
+            table.hide_header();
+        }
+        table
+    };
+    each_page(client, &args.of, |page| output.list(page, &mut table)).await?;
+    if output == Output::Text && !has_header {
         crate::print::print_stderr("no address is suppressed");
     }
-    Ok(done)
+    Ok(())
 }
 
-/// Prints one page of a list. Only the first page, number 0, has a header.
-fn show(page: &[Suppression], output: Output, number: usize) -> anyhow::Result<()> {
-    if output == Output::Json {
-        let lines = page.iter().map(|known| to_json(known).map(|json| json.to_string()));
-        return crate::print::print(lines.collect::<Result<Vec<_>, _>>()?.join("\n"));
-    }
-    let mut table = print::table(page);
-    if number > 0 {
-        table.hide_header();
-    }
-    Page::new().table(&table).print()
-}
-
-async fn export(args: &ExportArgs) -> anyhow::Result<Done> {
+async fn export(client: &ApiClient, args: &ExportArgs) -> anyhow::Result<()> {
     crate::print::print(columns::HEADER.join(","))?;
-    each_page(&args.of, |page| {
+    each_page(client, &args.of, |page| {
         let tenants: BTreeSet<&str> = page.iter().map(|known| &*known.tenant).collect();
         anyhow::ensure!(
             tenants.len() < 2,
@@ -277,41 +262,30 @@ async fn export(args: &ExportArgs) -> anyhow::Result<Done> {
 
 /// Gives every page of the list to `show`.
 async fn each_page(
+    client: &ApiClient,
     of: &ListOf,
     mut show: impl FnMut(&[Suppression]) -> anyhow::Result<()>,
-) -> anyhow::Result<Done> {
-    let client = ApiClient::new(&of.server)?;
+) -> anyhow::Result<()> {
     let mut page_token = String::new();
     loop {
         let request = ListSuppressionsRequest { tenant: of.tenant.clone(), page_token };
-        let page = match client.suppressions().list(request).await {
-            Ok(page) => page.into_inner(),
-            Err(status) => return Ok(Err(status)),
-        };
+        let page = client.suppressions().list(request).await?.into_inner();
         if !page.suppressions.is_empty() {
             show(&page.suppressions)?;
         }
         if page.next_page_token.is_empty() {
-            return Ok(Ok(()));
+            return Ok(());
         }
         page_token = page.next_page_token;
     }
 }
 
-async fn why(args: &WhyArgs) -> anyhow::Result<Done> {
+async fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
     let request = WhySuppressedRequest {
         tenant: args.list.of.tenant.clone(),
         recipient: args.address.clone(),
     };
-    let client = ApiClient::new(&args.list.of.server)?;
-    let known = match client.suppressions().why(request).await {
-        Ok(known) => known.into_inner(),
-        Err(status) => return Ok(Err(status)),
-    };
-    let now = SystemClock.now();
-    crate::print::print(match args.list.output {
-        Output::Text => print::why(&args.address, &known, now),
-        Output::Json => to_json(&known)?.to_string(),
-    })
-    .map(Ok)
+    let call = async |client: &ApiClient| client.suppressions().why(request).await;
+    let text = |known: &_| crate::print::print(print::why(&args.address, known, SystemClock.now()));
+    args.list.common.ask(call, text).await
 }

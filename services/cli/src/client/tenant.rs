@@ -157,7 +157,7 @@ impl QuotaArgs {
 }
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
     let common = match &args.command {
         TenantCommand::Add(args) | TenantCommand::Quota(args) => &args.common,
         TenantCommand::Content(args) => &args.common,

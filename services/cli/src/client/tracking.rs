@@ -124,7 +124,7 @@ enum Answer {
 }
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &TrackingArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &TrackingArgs) -> anyhow::Result<ExitCode> {
     use TrackingCommand::{Block, Host, OptIn, OptOut, Set, Show, Unblock};
     let common = match &args.command {
         Show { common, .. } | Block(common) | Unblock(common) => common,

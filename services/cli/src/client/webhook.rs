@@ -8,20 +8,19 @@ use std::process::ExitCode;
 
 use api::json::to_json;
 use api::v1::{
-    AddWebhookRequest, ChangeWebhookRequest, ListWebhookAttemptsRequest, RemoveWebhookRequest,
-    ReplayWebhookRequest, RotateWebhookSecretRequest, SetWebhookEnabledRequest, TestWebhookRequest,
-    WebhookFormat, WebhookSettings,
+    AddWebhookRequest, AddWebhookResponse, ChangeWebhookRequest, ListWebhookAttemptsRequest,
+    RemoveWebhookRequest, ReplayWebhookRequest, RotateWebhookSecretRequest,
+    RotateWebhookSecretResponse, SetWebhookEnabledRequest, TestWebhookRequest, Webhook,
+    WebhookAttempt, WebhookFormat, WebhookReplay, WebhookSettings,
 };
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
-use serde_json::json;
-use tonic::Status;
+use tonic::{Response, Status};
 
 use self::settings::Settings;
-use super::api_client::{ApiClient, refuse_flags, report};
 use super::args::time::time_or_age;
-use super::args::{Output, ServerArgs};
-use crate::print::{local_time, print, print_stderr};
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{local_time, print, print_stderr, refused};
 
 /// Flags of `webhook`.
 #[derive(Debug, Args)]
@@ -37,7 +36,7 @@ enum WebhookCommand {
     /// Replace all settings of a webhook. Its secret stays.
     Change(SettingsArgs),
     /// List webhooks, with their state and their waiting requests.
-    List(CommonArgs),
+    List(OwnerArgs),
     /// Send a test event now, and show the answer. The exit code is 1 if the request fails.
     Test(NameArgs),
     /// Show the last failed and the last successful requests.
@@ -82,176 +81,154 @@ struct NameArgs {
     name: String,
 
     #[command(flatten)]
-    common: CommonArgs,
+    owner: OwnerArgs,
 }
 
 #[derive(Debug, Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
+struct OwnerArgs {
     /// The tenant of the webhooks. Needed only with the admin key.
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
-}
-
-/// One run of a command.
-struct Call {
-    client: ApiClient,
-    tenant: String,
-    name: String,
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Exit codes: 0 done, 1 the test request failed, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &WebhookArgs) -> anyhow::Result<ExitCode> {
-    use WebhookCommand::{
-        Add, Attempts, Change, Disable, Enable, List, Remove, Replay, Rotate, Test,
-    };
-    let (name, common) = match &args.command {
-        List(common) => ("", common),
-        Add(SettingsArgs { webhook, .. })
-        | Change(SettingsArgs { webhook, .. })
-        | Replay(ReplayArgs { webhook, .. })
-        | Test(webhook)
-        | Attempts(webhook)
-        | Rotate(webhook)
-        | Enable(webhook)
-        | Disable(webhook)
-        | Remove(webhook) => (&*webhook.name, &webhook.common),
-    };
-    let call = Call {
-        client: ApiClient::new(&common.server)?,
-        tenant: common.tenant.clone(),
-        name: name.to_owned(),
-        output: common.output,
-    };
-    let done = |()| ExitCode::SUCCESS;
-    let ended = match &args.command {
-        Add(given) | Change(given) => match given.settings.read(Path::new("")) {
-            Err(error) => Ok(refuse_flags(&error)),
-            Ok(settings) if matches!(args.command, Add(_)) => call.add(settings).await.map(done),
-            Ok(settings) => call.change(settings).await.map(done),
-        },
-        List(_) => call.list().await.map(done),
-        Test(_) => call.test().await,
-        Attempts(_) => call.attempts().await.map(done),
-        Replay(args) => call.replay(args.since).await.map(done),
-        Rotate(_) => call.rotate().await.map(done),
-        Enable(_) | Disable(_) => call.switch(&args.command).await.map(done),
-        Remove(_) => call.remove().await.map(done),
-    };
-    ended.or_else(|error| Ok(report(&common.server.server, &error.downcast::<Status>()?)))
-}
-
-impl Call {
-    async fn add(self, settings: WebhookSettings) -> anyhow::Result<()> {
-        let Self { client, tenant, name, output } = self;
-        let request = AddWebhookRequest { tenant, name, settings: Some(settings) };
-        let added = client.webhooks().add(request).await?.into_inner();
-        let webhook = added.webhook.unwrap_or_default();
-        match output {
-            Output::Text if added.secret.is_empty() => print::webhooks(&[webhook], output),
-            Output::Text => {
-                let (name, url) = (&webhook.name, &webhook.url);
-                print_stderr(format!(
-                    "Webhook {name} posts to {url}.\nIts signing secret is shown only this once:"
-                ));
-                // Alone on standard output, for programs.
-                print(added.secret)
-            }
-            Output::Json => {
-                let mut webhook = to_json(&webhook)?;
-                webhook["secret"] = added.secret.into();
-                print(webhook)
-            }
+pub(crate) async fn run(args: &WebhookArgs) -> anyhow::Result<ExitCode> {
+    match &args.command {
+        WebhookCommand::Add(args) => add(args).await,
+        WebhookCommand::Change(args) => {
+            let ((tenant, name), settings) = (args.webhook.names(), args.settings()?);
+            let request = ChangeWebhookRequest { tenant, name, settings: Some(settings) };
+            args.webhook.show(async |client| client.webhooks().change(request).await).await
+        }
+        WebhookCommand::List(OwnerArgs { tenant, common }) => {
+            let call = async |client: &ApiClient| client.all_webhooks(tenant).await;
+            common.run(call, |all, output| print::webhooks(&all, output)).await
+        }
+        WebhookCommand::Test(args) => test(args).await,
+        WebhookCommand::Attempts(args) => attempts(args).await,
+        WebhookCommand::Replay(args) => replay(args).await,
+        WebhookCommand::Rotate(args) => rotate(args).await,
+        WebhookCommand::Enable(webhook) | WebhookCommand::Disable(webhook) => {
+            let (tenant, name) = webhook.names();
+            let enabled = matches!(args.command, WebhookCommand::Enable(_));
+            let request = SetWebhookEnabledRequest { tenant, name, enabled };
+            webhook.show(async |client| client.webhooks().set_enabled(request).await).await
+        }
+        WebhookCommand::Remove(args) => {
+            let (tenant, name) = args.names();
+            let request = RemoveWebhookRequest { tenant, name };
+            let call = async |client: &ApiClient| client.webhooks().remove(request).await;
+            args.owner.common.run(call, |_, output| output.removed(&args.name)).await
         }
     }
+}
 
-    async fn change(self, settings: WebhookSettings) -> anyhow::Result<()> {
-        let Self { client, tenant, name, output } = self;
-        let request = ChangeWebhookRequest { tenant, name, settings: Some(settings) };
-        print::webhooks(&[client.webhooks().change(request).await?.into_inner()], output)
+impl NameArgs {
+    /// The names of the tenant and of the webhook.
+    fn names(&self) -> (String, String) {
+        (self.owner.tenant.clone(), self.name.clone())
     }
 
-    async fn list(self) -> anyhow::Result<()> {
-        print::webhooks(&self.client.all_webhooks(&self.tenant).await?, self.output)
+    /// Prints the webhook that `call` returns.
+    async fn show(
+        &self,
+        call: impl AsyncFnOnce(&ApiClient) -> Result<Response<Webhook>, Status>,
+    ) -> anyhow::Result<ExitCode> {
+        let show =
+            |answer: Response<Webhook>, output| print::webhooks(&[answer.into_inner()], output);
+        self.owner.common.run(call, show).await
     }
+}
 
-    async fn test(self) -> anyhow::Result<ExitCode> {
-        let Self { client, tenant, name, output } = self;
-        let attempt =
-            client.webhooks().test(TestWebhookRequest { tenant, name }).await?.into_inner();
-        let code = u8::from(!attempt.succeeded);
-        print::attempts(&[attempt], output).map(|()| code.into())
+impl SettingsArgs {
+    fn settings(&self) -> anyhow::Result<WebhookSettings> {
+        self.settings.read(Path::new("")).map_err(refused)
     }
+}
 
-    async fn attempts(self) -> anyhow::Result<()> {
-        let Self { client, tenant, name, output } = self;
-        let request = ListWebhookAttemptsRequest { tenant, name };
-        print::attempts(
-            &client.webhooks().list_attempts(request).await?.into_inner().attempts,
-            output,
-        )
+async fn add(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
+    let (tenant, name) = args.webhook.names();
+    let request = AddWebhookRequest { tenant, name, settings: Some(args.settings()?) };
+    let call = async |client: &ApiClient| client.webhooks().add(request).await;
+    args.webhook.owner.common.run(call, |added, output| show_new(added.into_inner(), output)).await
+}
+
+fn show_new(added: AddWebhookResponse, output: Output) -> anyhow::Result<()> {
+    let webhook = added.webhook.unwrap_or_default();
+    match output {
+        Output::Text if added.secret.is_empty() => print::webhooks(&[webhook], output),
+        Output::Text => {
+            let (name, url) = (&webhook.name, &webhook.url);
+            print_stderr(format!(
+                "Webhook {name} posts to {url}.\nIts signing secret is shown only this once:"
+            ));
+            // Alone on standard output, for programs.
+            print(added.secret)
+        }
+        Output::Json => {
+            let mut webhook = to_json(&webhook)?;
+            webhook["secret"] = added.secret.into();
+            print(webhook)
+        }
     }
+}
 
-    async fn replay(self, since: Timestamp) -> anyhow::Result<()> {
-        let Self { client, tenant, name, output } = self;
-        let since = Some(api::timestamp_to_wire(since));
+async fn test(args: &NameArgs) -> anyhow::Result<ExitCode> {
+    let (tenant, name) = args.names();
+    let request = TestWebhookRequest { tenant, name };
+    let call = async |client: &ApiClient| client.webhooks().test(request).await;
+    let show = |attempt: Response<WebhookAttempt>, output| {
+        let exit_code = ExitCode::from(u8::from(!attempt.get_ref().succeeded));
+        print::attempts(&[attempt.into_inner()], output).map(|()| exit_code)
+    };
+    args.owner.common.run(call, show).await
+}
+
+async fn attempts(args: &NameArgs) -> anyhow::Result<ExitCode> {
+    let (tenant, name) = args.names();
+    let request = ListWebhookAttemptsRequest { tenant, name };
+    let call = async |client: &ApiClient| client.webhooks().list_attempts(request).await;
+    let common = &args.owner.common;
+    common.run(call, |listed, output| print::attempts(&listed.get_ref().attempts, output)).await
+}
+
+async fn replay(args: &ReplayArgs) -> anyhow::Result<ExitCode> {
+    let (tenant, name) = args.webhook.names();
+    let since = Some(api::timestamp_to_wire(args.since));
+    let call = async |client: &ApiClient| {
         let all = client.all_webhooks(&tenant).await?;
         let is_listmonk =
             all.iter().any(|one| one.name == name && one.format() == WebhookFormat::Listmonk);
         let started =
             client.webhooks().replay(ReplayWebhookRequest { tenant, name, since }).await?;
-        let replay = started.into_inner().replay.unwrap_or_default();
         if is_listmonk {
             print_stderr(
                 "listmonk cannot recognize repeats: it counts each bounce of this time again, if it had arrived.\nReplay only the time that it has missed.",
             );
         }
+        Ok(started.map(|webhook| webhook.replay.unwrap_or_default()))
+    };
+    let text = |replay: &WebhookReplay| {
         let first = local_time(replay.since.as_ref(), "-");
-        match output {
-            Output::Text if replay.since == since => {
-                print(format!("replaying the events since {first}"))
-            }
-            Output::Text => print(format!(
-                "replaying the events since {first}; older ones are no longer stored"
-            )),
-            Output::Json => print(to_json(&replay)?),
-        }
-    }
+        let older = if replay.since == since { "" } else { "; older ones are no longer stored" };
+        print(format!("replaying the events since {first}{older}"))
+    };
+    args.webhook.owner.common.ask(call, text).await
+}
 
-    async fn rotate(self) -> anyhow::Result<()> {
-        let Self { client, tenant, name, output } = self;
-        let request = RotateWebhookSecretRequest { tenant, name };
-        let rotated = client.webhooks().rotate_secret(request).await?.into_inner();
-        if output == Output::Json {
-            return print(to_json(&rotated)?);
-        }
+async fn rotate(args: &NameArgs) -> anyhow::Result<ExitCode> {
+    let (tenant, name) = args.names();
+    let request = RotateWebhookSecretRequest { tenant, name };
+    let call = async |client: &ApiClient| client.webhooks().rotate_secret(request).await;
+    let text = |rotated: &RotateWebhookSecretResponse| {
         let until = local_time(rotated.previous_expires_at.as_ref(), "-");
         print_stderr(format!(
             "The previous secret also signs until {until}.\nThe new secret is shown only this once:"
         ));
-        print(rotated.secret)
-    }
-
-    async fn switch(self, command: &WebhookCommand) -> anyhow::Result<()> {
-        let Self { client, tenant, name, output } = self;
-        let enabled = matches!(command, WebhookCommand::Enable(_));
-        let request = SetWebhookEnabledRequest { tenant, name, enabled };
-        print::webhooks(&[client.webhooks().set_enabled(request).await?.into_inner()], output)
-    }
-
-    async fn remove(self) -> anyhow::Result<()> {
-        let Self { client, tenant, name, output } = self;
-        client.webhooks().remove(RemoveWebhookRequest { tenant, name: name.clone() }).await?;
-        match output {
-            Output::Text => print(format!("removed {name}")),
-            Output::Json => print(json!({ "removed": name })),
-        }
-    }
+        print(&rotated.secret)
+    };
+    args.owner.common.ask(call, text).await
 }

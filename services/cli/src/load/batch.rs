@@ -21,7 +21,7 @@ pub(super) async fn submit(
     let numbers: Vec<usize> = (stream..args.messages).step_by(args.streams).collect();
     let pace = args.rate.map(|rate| pace(rate, args.streams));
     let rest = Mutex::new((numbers.chunks(batch), pace));
-    let client = ApiClient::new(&args.server)?;
+    let client = args.common.server.client()?;
     let calls = (0..args.in_flight.div_ceil(batch)).map(|_| async {
         while let Some(numbers) = next(&mut *rest.lock().await).await {
             call(&client, mail, numbers, &answers).await?;

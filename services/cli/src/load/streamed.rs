@@ -11,7 +11,6 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::mail::Mail;
 use super::{Answer, LoadArgs, pace, refusal};
-use crate::client::ApiClient;
 
 /// Submits every `streams`-th message over its own connection.
 pub(super) async fn submit(
@@ -22,7 +21,7 @@ pub(super) async fn submit(
 ) -> anyhow::Result<()> {
     let numbers: Vec<usize> = (stream..args.messages).step_by(args.streams).collect();
     let (requests, outgoing) = mpsc::channel::<SubmitStreamRequest>(1);
-    let client = ApiClient::new(&args.server)?;
+    let client = args.common.server.client()?;
     let mut submission = client.submission();
     let incoming = submission.submit_stream(ReceiverStream::new(outgoing));
     let window = tokio::sync::Semaphore::new(args.in_flight);

@@ -1,6 +1,6 @@
 //! Prints the error that ends a command to standard error, as text or as one JSON object.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -65,4 +65,24 @@ impl Failure {
         }
         ExitCode::from(self.exit_code)
     }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl From<anyhow::Error> for Failure {
+    /// The failure in `error`. Any other error has exit code 1.
+    fn from(error: anyhow::Error) -> Self {
+        error.downcast().unwrap_or_else(|error| Self::new(1, error))
+    }
+}
+
+/// An error in the flags, or in a file that they name. It ends the command with exit code 2.
+pub fn refused(problem: impl Display) -> anyhow::Error {
+    Failure::new(EXIT_REFUSED, problem).into()
 }

@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use anyhow::Context as _;
 use api::v1::{Event, EventKind};
 use jiff::Timestamp;
-use mailsim::ledger::{self, Outcome};
 
+use super::ledger;
 use super::sorted::Sorter;
 
 /// Separates the fields of a line. No address or id contains it.
@@ -97,17 +96,13 @@ impl Reconciler {
         known: RangeInclusive<Timestamp>,
     ) -> anyhow::Result<()> {
         self.has_ledger = true;
-        for entry in ledger::entries(file).context("read the ledger")? {
-            let entry = entry.context("read the ledger")?;
-            if entry.outcome == Outcome::Accepted {
-                let what = if known.contains(&entry.time) { "r" } else { "o" };
-                // Postrider's Message-ID is `<message id@sender's domain>`.
-                let id = entry.message_id.unwrap_or_default();
-                let id = id.split('@').next().unwrap_or_default();
-                self.write(&[id, &entry.recipient, what])?;
-            }
-        }
-        Ok(())
+        ledger::each_accepted(file, |entry| {
+            let what = if known.contains(&entry.time) { "r" } else { "o" };
+            // Postrider's Message-ID is `<message id@sender's domain>`.
+            let id = entry.message_id.unwrap_or_default();
+            let id = id.split('@').next().unwrap_or_default();
+            self.write(&[id, &entry.recipient, what])
+        })
     }
 
     /// Compares everything.

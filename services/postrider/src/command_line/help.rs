@@ -13,15 +13,8 @@ const FLAG_INDENT: usize = 10;
 /// The column where the description of a command begins.
 const COMMAND_INDENT: usize = 20;
 
-/// The commands in the order of `postrider --help`.
+/// The groups that follow [`cli::GROUPS`] in `postrider --help`.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Send messages", &["send", "status", "content", "events", "webhook", "tracking", "cancel"]),
-    ("Look at past mail", &["log", "stats", "usage"]),
-    ("Watch and control the queue", &["top", "why", "suspend", "resume", "retry", "limit", "tls"]),
-    ("Protect the reputation", &["reputation", "guard", "blocklist"]),
-    ("Manage senders and recipients", &["domain", "suppression", "tenant", "key", "apply"]),
-    ("Protect data", &["erase", "audit", "whoami"]),
-    ("Choose where mail leaves from", &["relay", "source", "pool"]),
     ("Set up", &["init", "doctor", "config-reference", "completions"]),
     (
         "Run services",
@@ -30,8 +23,16 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Test and troubleshoot", &["demo", "load", "verify", "mailsim", "classify", "unread"]),
 ];
 
-/// Examples, separated by empty lines. A command's help shows those that begin with its name.
+/// The examples of this package's commands, separated by empty lines. A command's help shows those that begin with its name.
 const EXAMPLES: &str = include_str!("examples.txt");
+
+fn groups() -> impl Iterator<Item = &'static (&'static str, &'static [&'static str])> {
+    cli::GROUPS.iter().chain(GROUPS)
+}
+
+fn all_examples() -> impl Iterator<Item = &'static str> {
+    [cli::EXAMPLES, EXAMPLES].into_iter().flat_map(|text| text.trim_end().split("\n\n"))
+}
 
 /// Adds the layout and the examples to `root` and all its commands.
 pub(super) fn with_help(root: Command) -> Command {
@@ -71,8 +72,7 @@ fn lay_out_flag(flag: Arg) -> Arg {
 
 /// The examples of a command. One with subcommands shows only the first three.
 fn examples(command: &Command, path: &str) -> Vec<&'static str> {
-    let all = EXAMPLES.trim_end().split("\n\n");
-    let own = all.filter(|example| format!("{example} ").starts_with(path));
+    let own = all_examples().filter(|example| format!("{example} ").starts_with(path));
     match command.has_subcommands() {
         true => own.take(3).collect(),
         false => own.collect(),
@@ -83,7 +83,7 @@ fn template(root: &Command) -> String {
     let styles = root.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
-    for (group, names) in GROUPS {
+    for (group, names) in groups() {
         let _ = writeln!(text, "\n{header}{group}:{header:#}");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string);
@@ -136,7 +136,7 @@ mod tests {
     fn every_command_is_in_one_group() {
         let root = root();
         let mut commands: Vec<&str> = root.get_subcommands().map(Command::get_name).collect();
-        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|group| group.1).copied().collect();
+        let mut grouped: Vec<&str> = groups().flat_map(|group| group.1).copied().collect();
         commands.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, commands);
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn every_example_parses() {
-        for example in EXAMPLES.trim_end().split("\n\n") {
+        for example in all_examples() {
             let parsed = root().try_get_matches_from(words(example));
             assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use api::v1::EventKind;
-use cli::verify::reconcile::{Findings, Reconciliation};
+use cli::{Findings, Reconciliation};
 use hdrhistogram::Histogram;
 use mailsim::ledger;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cli::client::ApiClient;
-use cli::client::flow::limit;
+use api::v1::ListLimitsRequest;
+use cli::ApiClient;
 use model::describe_rate;
 use tokio::sync::mpsc::Sender;
 
@@ -16,7 +16,8 @@ pub(crate) async fn watch(admin: ApiClient, notes: Sender<String>) {
     let mut told = None;
     while !notes.is_closed() {
         tokio::time::sleep(INTERVAL).await;
-        let listed = limit::list(&admin, "").await.unwrap_or_default();
+        let listed = admin.limits().list_limits(ListLimitsRequest::default()).await;
+        let listed = listed.map(tonic::Response::into_inner).unwrap_or_default();
         let cut = listed
             .learned
             .first()

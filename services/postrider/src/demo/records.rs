@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use api::v1::{Event, EventKind};
-use cli::verify::reconcile::{Reconciler, Reconciliation};
+use cli::{Reconciler, Reconciliation};
 use jiff::Timestamp;
 
 /// The record of one job.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use api::v1::{Counts, Dimension, StatisticsRequest, StatisticsResponse};
-use cli::client::ApiClient;
-use cli::client::log::stats::{By, page};
+use cli::ApiClient;
 use cli::print::print;
+use cli::{By, statistics_page};
 use mailsim::ledger::{self, Outcome};
 use tokio::time::Instant;
 
@@ -101,6 +101,6 @@ impl Statistics {
             false => format!("The statistics do NOT match: log {log:?}, ledger {ledger:?}."),
         };
         print(format!("\nThe campaign \"{CAMPAIGN}\" in the message log:"))?;
-        page(&self.answer, &[By::Tenant]).text(&verdict).print()
+        statistics_page(&self.answer, &[By::Tenant]).text(&verdict).print()
     }
 }

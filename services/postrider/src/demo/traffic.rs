@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use api::v1::submit_request::Content;
 use api::v1::{Class, MessageParts, SubmitRequest};
-use cli::client::ApiClient;
+use cli::ApiClient;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::mpsc::Sender;
 

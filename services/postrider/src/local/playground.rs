@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use api::v1::SetKeepContentRequest;
 use api::v1::{SetTrackingRequest, TrackingMode, TrackingSettings};
-use cli::client::{ApiClient, ServerArgs};
 use cli::print::print_stderr;
+use cli::{ApiClient, ServerArgs};
 use control::Publishing;
 
 use super::senders::{RETURN_PATH_HOST, SPF_INCLUDE, add_domain};
@@ -100,7 +100,7 @@ impl Playground {
             return Ok(());
         };
         let server = format!("http://{api}");
-        let client = ApiClient::new(&ServerArgs::new(server, api_key))?;
+        let client = ServerArgs::new(server, api_key).client()?;
         add_domain(&client, SAMPLE_DOMAIN, &self.zone_file).await
     }
 
@@ -109,7 +109,7 @@ impl Playground {
         let Some(api_key) = self.api_key.clone() else {
             return Ok(());
         };
-        let client = ApiClient::new(&ServerArgs::new(format!("http://{api}"), api_key))?;
+        let client = ServerArgs::new(format!("http://{api}"), api_key).client()?;
         let tenants = own_tenant(&client).await?;
         if tenants.iter().any(|own| own.revision > 0) {
             return Ok(());

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use api::v1::{AddDomainRequest, DomainState, VerifyDomainRequest};
-use cli::client::{ApiClient, zone};
+use cli::{ApiClient, zone};
 
 /// The name whose SPF record lists this machine; the simulator serves it.
 pub(crate) const SPF_INCLUDE: &str = "spf.postrider.example";

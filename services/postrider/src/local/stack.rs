@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use access::secret::key_sha256;
 use anyhow::{Context as _, bail, ensure};
-use cli::client::{ApiClient, ServerArgs};
+use cli::ServerArgs;
 use ingest::config::{ListenerTls, RawApiKey, Tls};
 use rand::RngExt as _;
 use tokio::net::TcpStream;
@@ -206,7 +206,7 @@ impl Stack {
     pub async fn add_domain(&self, tenant: usize, name: &str) -> anyhow::Result<()> {
         let api_key = self.keys.get(tenant).context("no such tenant")?.clone();
         let server = self.url();
-        let client = ApiClient::new(&ServerArgs::new(server, api_key))?;
+        let client = ServerArgs::new(server, api_key).client()?;
         senders::add_domain(&client, name, &self.dir.join(ZONE_FILE)).await
     }
 

@@ -2,14 +2,13 @@
 
 use std::process::ExitCode;
 
-use api::json::{short, to_json};
+use api::json::short;
 use api::v1::{DmarcCounts, DmarcSummary, GetDmarcSummaryRequest, RejectReadiness};
 use clap::Args;
 
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs};
 use crate::print::Column::{Number, Prose, Text};
-use crate::print::{Cell, Page, Table, Tone, local_time, plural, print};
+use crate::print::{Cell, Page, Table, Tone, local_time, plural};
 
 #[derive(Debug, Args)]
 pub(super) struct ReportsArgs {
@@ -20,16 +19,12 @@ pub(super) struct ReportsArgs {
     #[arg(long, default_value = "30")]
     days: u32,
 
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// The tenant of the domain. Needed only with the admin key, if several tenants have the domain.
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 pub(super) async fn run(args: &ReportsArgs) -> anyhow::Result<ExitCode> {
@@ -38,15 +33,8 @@ pub(super) async fn run(args: &ReportsArgs) -> anyhow::Result<ExitCode> {
         name: args.name.clone(),
         days: args.days,
     };
-    let summary = match ApiClient::new(&args.server)?.dmarc().get_dmarc_summary(request).await {
-        Ok(summary) => summary.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    match args.output {
-        Output::Json => print(to_json(&summary)?)?,
-        Output::Text => page(&summary).print()?,
-    }
-    Ok(ExitCode::SUCCESS)
+    let call = async |client: &ApiClient| client.dmarc().get_dmarc_summary(request).await;
+    args.common.ask(call, |summary| page(summary).print()).await
 }
 
 fn page(summary: &DmarcSummary) -> Page {

@@ -4,7 +4,6 @@ mod print;
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{
     LimitSettings, ListLimitsRequest, ListLimitsResponse, RemoveLimitsRequest, SetLimitsRequest,
 };
@@ -14,9 +13,8 @@ use serde_json::json;
 use tonic::Status;
 
 pub(crate) use self::print::settings_line;
-use crate::client::api_client::{ApiClient, refuse_flags, report};
-use crate::client::args::{Output, ServerArgs};
-use crate::print::print;
+use crate::client::{ApiClient, CommonArgs};
+use crate::print::{print, refused};
 
 /// Flags of `limit`.
 #[derive(Debug, Args)]
@@ -90,66 +88,34 @@ struct RemoveArgs {
     common: CommonArgs,
 }
 
-#[derive(Debug, Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
-}
-
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &LimitArgs) -> anyhow::Result<ExitCode> {
-    let (LimitCommand::List(ListArgs { provider, common })
-    | LimitCommand::Set(SetArgs { provider, common, .. })
-    | LimitCommand::Remove(RemoveArgs { provider, common })) = &args.command;
-    let client = ApiClient::new(&common.server)?;
-    let printed = match &args.command {
-        LimitCommand::List(_) => list(&client, provider).await.map(|listed| match common.output {
-            Output::Text => print::page(&listed).print(),
-            Output::Json => print(to_json(&listed)?),
-        }),
-        LimitCommand::Set(args) => {
-            let rates = (!args.rate.is_empty()).then(|| args.rate.join(",").parse());
-            let rates = match rates.transpose() {
-                Ok(rates) => rates,
-                Err(error) => return Ok(refuse_flags(&anyhow::anyhow!("--rate: {error}"))),
-            };
-            set(&client, args, rates).await.map(|set| match common.output {
-                Output::Text => {
-                    print(format!("{}\nWorkers follow within 5 seconds.", settings_line(&set)))
-                }
-                Output::Json => print(to_json(&set)?),
-            })
+pub(crate) async fn run(args: &LimitArgs) -> anyhow::Result<ExitCode> {
+    match &args.command {
+        LimitCommand::List(ListArgs { provider, common }) => {
+            let request = ListLimitsRequest { provider: provider.clone() };
+            let call = async |client: &ApiClient| client.limits().list_limits(request).await;
+            common.ask(call, |listed| print::page(listed).print()).await
         }
-        LimitCommand::Remove(_) => {
+        LimitCommand::Set(args) => set(args).await,
+        LimitCommand::Remove(RemoveArgs { provider, common }) => {
             let request = RemoveLimitsRequest { provider: provider.clone() };
-            client.limits().remove_limits(request).await.map(|_| match common.output {
-                Output::Text => print(format!("removed the limits of {provider}")),
-                Output::Json => print(json!({ "removed": provider })),
-            })
+            let call = async |client: &ApiClient| client.limits().remove_limits(request).await;
+            let text = format!("removed the limits of {provider}");
+            common.run(call, |_, output| output.line(text, json!({ "removed": provider }))).await
         }
-    };
-    match printed {
-        Ok(printed) => printed.map(|()| ExitCode::SUCCESS),
-        Err(status) => Ok(report(&common.server.server, &status)),
     }
 }
 
 /// The limits of `provider`, or of all if it is empty.
-pub async fn list(client: &ApiClient, provider: &str) -> Result<ListLimitsResponse, Status> {
+pub(crate) async fn list(client: &ApiClient, provider: &str) -> Result<ListLimitsResponse, Status> {
     let request = ListLimitsRequest { provider: provider.to_owned() };
     Ok(client.limits().list_limits(request).await?.into_inner())
 }
 
 /// Applies the given flags to the provider's settings.
-async fn set(
-    client: &ApiClient,
-    args: &SetArgs,
-    rates: Option<Rates>,
-) -> Result<LimitSettings, Status> {
+async fn set(args: &SetArgs) -> anyhow::Result<ExitCode> {
+    let rates = (!args.rate.is_empty()).then(|| args.rate.join(",").parse::<Rates>());
+    let rates = rates.transpose().map_err(|error| refused(format!("--rate: {error}")))?;
     let settings = LimitSettings {
         provider: args.provider.clone(),
         rate: rates.map(|rates| rates.to_string()),
@@ -159,5 +125,9 @@ async fn set(
         learning: args.learning.map(|switch| switch == Switch::On),
     };
     let request = SetLimitsRequest { settings: Some(settings), validate_only: false, merge: true };
-    Ok(client.limits().set_limits(request).await?.into_inner())
+    let call = async |client: &ApiClient| client.limits().set_limits(request).await;
+    let text = |set: &LimitSettings| {
+        print(format!("{}\nWorkers follow within 5 seconds.", settings_line(set)))
+    };
+    args.common.ask(call, text).await
 }

@@ -3,16 +3,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use api::json::to_json;
 use api::v1::{
-    ListSuspensionsRequest, ResumeRequest, ResumeResponse, RetryRequest, SuspendRequest,
+    ListSuspensionsRequest, ResumeRequest, ResumeResponse, RetryRequest, RetryResponse,
+    SuspendRequest, Suspension,
 };
 use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
 
-use crate::client::api_client::{ApiClient, report};
 use crate::client::args::selection::{SelectionArgs, suspension_line};
-use crate::client::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::{Page, plural, print, print_stderr};
 
 /// Flags of `suspend`.
@@ -21,9 +20,6 @@ pub struct SuspendArgs {
     /// Show what is suspended, and change nothing.
     #[arg(value_enum)]
     list: Option<List>,
-
-    #[command(flatten)]
-    server: ServerArgs,
 
     /// Mail for this provider. `postrider top` shows the names.
     #[arg(long, default_value = "", value_name = "NAME")]
@@ -44,9 +40,8 @@ pub struct SuspendArgs {
     #[arg(long, env = "USER", value_name = "NAME", default_value = "an operator")]
     by: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -69,9 +64,6 @@ pub struct ResumeArgs {
 /// Flags that `resume` and `retry` share.
 #[derive(Debug, Args)]
 pub struct MailArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Mail for this provider.
     #[arg(long, default_value = "", value_name = "NAME")]
     provider: String,
@@ -79,16 +71,14 @@ pub struct MailArgs {
     #[command(flatten)]
     selection: SelectionArgs,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Holds mail back, or lists what is held back. Exit codes: 0 done, 2 refused, 75 try again later.
-pub async fn suspend(args: &SuspendArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
+pub(crate) async fn suspend(args: &SuspendArgs) -> anyhow::Result<ExitCode> {
     if let Some(List::List) = args.list {
-        return list(&client, args).await;
+        return list(&args.common).await;
     }
     let request = SuspendRequest {
         selection: Some(args.selection.selection(&args.provider)),
@@ -96,67 +86,58 @@ pub async fn suspend(args: &SuspendArgs) -> anyhow::Result<ExitCode> {
         by: args.by.clone(),
         reason: args.reason.clone().unwrap_or_default(),
     };
-    let suspension = match client.operations().suspend(request).await {
-        Ok(suspension) => suspension.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
+    let call = async |client: &ApiClient| client.operations().suspend(request).await;
+    args.common.run(call, |suspension, output| show_new(suspension.get_ref(), output)).await
+}
+
+fn show_new(suspension: &Suspension, output: Output) -> anyhow::Result<()> {
     if !suspension.warning.is_empty() {
         print_stderr(format!("warning: {}", suspension.warning));
     }
-    match args.output {
-        Output::Json => print(to_json(&suspension)?)?,
-        Output::Text => {
-            let line = suspension_line(&suspension, &TimeZone::system());
-            Page::new().text(&line).print()?;
-            print("The mail stays in the queue, unless it expires in the meantime.")?;
-        }
+    show(suspension, output)?;
+    match output {
+        Output::Text => print("The mail stays in the queue, unless it expires in the meantime."),
+        Output::Json => Ok(()),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-async fn list(client: &ApiClient, args: &SuspendArgs) -> anyhow::Result<ExitCode> {
-    let request = ListSuspensionsRequest {};
-    let suspensions = match client.operations().list_suspensions(request).await {
-        Ok(listed) => listed.into_inner().suspensions,
-        Err(status) => return Ok(report(&args.server.server, &status)),
+fn show(suspension: &Suspension, output: Output) -> anyhow::Result<()> {
+    let line = suspension_line(suspension, &TimeZone::system());
+    output.message(suspension, |_| Page::new().text(&line).print())
+}
+
+async fn list(common: &CommonArgs) -> anyhow::Result<ExitCode> {
+    let call = async |client: &ApiClient| {
+        let listed = client.operations().list_suspensions(ListSuspensionsRequest {}).await?;
+        Ok(listed.into_inner().suspensions)
     };
-    let zone = TimeZone::system();
-    for suspension in &suspensions {
-        match args.output {
-            Output::Json => print(to_json(suspension)?)?,
-            Output::Text => Page::new().text(&suspension_line(suspension, &zone)).print()?,
-        }
-    }
-    if suspensions.is_empty() && args.output == Output::Text {
-        print("nothing is suspended")?;
-    }
-    Ok(ExitCode::SUCCESS)
+    let show_all = |all: Vec<Suspension>, output| match output {
+        Output::Text if all.is_empty() => print("nothing is suspended"),
+        Output::Text | Output::Json => all.iter().try_for_each(|one| show(one, output)),
+    };
+    common.run(call, show_all).await
 }
 
 /// Releases suspended mail. Exit codes: 0 done, 2 refused or not suspended, 75 try again later.
-pub async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn resume(args: &ResumeArgs) -> anyhow::Result<ExitCode> {
     let (for_good, args) = (args.for_good, &args.mail);
-    let client = ApiClient::new(&args.server)?;
     let request =
         ResumeRequest { selection: Some(args.selection.selection(&args.provider)), for_good };
-    let resumed = match client.operations().resume(request).await {
-        Ok(resumed) => resumed.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
+    let call = async |client: &ApiClient| client.operations().resume(request).await;
+    let text = |resumed: &ResumeResponse| {
+        print(resumed_line(resumed))?;
+        let ended = resumed.suspension.clone().unwrap_or_default();
+        let was_guard = !ended.by_tenant && ended.by == model::Order::GUARD;
+        if resumed.guard_pauses_again {
+            print(
+                "The guard pauses this mail again if its results stay bad. To send all of it, add --for-good.",
+            )?;
+        } else if was_guard || for_good {
+            print("The guard will not pause this mail again.")?;
+        }
+        Ok(())
     };
-    print(match args.output {
-        Output::Json => to_json(&resumed)?.to_string(),
-        Output::Text => resumed_line(&resumed),
-    })?;
-    let ended = resumed.suspension.unwrap_or_default();
-    let was_guard = !ended.by_tenant && ended.by == model::Order::GUARD;
-    if args.output == Output::Text && resumed.guard_pauses_again {
-        print(
-            "The guard pauses this mail again if its results stay bad. To send all of it, add --for-good.",
-        )?;
-    } else if args.output == Output::Text && (was_guard || for_good) {
-        print("The guard will not pause this mail again.")?;
-    }
-    Ok(ExitCode::SUCCESS)
+    args.common.ask(call, text).await
 }
 
 fn resumed_line(resumed: &ResumeResponse) -> String {
@@ -170,17 +151,12 @@ fn resumed_line(resumed: &ResumeResponse) -> String {
 }
 
 /// Makes deferred mail due. Exit codes: 0 done, 2 refused, 75 try again later.
-pub async fn retry(args: &MailArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
+pub(crate) async fn retry(args: &MailArgs) -> anyhow::Result<ExitCode> {
     let request = RetryRequest { selection: Some(args.selection.selection(&args.provider)) };
-    let retried = match client.operations().retry(request).await {
-        Ok(retried) => retried.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
+    let call = async |client: &ApiClient| client.operations().retry(request).await;
+    let text = |retried: &RetryResponse| match retried.due {
+        0 => print("no deferred mail matches"),
+        due => print(format!("{} can be sent now", plural(due, "deferred message"))),
     };
-    print(match (args.output, retried.due) {
-        (Output::Json, _) => to_json(&retried)?.to_string(),
-        (Output::Text, 0) => "no deferred mail matches".to_owned(),
-        (Output::Text, due) => format!("{} can be sent now", plural(due, "deferred message")),
-    })?;
-    Ok(ExitCode::SUCCESS)
+    args.common.ask(call, text).await
 }

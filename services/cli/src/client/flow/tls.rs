@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{
     ListTlsExemptionsRequest, ListTlsExemptionsResponse, RemoveTlsExemptionRequest,
     SetTlsExemptionRequest, TlsExemption,
@@ -11,8 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tonic::Status;
 
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs};
 use crate::print::{Cell, Column, Page, Table, local_time, print};
 
 /// Flags of `tls`.
@@ -48,51 +46,31 @@ enum TlsCommand {
     },
 }
 
-#[derive(Debug, Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+/// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
+pub(crate) async fn run(args: &TlsArgs) -> anyhow::Result<ExitCode> {
+    match &args.command {
+        TlsCommand::List(common) => {
+            let text = |listed: &ListTlsExemptionsResponse| page(&listed.exemptions).print();
+            common.run(list, |listed, output| output.message(&listed, text)).await
+        }
+        TlsCommand::Exempt { domain, reason, common } => {
+            let request = SetTlsExemptionRequest { domain: domain.clone(), reason: reason.clone() };
+            let call = async |client: &ApiClient| client.tls().set_tls_exemption(request).await;
+            common.ask(call, show_exempt).await
+        }
+        TlsCommand::Enforce { domain, common } => {
+            let call = async |client: &ApiClient| remove(client, domain.clone()).await;
+            let text = format!("the TLS policies of {domain} apply again");
+            common.run(call, |(), output| output.line(text, json!({ "removed": domain }))).await
+        }
+    }
 }
 
-/// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &TlsArgs) -> anyhow::Result<ExitCode> {
-    let (TlsCommand::List(common)
-    | TlsCommand::Exempt { common, .. }
-    | TlsCommand::Enforce { common, .. }) = &args.command;
-    let client = ApiClient::new(&common.server)?;
-    let printed = match &args.command {
-        TlsCommand::List(_) => list(&client).await.map(|listed| match common.output {
-            Output::Text => page(&listed.exemptions).print(),
-            Output::Json => print(to_json(&listed)?),
-        }),
-        TlsCommand::Exempt { domain, reason, .. } => {
-            let (domain, reason) = (domain.clone(), reason.clone());
-            let request = SetTlsExemptionRequest { domain, reason };
-            let set = client.tls().set_tls_exemption(request).await;
-            set.map(|set| match common.output {
-                Output::Text => print(format!(
-                    "{0} is exempt, so its mail may leave unencrypted. Workers follow within 5 seconds.\n\
-                     To send its deferred mail now: postrider retry --domain {0}",
-                    set.get_ref().domain
-                )),
-                Output::Json => print(to_json(set.get_ref())?),
-            })
-        }
-        TlsCommand::Enforce { domain, .. } => {
-            remove(&client, domain.clone()).await.map(|()| match common.output {
-                Output::Text => print(format!("the TLS policies of {domain} apply again")),
-                Output::Json => print(json!({ "removed": domain })),
-            })
-        }
-    };
-    match printed {
-        Ok(printed) => printed.map(|()| ExitCode::SUCCESS),
-        Err(status) => Ok(report(&common.server.server, &status)),
-    }
+fn show_exempt(TlsExemption { domain, .. }: &TlsExemption) -> anyhow::Result<()> {
+    print(format!(
+        "{domain} is exempt, so its mail may leave unencrypted. Workers follow within 5 seconds.\n\
+         To send its deferred mail now: postrider retry --domain {domain}"
+    ))
 }
 
 pub(crate) async fn list(client: &ApiClient) -> Result<ListTlsExemptionsResponse, Status> {

@@ -6,22 +6,17 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use api::json::to_json;
 use api::v1::{Grouping, TopOrder, TopRequest, TopResponse};
 use clap::{Args, ValueEnum};
 use model::{Clock as _, SystemClock};
 use tonic::{Response, Status};
 
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::{Output, ServerArgs};
-use crate::print::{Page, Tone, print};
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{Page, Tone};
 
 /// Flags of `top`.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// The grouping of the rows.
     #[arg(long, value_enum, default_value = "provider")]
     by: By,
@@ -50,9 +45,8 @@ pub struct TopArgs {
     #[arg(long, default_value = "2s", value_parser = model::parse_nonzero_duration)]
     every: Duration,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// The grouping of the rows.
@@ -108,27 +102,20 @@ impl TopArgs {
 }
 
 /// Exit codes: 0 printed, 2 refused, 75 try again later.
-pub async fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
-    let ask = async || client.operations().top(args.request()).await;
-    let first = match ask().await.map(Response::into_inner) {
-        Ok(first) => first,
-        Err(status) => return Ok(report(&args.server.server, &status)),
+pub(crate) async fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
+    let ask = async |client: &ApiClient| client.operations().top(args.request()).await;
+    if args.once || args.common.output == Output::Json || !std::io::stdout().is_terminal() {
+        return args.common.ask(ask, |answer| page(args, answer).print()).await;
+    }
+    let refresh = async |client: &ApiClient| -> anyhow::Result<()> {
+        let mut shown = Ok(ask(client).await?.into_inner());
+        loop {
+            screen(args, &shown).print_as_screen()?;
+            tokio::time::sleep(args.every).await;
+            shown = ask(client).await.map(Response::into_inner);
+        }
     };
-    if args.output == Output::Json {
-        print(to_json(&first)?)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.once || !std::io::stdout().is_terminal() {
-        page(args, &first).print()?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let mut shown = Ok(first);
-    loop {
-        screen(args, &shown).print_as_screen()?;
-        tokio::time::sleep(args.every).await;
-        shown = ask().await.map(Response::into_inner);
-    }
+    args.common.server.run(refresh).await
 }
 
 /// An error is shown in place of the table, because the server may come back.

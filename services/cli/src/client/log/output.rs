@@ -7,18 +7,17 @@ use jiff::SignedDuration;
 use jiff::tz::TimeZone;
 use model::{Clock as _, SystemClock, Timestamp, escape_line};
 
-use crate::client::args::Output;
+use crate::client::{CommonArgs, Output};
 use crate::print::{local_time, print_stderr, print_unescaped, time_in};
 
 /// A log that is further behind gets a warning.
 const MAX_LAG: SignedDuration = SignedDuration::from_secs(30);
 
-/// The flags that choose the output format.
+/// The common flags, with CSV as another format.
 #[derive(Debug, Args)]
 pub(super) struct FormatArgs {
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    pub(super) common: CommonArgs,
 
     /// Print CSV, with times in UTC.
     #[arg(long, conflicts_with = "output")]
@@ -34,7 +33,7 @@ pub(super) enum Format {
 
 impl FormatArgs {
     pub(super) fn chosen(&self) -> Format {
-        match self.output {
+        match self.common.output {
             _ if self.csv => Format::Csv,
             Output::Text => Format::Text,
             Output::Json => Format::Json,

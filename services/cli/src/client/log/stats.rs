@@ -13,8 +13,7 @@ use model::{Clock as _, SystemClock};
 
 use super::output::{Format, FormatArgs, print_csv, utc, warn_about};
 use super::{FilterArgs, reason_name};
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::ServerArgs;
+use crate::client::ApiClient;
 use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr};
 
 /// How far back the counts go without `--since` and `--campaign`.
@@ -43,9 +42,6 @@ const NUMBERS: [Number; 15] = [
 /// Flags of `stats`.
 #[derive(Debug, Args)]
 pub struct StatsArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Show a row for each hour, day, tenant, domain, campaign, provider, source, class or tag:NAME. Separate several
     /// with commas.
     #[arg(long, value_name = "WHAT", value_parser = by, value_delimiter = ',')]
@@ -158,12 +154,12 @@ impl StatsArgs {
 }
 
 /// Prints the statistics. Exit codes: 0 done, 2 refused, 75 try again later.
-pub async fn run(args: &StatsArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
-    let answer = match client.log().statistics(args.request()).await {
-        Ok(answer) => answer.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
+pub(crate) async fn run(args: &StatsArgs) -> anyhow::Result<ExitCode> {
+    let call = async |client: &ApiClient| client.log().statistics(args.request()).await;
+    args.format.common.run(call, |answer, _| show(answer.get_ref(), args)).await
+}
+
+fn show(answer: &StatisticsResponse, args: &StatsArgs) -> anyhow::Result<()> {
     warn_about(&answer.coverage.clone().unwrap_or_default(), answer.since);
     if answer.is_truncated {
         let rows = answer.rows.len();
@@ -172,11 +168,10 @@ pub async fn run(args: &StatsArgs) -> anyhow::Result<ExitCode> {
         ));
     }
     match args.format.chosen() {
-        Format::Text => page(&answer, &args.by).print()?,
-        Format::Json => print(to_json(&answer)?)?,
-        Format::Csv => print_csv(csv_lines(&answer, &args.by))?,
+        Format::Text => page(answer, &args.by).print(),
+        Format::Json => print(to_json(answer)?),
+        Format::Csv => print_csv(csv_lines(answer, &args.by)),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 fn csv_lines(answer: &StatisticsResponse, by: &[By]) -> impl Iterator<Item = Vec<String>> {

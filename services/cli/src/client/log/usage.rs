@@ -2,41 +2,28 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{GetUsageRequest, Usage};
 use clap::Args;
 
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs};
 use crate::print::{local_time, print};
 
 /// Flags of `usage`.
 #[derive(Debug, Args)]
 pub struct UsageArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// The tenant. Needed with the admin key.
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Exit codes: 0 done, 2 refused, 75 try again later.
-pub async fn run(args: &UsageArgs) -> anyhow::Result<ExitCode> {
-    let (client, tenant) = (ApiClient::new(&args.server)?, args.tenant.clone());
-    let usage = match client.log().get_usage(GetUsageRequest { tenant }).await {
-        Ok(usage) => usage.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    match args.output {
-        Output::Json => print(to_json(&usage)?)?,
-        Output::Text => print(sentence(&usage))?,
-    }
-    Ok(ExitCode::SUCCESS)
+pub(crate) async fn run(args: &UsageArgs) -> anyhow::Result<ExitCode> {
+    let request = GetUsageRequest { tenant: args.tenant.clone() };
+    let call = async |client: &ApiClient| client.log().get_usage(request).await;
+    args.common.ask(call, |usage| print(sentence(usage))).await
 }
 
 fn sentence(usage: &Usage) -> String {

@@ -2,21 +2,16 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
-use api::v1::{CancelRequest, CancelSelectedRequest};
+use api::v1::{CancelRequest, CancelResponse, CancelSelectedRequest};
 use clap::Args;
 
-use crate::client::api_client::{ApiClient, report};
 use crate::client::args::selection::SelectionArgs;
-use crate::client::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs};
 use crate::print::{plural, print};
 
 /// Flags of `cancel`.
 #[derive(Debug, Args)]
 pub struct CancelArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Message id or job id, as `send` printed it.
     #[arg(
         required_unless_present_any = ["campaign", "tenant", "domain", "class"],
@@ -27,54 +22,29 @@ pub struct CancelArgs {
     #[command(flatten)]
     selection: SelectionArgs,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Requests the cancellation. Exit codes: 0 requested, 2 unknown, 75 try again later.
-pub async fn run(args: &CancelArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
-    match &args.id {
-        Some(id) => one(&client, args, id).await,
-        None => selected(&client, args).await,
+pub(crate) async fn run(args: &CancelArgs) -> anyhow::Result<ExitCode> {
+    if let Some(id) = &args.id {
+        let request = CancelRequest { id: id.clone() };
+        let call = async |client: &ApiClient| client.messages().cancel(request).await;
+        return args.common.ask(call, show_jobs).await;
     }
-}
-
-async fn one(client: &ApiClient, args: &CancelArgs, id: &str) -> anyhow::Result<ExitCode> {
-    let request = CancelRequest { id: id.to_owned() };
-    let response = match client.messages().cancel(request).await {
-        Ok(response) => response.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    match args.output {
-        Output::Json => print(to_json(&response)?)?,
-        Output::Text => {
-            let cancelling = response.cancelling_job_ids.iter();
-            let cancelling = cancelling.map(|job| format!("cancelling {job}"));
-            let ended = response.ended_job_ids.iter();
-            let ended = ended.map(|job| format!("already finished {job}"));
-            let lines: Vec<String> = cancelling.chain(ended).collect();
-            print(lines.join("\n"))?;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn selected(client: &ApiClient, args: &CancelArgs) -> anyhow::Result<ExitCode> {
     let request = CancelSelectedRequest {
         selection: Some(args.selection.selection("")),
         ..CancelSelectedRequest::default()
     };
-    let response = match client.operations().cancel_selected(request).await {
-        Ok(response) => response.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    print(match args.output {
-        Output::Json => to_json(&response)?.to_string(),
-        Output::Text => to_text(response.cancelling),
-    })?;
-    Ok(ExitCode::SUCCESS)
+    let call = async |client: &ApiClient| client.operations().cancel_selected(request).await;
+    args.common.ask(call, |response| print(to_text(response.cancelling))).await
+}
+
+fn show_jobs(response: &CancelResponse) -> anyhow::Result<()> {
+    let cancelling = response.cancelling_job_ids.iter().map(|job| format!("cancelling {job}"));
+    let ended = response.ended_job_ids.iter().map(|job| format!("already finished {job}"));
+    print(Vec::from_iter(cancelling.chain(ended)).join("\n"))
 }
 
 fn to_text(cancelling: u64) -> String {

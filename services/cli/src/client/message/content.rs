@@ -2,20 +2,15 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{GetContentRequest, KeptContent};
 use clap::{Args, ValueEnum};
 
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::{Cell, Column, Page, Table, local_time, print, print_data, print_stderr};
 
 /// Flags of `content`.
 #[derive(Debug, Args)]
 pub struct ContentArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Message id or job id, as `send` printed it.
     id: String,
 
@@ -27,9 +22,8 @@ pub struct ContentArgs {
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -43,29 +37,28 @@ enum Part {
 }
 
 /// Exit codes: 0 found, 2 refused or not kept, 75 try again later.
-pub async fn run(args: &ContentArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &ContentArgs) -> anyhow::Result<ExitCode> {
     let request = GetContentRequest { id: args.id.clone(), tenant: args.tenant.clone() };
-    let client = ApiClient::new(&args.server)?;
-    let content = match client.contents().get_content(request).await {
-        Ok(content) => content.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    match (args.part, args.output) {
-        (Some(Part::Raw), _) => print_data(&content.raw)?,
-        (Some(Part::Text), _) => print_data(content.text.as_bytes())?,
-        (Some(Part::Html), _) => print_data(content.html.as_bytes())?,
-        (None, Output::Json) => print(to_json(&content)?)?,
-        (None, Output::Text) => show(&content)?,
+    let call = async |client: &ApiClient| client.contents().get_content(request).await;
+    args.common.run(call, |content, output| show(content.get_ref(), args.part, output)).await
+}
+
+fn show(content: &KeptContent, part: Option<Part>, output: Output) -> anyhow::Result<()> {
+    match part {
+        Some(Part::Raw) => print_data(&content.raw)?,
+        Some(Part::Text) => print_data(content.text.as_bytes())?,
+        Some(Part::Html) => print_data(content.html.as_bytes())?,
+        None => output.message(content, print_text)?,
     }
     if content.is_truncated {
         let (kept, size) = (content.raw.len(), content.size_bytes);
         print_stderr(format!("only the first {kept} of {size} bytes are kept"));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Prints the subject, the attachments, and the text. Prints the HTML if there is no text.
-fn show(content: &KeptContent) -> anyhow::Result<()> {
+fn print_text(content: &KeptContent) -> anyhow::Result<()> {
     use Column::{Number, Text};
     let (id, until) = (&content.message_id, content.kept_until.as_ref());
     let mut page = Page::new();

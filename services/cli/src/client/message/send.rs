@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use api::json::to_json;
 use api::v1::submit_request::Content;
 use api::v1::{
     Attachment, Class, HeaderField, MessageParts, MessageTracking, SubmitRequest, SubmitResponse,
@@ -12,17 +11,13 @@ use api::v1::{
 use clap::Args;
 use tonic::Code;
 
-use crate::client::api_client::{ApiClient, refuse_flags, report};
 use crate::client::args::time::{parse_time, time_or_duration};
-use crate::client::args::{ClassArg, Output, ServerArgs};
-use crate::print::{EXIT_LATER, EXIT_REFUSED, print, print_stderr};
+use crate::client::{ApiClient, ClassArg, CommonArgs, Output};
+use crate::print::{EXIT_LATER, EXIT_REFUSED, print, print_stderr, refused};
 
 /// Flags of `send`.
 #[derive(Debug, Args)]
 pub struct SendArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Sender: "ann@example.com" or "Ann <ann@example.com>".
     #[arg(long, required_unless_present = "raw")]
     from: Option<String>,
@@ -101,22 +96,15 @@ pub struct SendArgs {
     #[arg(long)]
     require_tls: bool,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Submits, and prints the ids. Exit codes: 0 accepted, 2 refused, 75 not accepted now.
-pub async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
-    let request = match request(args) {
-        Ok(request) => request,
-        Err(error) => return Ok(refuse_flags(&error)),
-    };
-    let client = ApiClient::new(&args.server)?;
-    match client.submission().submit(request).await {
-        Ok(response) => Ok(show(&response.into_inner(), args.output)),
-        Err(status) => Ok(report(&args.server.server, &status)),
-    }
+pub(crate) async fn run(args: &SendArgs) -> anyhow::Result<ExitCode> {
+    let request = request(args).map_err(refused)?;
+    let call = async |client: &ApiClient| client.submission().submit(request).await;
+    args.common.run(call, |response, output| Ok(show(response.get_ref(), output))).await
 }
 
 fn request(args: &SendArgs) -> anyhow::Result<SubmitRequest> {
@@ -217,11 +205,7 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
 
 /// Prints the ids. A failure to print does not change the exit code, or a retry would send the message twice.
 fn show(response: &SubmitResponse, output: Output) -> ExitCode {
-    let printed = match output {
-        Output::Json => to_json(response).map_err(Into::into).and_then(print),
-        Output::Text => print(to_text(response)),
-    };
-    if let Err(error) = printed {
+    if let Err(error) = output.message(response, |response| print(to_text(response))) {
         print_stderr(format!("accepted {}, but: {error:#}", response.message_id));
     }
     exit_code(response)

@@ -2,23 +2,19 @@
 
 use std::process::ExitCode;
 
-use api::json::{short, to_json};
+use api::json::short;
 use api::v1::{GetRequest, GetResponse, JobState};
 use clap::Args;
 use jiff::tz::TimeZone;
 use tonic::Status;
 
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::{Output, ServerArgs};
+use crate::client::{ApiClient, CommonArgs};
 use crate::print::event::{event_details, event_kind};
-use crate::print::{Cell, Column, Page, Table, Tone, print, time_in};
+use crate::print::{Cell, Column, Page, Table, Tone, time_in};
 
 /// Flags of `status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Message id or job id, as `send` printed it.
     id: String,
 
@@ -26,24 +22,15 @@ pub struct StatusArgs {
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Prints every recipient's state and history. Exit codes: 0 found, 2 unknown.
-pub async fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
-    match all_pages(&client, args).await {
-        Ok(response) => {
-            match args.output {
-                Output::Json => print(to_json(&response)?)?,
-                Output::Text => to_text(&response, &TimeZone::system()).print()?,
-            }
-            Ok(ExitCode::SUCCESS)
-        }
-        Err(status) => Ok(report(&args.server.server, &status)),
-    }
+pub(crate) async fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
+    let call = async |client: &ApiClient| all_pages(client, args).await;
+    let text = |response: &GetResponse| to_text(response, &TimeZone::system()).print();
+    args.common.run(call, |response, output| output.message(&response, text)).await
 }
 
 /// Reads all pages into one response.

@@ -2,20 +2,16 @@
 
 use std::process::ExitCode;
 
-use api::json::{short, to_json};
+use api::json::short;
 use api::v1::{Cause, ExplainRequest, ExplainResponse, Explanation, JobState};
 use clap::Args;
 
-use crate::client::api_client::{ApiClient, report};
-use crate::client::args::{Output, ServerArgs};
-use crate::print::{Cell, Column, Page, Table, Tone, local_time, print};
+use crate::client::{ApiClient, CommonArgs};
+use crate::print::{Cell, Column, Page, Table, Tone, local_time};
 
 /// Flags of `why`.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Message id or job id, as `send` printed it.
     id: String,
 
@@ -23,24 +19,15 @@ pub struct WhyArgs {
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Exit codes: 0 found, 2 unknown, 75 try again later.
-pub async fn run(args: &WhyArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
+pub(crate) async fn run(args: &WhyArgs) -> anyhow::Result<ExitCode> {
     let request = ExplainRequest { id: args.id.clone(), tenant: args.tenant.clone() };
-    let explained = match client.operations().explain(request).await {
-        Ok(explained) => explained.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    match args.output {
-        Output::Json => print(to_json(&explained)?)?,
-        Output::Text => to_text(&explained, Page::new()).print()?,
-    }
-    Ok(ExitCode::SUCCESS)
+    let call = async |client: &ApiClient| client.operations().explain(request).await;
+    args.common.ask(call, |explained| to_text(explained, Page::new()).print()).await
 }
 
 fn to_text(explained: &ExplainResponse, mut page: Page) -> Page {

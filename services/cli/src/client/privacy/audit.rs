@@ -7,16 +7,13 @@ use api::v1::{AuditEntry, Event, ListAuditEntriesRequest};
 use clap::Args;
 use jiff::Timestamp;
 
-use crate::client::{ApiClient, Output, ServerArgs, report, time_or_age};
+use crate::client::{ApiClient, CommonArgs, Output, time_or_age};
 use crate::print::event::audited_request;
 use crate::print::{Cell, Column, Page, Table, local_time, print, print_stderr};
 
 /// Flags of `audit`.
 #[derive(Debug, Args)]
 pub struct AuditArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// Only calls by this tenant, and calls of admin keys that name it.
     #[arg(long, default_value = "")]
     tenant: String,
@@ -41,14 +38,16 @@ pub struct AuditArgs {
     #[arg(long, default_value_t = 100)]
     limit: usize,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Exit codes: 0 done, 2 refused, 75 try again later.
-pub async fn run(args: &AuditArgs) -> anyhow::Result<ExitCode> {
-    let mut client = ApiClient::new(&args.server)?.audit();
+pub(crate) async fn run(args: &AuditArgs) -> anyhow::Result<ExitCode> {
+    args.common.server.run(async |client| list(client, args).await).await
+}
+
+async fn list(client: &ApiClient, args: &AuditArgs) -> anyhow::Result<()> {
     let mut request = ListAuditEntriesRequest {
         tenant: args.tenant.clone(),
         key_name: args.key_name.clone(),
@@ -61,10 +60,7 @@ pub async fn run(args: &AuditArgs) -> anyhow::Result<ExitCode> {
     let mut rows = Vec::new();
     while left > 0 {
         request.page_size = left.try_into().unwrap_or(i32::MAX);
-        let page = match client.list_entries(request.clone()).await {
-            Ok(page) => page.into_inner(),
-            Err(status) => return Ok(report(&args.server.server, &status)),
-        };
+        let page = client.audit().list_entries(request.clone()).await?.into_inner();
         if page.removed_until.is_some() && request.page_token.is_empty() {
             let until = local_time(page.removed_until.as_ref(), "");
             print_stderr(format!(
@@ -73,7 +69,7 @@ pub async fn run(args: &AuditArgs) -> anyhow::Result<ExitCode> {
         }
         left = left.saturating_sub(page.entries.len());
         for entry in page.entries {
-            match args.output {
+            match args.common.output {
                 Output::Text => rows.push(entry),
                 Output::Json => print(to_json(&entry)?)?,
             }
@@ -83,13 +79,13 @@ pub async fn run(args: &AuditArgs) -> anyhow::Result<ExitCode> {
             break;
         }
     }
-    if args.output == Output::Text {
+    if args.common.output == Output::Text {
         Page::new().table(&table(&rows)).print()?;
     }
     if !request.page_token.is_empty() {
         print_stderr("There are older entries. To see all, add --limit 0.");
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// The key of a call: "acme/website", or "ann (admin)".

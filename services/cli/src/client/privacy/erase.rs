@@ -2,19 +2,15 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{EraseRequest, ErasureReceipt, ErasureState};
 use clap::Args;
 
-use crate::client::{ApiClient, Output, ServerArgs, report};
-use crate::print::{Cell, Column, EXIT_LATER, Page, Table, local_time, print};
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{Cell, Column, EXIT_LATER, Page, Table, local_time};
 
 /// Flags of `erase`.
 #[derive(Debug, Args)]
 pub struct EraseArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
     /// The addresses to erase, up to 100.
     #[arg(required = true, value_name = "ADDRESS")]
     addresses: Vec<String>,
@@ -23,22 +19,19 @@ pub struct EraseArgs {
     #[arg(long, default_value = "")]
     tenant: String,
 
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Exit codes: 0 erased, 2 refused, 75 repeat it later, because a store could not be reached.
-pub async fn run(args: &EraseArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &EraseArgs) -> anyhow::Result<ExitCode> {
     let request = EraseRequest { tenant: args.tenant.clone(), addresses: args.addresses.clone() };
-    let receipt = match ApiClient::new(&args.server)?.erasure().erase(request).await {
-        Ok(receipt) => receipt.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    match args.output {
-        Output::Json => print(to_json(&receipt)?)?,
-        Output::Text => print_receipt(&receipt)?,
-    }
+    let call = async |client: &ApiClient| client.erasure().erase(request).await;
+    args.common.run(call, |receipt, output| show(receipt.get_ref(), output)).await
+}
+
+fn show(receipt: &ErasureReceipt, output: Output) -> anyhow::Result<ExitCode> {
+    output.message(receipt, print_receipt)?;
     let is_pending = receipt.stores.iter().any(|store| store.state() == ErasureState::Pending);
     Ok(if is_pending { EXIT_LATER.into() } else { ExitCode::SUCCESS })
 }

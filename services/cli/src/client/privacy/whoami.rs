@@ -2,36 +2,25 @@
 
 use std::process::ExitCode;
 
-use api::json::{short, to_json};
+use api::json::short;
 use api::v1::{Caller, WhoAmIRequest};
 use clap::Args;
 
-use crate::client::{ApiClient, Output, ServerArgs, report};
+use crate::client::{ApiClient, CommonArgs};
 use crate::print::{local_time, print};
 
 /// Flags of `whoami`.
 #[derive(Debug, Args)]
 pub struct WhoamiArgs {
     #[command(flatten)]
-    server: ServerArgs,
-
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    common: CommonArgs,
 }
 
 /// Exit codes: 0 the key is valid, 2 it is not, 75 try again later.
-pub async fn run(args: &WhoamiArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.server)?;
-    let caller = match client.identity().who_am_i(WhoAmIRequest::default()).await {
-        Ok(caller) => caller.into_inner(),
-        Err(status) => return Ok(report(&args.server.server, &status)),
-    };
-    print(match args.output {
-        Output::Json => to_json(&caller)?.to_string(),
-        Output::Text => to_text(&caller),
-    })?;
-    Ok(ExitCode::SUCCESS)
+pub(crate) async fn run(args: &WhoamiArgs) -> anyhow::Result<ExitCode> {
+    let request = WhoAmIRequest::default();
+    let call = async |client: &ApiClient| client.identity().who_am_i(request).await;
+    args.common.ask(call, |caller| print(to_text(caller))).await
 }
 
 fn to_text(caller: &Caller) -> String {

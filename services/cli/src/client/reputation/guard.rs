@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use api::json::{short, to_json};
+use api::json::short;
 use api::v1::{
     GuardAction, GuardPolicy, ListGuardPoliciesRequest, ListGuardPoliciesResponse,
     RemoveGuardPolicyRequest, SetGuardPolicyRequest,
@@ -13,9 +13,8 @@ use serde::Deserialize;
 use serde_json::json;
 use tonic::Status;
 
-use crate::client::sources::CommonArgs;
-use crate::client::{ApiClient, Output};
-use crate::print::{Cell, Column, Page, Table, print};
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{Cell, Column, Table};
 
 /// Flags of `guard`.
 #[derive(Debug, Args)]
@@ -97,22 +96,17 @@ impl From<ActionArg> for i32 {
 }
 
 /// Exit codes: 0 done, 2 refused, 75 try again later.
-pub async fn run(args: &GuardArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &GuardArgs) -> anyhow::Result<ExitCode> {
     match &args.verb {
         Verb::List(common) => common.run(list, show_all).await,
         Verb::Set(args) => {
-            let show = |policy: GuardPolicy, output| match output {
-                Output::Json => print(to_json(&policy)?),
-                Output::Text => Page::new().table(&table(&[policy])).print(),
-            };
-            args.owner.common.run(async |client| args.set(client).await, show).await
+            let call = async |client: &ApiClient| args.set(client).await;
+            args.owner.common.run(call, |policy, output| output.list(&[policy], table)).await
         }
         Verb::Remove(OwnerArgs { tenant, common }) => {
-            let show = |(), output| match output {
-                Output::Json => print(json!({ "removed": tenant })),
-                Output::Text => print(format!("removed the {}", name(tenant))),
-            };
-            common.run(async |client| remove(client, tenant.clone()).await, show).await
+            let call = async |client: &ApiClient| remove(client, tenant.clone()).await;
+            let text = format!("removed the {}", name(tenant));
+            common.run(call, |(), output| output.line(text, json!({ "removed": tenant }))).await
         }
     }
 }
@@ -165,10 +159,7 @@ pub(in crate::client) fn name(tenant: &str) -> String {
 fn show_all(listed: ListGuardPoliciesResponse, output: Output) -> anyhow::Result<()> {
     let own = listed.policies.into_iter().filter(|policy| !policy.tenant.is_empty());
     let policies: Vec<GuardPolicy> = listed.default_in_force.into_iter().chain(own).collect();
-    match output {
-        Output::Json => policies.iter().try_for_each(|policy| print(to_json(policy)?)),
-        Output::Text => Page::new().table(&table(&policies)).print(),
-    }
+    output.list(&policies, table)
 }
 
 fn table(policies: &[GuardPolicy]) -> Table {

@@ -2,16 +2,15 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{CheckResult, CheckSourceRequest, CheckSourceResponse};
 use clap::Args;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use model::DEFAULT_NAME;
 use tonic::Status;
 
-use super::{CommonArgs, source};
-use crate::client::{ApiClient, Output};
-use crate::print::{Cell, Column, Page, Table, Tone, print};
+use super::source;
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{Cell, Column, Table, Tone};
 
 /// How many sources are checked at once.
 const CONCURRENCY: usize = 8;
@@ -33,17 +32,13 @@ pub(super) struct CheckArgs {
 impl CheckArgs {
     /// Exit code 1 if a check has failed.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
-        let mut has_failed = false;
-        let show = |checked: Vec<CheckSourceResponse>, output| {
+        let show = |checked: Vec<CheckSourceResponse>, output: Output| {
+            output.list(&checked, table)?;
             let mut findings = checked.iter().flat_map(|source| &source.findings);
-            has_failed = findings.any(|finding| finding.result() == CheckResult::Failed);
-            match output {
-                Output::Text => Page::new().table(&table(&checked)).print(),
-                Output::Json => checked.iter().try_for_each(|one| print(to_json(one)?)),
-            }
+            let has_failed = findings.any(|finding| finding.result() == CheckResult::Failed);
+            Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
         };
-        let exit_code = self.common.run(async |client| self.check(client).await, show).await?;
-        Ok(if has_failed { ExitCode::FAILURE } else { exit_code })
+        self.common.run(async |client| self.check(client).await, show).await
     }
 
     async fn check(&self, client: &ApiClient) -> Result<Vec<CheckSourceResponse>, Status> {

@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use api::json::to_json;
 use api::v1::{
     ListPoolsRequest, ListPoolsResponse, Pool, PoolMember, PoolRule, RemovePoolRequest,
     SetPoolRequest,
@@ -12,10 +11,10 @@ use clap::{Args, Subcommand};
 use model::{DEFAULT_NAME, parse_nonzero_duration};
 use tonic::Status;
 
+use super::RemoveArgs;
 use super::rule::{self, ConditionArgs};
-use super::{CommonArgs, RemoveArgs};
-use crate::client::{ApiClient, Output};
-use crate::print::{Cell, Column, Page, Table, print};
+use crate::client::{ApiClient, CommonArgs};
+use crate::print::{Cell, Column, Page, Table};
 
 /// Flags of `pool`.
 #[derive(Debug, Args)]
@@ -100,7 +99,7 @@ pub(in crate::client) fn member(text: &str) -> Result<PoolMember, String> {
 }
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &PoolArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &PoolArgs) -> anyhow::Result<ExitCode> {
     let common = match &args.command {
         PoolCommand::Remove(args) => return args.run(remove).await,
         PoolCommand::List(common)
@@ -117,7 +116,7 @@ pub async fn run(args: &PoolArgs) -> anyhow::Result<ExitCode> {
         }
         list(client).await
     };
-    common.run(call, |known, output| show(&known, output)).await
+    common.run(call, |known, output| output.message(&known, show)).await
 }
 
 impl SetArgs {
@@ -156,10 +155,7 @@ async fn remove(client: &ApiClient, name: String) -> Result<(), Status> {
     client.sources().remove_pool(request).await.map(drop)
 }
 
-fn show(known: &ListPoolsResponse, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        return print(to_json(known)?);
-    }
+fn show(known: &ListPoolsResponse) -> anyhow::Result<()> {
     let mut page = Page::new();
     page.table(&pools(&known.pools)).text("");
     page.table(&rules(&known.rules)).print()

@@ -10,8 +10,8 @@ use serde::Deserialize;
 use tonic::Status;
 
 use super::rule::{self, ConditionArgs};
-use super::{CommonArgs, LoginArgs, RemoveArgs, pool, source};
-use crate::client::{ApiClient, Output};
+use super::{LoginArgs, RemoveArgs, pool, source};
+use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::print;
 
 /// Flags of `relay`.
@@ -89,13 +89,10 @@ impl From<TlsArg> for RelayTls {
 }
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &RelayArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &RelayArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         RelayCommand::Set(args) => {
-            let password = match args.login.password() {
-                Ok(password) => password,
-                Err(exit_code) => return Ok(exit_code),
-            };
+            let password = args.login.password()?;
             let show = |(relay, effect): (_, String), output| {
                 source::show(relay, output)?;
                 match output {

@@ -2,16 +2,15 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{ListSourcesRequest, RelayTls, RemoveSourceRequest, SetSourceRequest, Source};
 use clap::{ArgGroup, Args, Subcommand};
 use tonic::Status;
 
 use super::check::CheckArgs;
 use super::warm_up::{self, WarmUpArgs};
-use super::{CommonArgs, LoginArgs, RemoveArgs, or_dash};
-use crate::client::{ApiClient, Output};
-use crate::print::{Cell, Column, Page, Table, Tone, local_time, print};
+use super::{LoginArgs, RemoveArgs, or_dash};
+use crate::client::{ApiClient, CommonArgs, Output};
+use crate::print::{Cell, Column, Table, Tone, local_time};
 
 /// Flags of `source`.
 #[derive(Debug, Args)]
@@ -60,13 +59,10 @@ struct SetArgs {
 }
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
-pub async fn run(args: &SourceArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(args: &SourceArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         SourceCommand::Set(args) => {
-            let password = match args.login.password() {
-                Ok(password) => password,
-                Err(exit_code) => return Ok(exit_code),
-            };
+            let password = args.login.password()?;
             let source = Source {
                 name: args.name.clone(),
                 ehlo_name: args.ehlo_name.clone().unwrap_or_default(),
@@ -105,10 +101,7 @@ pub(super) async fn remove(client: &ApiClient, name: String) -> Result<(), Statu
 }
 
 pub(super) fn show(sources: Vec<Source>, output: Output) -> anyhow::Result<()> {
-    match output {
-        Output::Text => Page::new().table(&table(&sources)).print(),
-        Output::Json => sources.into_iter().try_for_each(|source| print(to_json(&source)?)),
-    }
+    output.list(&sources, table)
 }
 
 fn table(sources: &[Source]) -> Table {

@@ -2,14 +2,13 @@
 
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{ListWarmUpsRequest, SetWarmUpRequest, StopWarmUpRequest, WarmUp, WarmUpProgress};
 use clap::Args;
 use serde_json::json;
 use tonic::Status;
 
-use super::{CommonArgs, or_dash};
-use crate::client::{ApiClient, Output};
+use super::or_dash;
+use crate::client::{ApiClient, CommonArgs};
 use crate::print::{Cell, Column, Page, Table, Tone, print};
 
 /// Flags of `source warm-up`.
@@ -41,18 +40,13 @@ pub(super) struct WarmUpArgs {
 impl WarmUpArgs {
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         if !self.stop {
-            return self.common.run(async |client| self.set(client).await, show).await;
+            let call = async |client: &ApiClient| self.set(client).await;
+            return self.common.run(call, |warm_up, output| output.message(&warm_up, show)).await;
         }
-        let source = self.name.clone();
-        let stop = async |client: &ApiClient| {
-            let request = StopWarmUpRequest { source };
-            client.warm_ups().stop_warm_up(request).await
-        };
-        let show = |_, output| match output {
-            Output::Text => print(format!("stopped the warm-up of {}", self.name)),
-            Output::Json => print(json!({ "stopped": self.name })),
-        };
-        self.common.run(stop, show).await
+        let request = StopWarmUpRequest { source: self.name.clone() };
+        let call = async |client: &ApiClient| client.warm_ups().stop_warm_up(request).await;
+        let text = format!("stopped the warm-up of {}", self.name);
+        self.common.run(call, |_, output| output.line(text, json!({ "stopped": self.name }))).await
     }
 
     /// Starts or changes the warm-up. What no flag names stays as it is.
@@ -91,10 +85,7 @@ pub(super) fn summary(warm_up: &WarmUp) -> String {
     }
 }
 
-fn show(warm_up: WarmUp, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        return print(to_json(&warm_up)?);
-    }
+fn show(warm_up: &WarmUp) -> anyhow::Result<()> {
     let (stage, stages) = (warm_up.first_stage, warm_up.schedule.len());
     let cap = warm_up.schedule.get(stage.saturating_sub(1) as usize);
     print(format!(

@@ -23,8 +23,7 @@ use super::columns::{Columns, Line};
 use super::print::is_whole_domain;
 use super::{ImportArgs, ReasonArg};
 use crate::client::ApiClient;
-use crate::client::api_client::{refuse_flags, report};
-use crate::print::{EXIT_REFUSED, plural, print, print_stderr};
+use crate::print::{EXIT_REFUSED, plural, print, print_stderr, refused};
 
 /// Addresses in one message of the call.
 const BATCH_SIZE: usize = 50;
@@ -32,21 +31,14 @@ const BATCH_SIZE: usize = 50;
 const MAX_HEADER_CHARS: usize = 200;
 
 /// Exit codes: 0 done, 2 some lines were refused, 75 try again later.
-pub(super) async fn run(args: &ImportArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(client: &ApiClient, args: &ImportArgs) -> anyhow::Result<ExitCode> {
     let skipped = Arc::new(Skipped::default());
     let addresses = open(&args.file);
     let addresses = addresses.and_then(|file| Addresses::new(file, args, Arc::clone(&skipped)));
-    let addresses = match addresses {
-        Ok(addresses) => addresses,
-        Err(error) => return Ok(refuse_flags(&error)),
-    };
-    let client = ApiClient::new(&args.of.server)?;
+    let addresses = addresses.map_err(refused)?;
     let mut suppressions = client.suppressions();
     let importing = suppressions.import(stream::iter(messages(addresses, args)));
-    let mut answers = match importing.await {
-        Ok(answers) => answers.into_inner(),
-        Err(status) => return Ok(report(&args.of.server.server, &status)),
-    };
+    let mut answers = importing.await?.into_inner();
     let mut last = ImportSuppressionsResponse::default();
     loop {
         let mut answer = match answers.message().await {
@@ -59,7 +51,7 @@ pub(super) async fn run(args: &ImportArgs) -> anyhow::Result<ExitCode> {
                         "stopped after {done}; run the same import again for the others"
                     ));
                 }
-                return Ok(report(&args.of.server.server, &status));
+                return Err(status.into());
             }
         };
         for line in std::mem::take(&mut answer.refused) {

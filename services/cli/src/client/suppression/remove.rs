@@ -8,9 +8,8 @@ use model::{Clock as _, SystemClock};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use super::{ListOf, ScopeArgs, print};
-use crate::client::ApiClient;
-use crate::client::api_client::report;
+use super::{ListOf, ScopeArgs};
+use crate::client::{ApiClient, ServerArgs};
 use crate::print::{EXIT_REFUSED, print_stderr};
 
 #[derive(Debug, Args)]
@@ -24,14 +23,16 @@ pub(super) struct RemoveArgs {
 
     #[command(flatten)]
     scope: ScopeArgs,
+
+    #[command(flatten)]
+    pub(super) server: ServerArgs,
 }
 
 /// Exit codes: 0 done, 2 refused, at least in part, 75 try again later.
-pub(super) async fn run(args: &RemoveArgs) -> anyhow::Result<ExitCode> {
-    let client = ApiClient::new(&args.of.server)?;
+pub(super) async fn run(client: &ApiClient, args: &RemoveArgs) -> anyhow::Result<ExitCode> {
     let mut exit = ExitCode::SUCCESS;
     for address in &args.addresses {
-        match remove(&client, args, address).await {
+        match remove(client, args, address).await {
             Ok(answer) => crate::print::print(answer)?,
             // Continue, because the other addresses may be valid.
             Err(status) if status.code() == Code::InvalidArgument => {
@@ -42,7 +43,7 @@ pub(super) async fn run(args: &RemoveArgs) -> anyhow::Result<ExitCode> {
                 print_stderr(format!("refused: {address}: {}", status.message()));
                 exit = ExitCode::from(EXIT_REFUSED);
             }
-            Err(status) => return Ok(report(&args.of.server.server, &status)),
+            Err(status) => return Err(status.into()),
         }
     }
     Ok(exit)
