@@ -4,6 +4,7 @@
 //! Owns the environment, the signals and `tokio::spawn`; no other crate uses them. Knows nothing about mail.
 
 mod config;
+mod doomed;
 mod faults;
 mod files;
 mod health;
@@ -12,9 +13,10 @@ mod shutdown;
 mod tasks;
 
 pub use config::{ConfigError, check_environment, environment, load_config};
+pub use doomed::doom;
 pub use faults::{Fault, Faults};
 pub use files::{open_files, raise_open_files};
 pub use health::{Health, Readiness, ServiceHealth};
 pub use http::{HttpLimits, serve_http, serve_http_with};
 pub use shutdown::{Shutdown, on_signal};
-pub use tasks::{StillBusy, Tasks};
+pub use tasks::{StillBusy, Tasks, contain};

@@ -1,7 +1,11 @@
 //! Named tasks, which a shutdown waits for.
+//!
+//! A connection, a call or a job is [spawned](Tasks::spawn), and its panic ends only that. Everything else is vital: it
+//! is [kept](Tasks::keep), and its failure ends the process (ADR 71).
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use crate::Shutdown;
+use crate::{Shutdown, doomed};
 
 /// One runs, and the next is ready, so that the processor does not idle.
 const LOW_PRIORITY_PER_PROCESSOR: usize = 2;
@@ -27,6 +31,8 @@ pub struct Tasks {
     tracker: TaskTracker,
     running: Arc<Mutex<BTreeMap<&'static str, usize>>>,
     shutdown: Shutdown,
+    /// Also requested when a vital task fails.
+    process: Shutdown,
     failure: Arc<Mutex<Option<anyhow::Error>>>,
     processors: Arc<Semaphore>,
     /// Limits the low-priority work that runs or waits for a processor.
@@ -39,11 +45,18 @@ impl Tasks {
         Self {
             tracker: TaskTracker::new(),
             running: Arc::default(),
+            process: shutdown.clone(),
             shutdown,
             failure: Arc::default(),
             processors: Arc::new(Semaphore::new(processors())),
             low_priority: Arc::new(Semaphore::new(LOW_PRIORITY_PER_PROCESSOR * processors())),
         }
+    }
+
+    /// Tasks that go on while the services of `process` drain, so they have a shutdown of their own. The failure of a
+    /// vital one requests both.
+    pub fn outliving(process: &Shutdown) -> Self {
+        Self { process: process.clone(), ..Self::new(Shutdown::default()) }
     }
 
     /// The shutdown signal of these tasks.
@@ -96,13 +109,16 @@ impl Tasks {
         })
     }
 
-    /// Runs a task that the service depends on. Its error or panic shuts the service down.
+    /// Runs a task that the service depends on, and that may end by itself. Its error or panic shuts the service down.
     #[track_caller]
     pub fn spawn_vital<F>(&self, name: &'static str, future: F)
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
     {
-        let running = self.spawn(name, future);
+        let running = match doomed::is_doomed(name) {
+            true => self.spawn(name, doomed::panic()),
+            false => self.spawn(name, future),
+        };
         let this = self.clone();
         self.spawn("supervisor", async move {
             let failed = match running.await {
@@ -113,18 +129,29 @@ impl Tasks {
             tracing::error!(task = name, error = format!("{failed:#}"), "vital task failed");
             lock(&this.failure).get_or_insert(failed);
             this.shutdown.request();
+            this.process.request();
         });
     }
 
     /// Runs `future` until shutdown, and drops it then. If it ends or panics before, that shuts the service down.
     #[track_caller]
     pub fn keep(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        self.keep_draining(name, self.shutdown.token().run_until_cancelled_owned(future).map(drop));
+    }
+
+    /// Like [`Self::keep`], for a `future` that sees the shutdown itself, and then finishes its work.
+    #[track_caller]
+    pub fn keep_draining(
+        &self,
+        name: &'static str,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) {
         let shutdown = self.shutdown.clone();
-        self.spawn_vital(name, async move {
-            shutdown.token().run_until_cancelled(future).await;
+        let check = move |()| {
             anyhow::ensure!(shutdown.is_requested(), "ended before the shutdown");
             Ok(())
-        });
+        };
+        self.spawn_vital(name, future.map(check));
     }
 
     /// Waits until every task has ended. After `deadline`, returns the names of the others.
@@ -139,6 +166,14 @@ impl Tasks {
     /// The error of the first vital task that failed.
     pub fn failure(&self) -> Option<anyhow::Error> {
         lock(&self.failure).take()
+    }
+}
+
+/// Runs one `job` inside a vital task, so that its panic ends only the job. Otherwise one bad input could end each
+/// process in turn.
+pub async fn contain(name: &'static str, job: impl Future<Output = ()>) {
+    if AssertUnwindSafe(job).catch_unwind().await.is_err() {
+        tracing::error!(task = name, "job panicked, going on with the others");
     }
 }
 
@@ -235,5 +270,53 @@ mod tests {
         tasks.spawn_vital("listener", async { panic!("no") });
         tasks.shutdown().requested().await;
         assert!(tasks.failure().is_some());
+    }
+
+    /// The failure of `tasks`, once all have ended.
+    async fn failure(tasks: &Tasks) -> Option<String> {
+        tasks.finish(Duration::from_secs(60)).await.unwrap();
+        tasks.failure().map(|error| format!("{error:#}"))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_kept_task_that_ends_ends_the_service() {
+        let tasks = Tasks::new(Shutdown::default());
+        tasks.keep("other", std::future::pending());
+        tasks.keep("watch", async {});
+        assert_eq!(failure(&tasks).await.unwrap(), "watch: ended before the shutdown");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_kept_task_that_panics_ends_the_process_that_it_outlives() {
+        let process = Shutdown::default();
+        let tasks = Tasks::outliving(&process);
+        tasks.keep("watch", async { panic!("no") });
+        assert!(failure(&tasks).await.unwrap().starts_with("watch: "));
+        assert!(process.is_requested());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_shutdown_drops_a_kept_task_and_waits_for_a_draining_one() {
+        let (tasks, (flush, mut flushed)) =
+            (Tasks::new(Shutdown::default()), tokio::sync::oneshot::channel());
+        let shutdown = tasks.shutdown().clone();
+        tasks.keep("watch", std::future::pending());
+        tasks.keep_draining("writer", async move {
+            shutdown.requested().await;
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            flush.send(()).unwrap();
+        });
+        tasks.shutdown().request();
+        assert_eq!(failure(&tasks).await, None);
+        assert_eq!(flushed.try_recv(), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_panic_of_a_connection_or_a_job_ends_only_that() {
+        let tasks = Tasks::new(Shutdown::default());
+        tasks.spawn("connection", async { panic!("no") });
+        tasks.spawn_vital("reader", contain("job", async { panic!("no") }).map(Ok));
+        assert_eq!(failure(&tasks).await, None);
+        assert!(!tasks.shutdown().is_requested());
     }
 }
