@@ -11,6 +11,7 @@ mod a_redis_that_dies_stops_nothing;
 mod a_redis_that_evicts_is_refused;
 mod a_stopped_process_loses_nothing;
 mod a_stopped_worker_sends_nothing_late;
+mod a_vital_task_ends_its_process;
 mod a_wiped_queue_is_set_up_again;
 mod redis_catches_up_after_a_pause;
 mod sigterm_drains_without_duplicates;

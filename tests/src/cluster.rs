@@ -95,6 +95,12 @@ impl Setup {
         self
     }
 
+    /// Allows the guard's warnings about events that the scenario removes before it has read them.
+    pub fn removing_events(self) -> Self {
+        self.allowing("guard interrupted, trying again")
+            .allowing("events were removed before they were counted; raise nats.event_bytes or nats.event_age")
+    }
+
     /// Skips the log check, for scenarios that cause too many errors to list.
     pub fn saying_anything(mut self) -> Self {
         self.may_say_anything = true;

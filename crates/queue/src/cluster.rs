@@ -5,5 +5,4 @@ pub(crate) mod ingests;
 pub(crate) mod members;
 pub(crate) mod peers;
 pub(crate) mod questions;
-mod trials;
-pub(crate) mod webhook_questions;
+pub(crate) mod requests;

@@ -37,7 +37,7 @@ pub use cluster::heartbeats::Running;
 pub use cluster::members::Members;
 pub use cluster::peers::Peers;
 pub use cluster::questions::Answers;
-pub use cluster::webhook_questions::WebhookTest;
+pub use cluster::requests::{Request, Topic};
 pub use error::{QueueError, SetupError};
 pub use inspect::backlogs::{Backlog, Backlogs};
 pub use inspect::census::{Census, Place, Scope};

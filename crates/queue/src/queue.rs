@@ -18,7 +18,8 @@ use crate::stores::dmarc::DmarcStore;
 use crate::stores::erasures::Erasures;
 use crate::stores::large_bodies::Shares;
 use crate::stores::streams::{
-    BLOCKLISTS, DIRECTORY, ENDPOINTS, EVENTS, GUARD, LOGOUTS, ORDERS, PATHS, TLS_POLICIES, WARM_UPS,
+    BLOCKLISTS, DIRECTORY, ENDPOINTS, EVENTS, GUARD, LEADERS, LOGOUTS, ORDERS, PATHS, TLS_POLICIES,
+    WARM_UPS,
 };
 use crate::{
     Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
@@ -307,6 +308,14 @@ impl Queue {
         decode: Decode<T>,
     ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
         Directory::follow(self.jetstream.clone(), GUARD, decode)
+    }
+
+    /// The leases of leaders, and the task that keeps them up to date.
+    pub fn leaders<T: Send + Sync + 'static>(
+        &self,
+        decode: Decode<T>,
+    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
+        Directory::follow(self.jetstream.clone(), LEADERS, decode)
     }
 
     /// The operators' orders, and the task that keeps them up to date.

@@ -22,7 +22,8 @@ use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
 use message_log::MessageLog;
 use model::{Class, Clock, DirectoryRecord, Domain, JobId, MessageId, Tenant, Timestamp};
 use prost::Message as _;
-use queue::{Canceller, Directory, Erasures, EventReader, QueueError};
+use queue::{Canceller, Directory, Erasures, QueueError};
+use records::Feed;
 use redis_state::{History, Timeline};
 use runtime::Shutdown;
 use tokio::time::Instant;
@@ -50,7 +51,7 @@ pub(crate) struct MessagesService {
     pub(crate) history: History,
     pub(crate) log: Option<MessageLog>,
     pub(crate) directory: Directory<DirectoryRecord>,
-    pub(crate) reader: EventReader,
+    pub(crate) feed: Feed,
     pub(crate) erasures: Erasures,
     pub(crate) canceller: Canceller,
     pub(crate) memory: Arc<Memory>,
@@ -150,20 +151,19 @@ impl Messages for MessagesService {
         let request = request.into_inner();
         let until_now = request.until_now;
         let (mut filter, since) = WatchFilter::check(request, tenant)?;
-        let is_whole = self.reader.reaches_back_to(since).await;
+        let is_whole = self.feed.stream().reaches_back_to(since).await;
         if !is_whole.map_err(|error| interrupted(&error))? {
             let problem = "start.after_cursor: some events after this cursor are no longer kept (nats.event_age, \
                            nats.event_bytes, or a nats-server that lost its data); begin with start.since, which returns the remaining events";
             return Err(status(Code::OutOfRange, "CURSOR_TOO_OLD", problem));
         }
         let batches = match until_now {
-            true => self.reader.recorded(since).await.map(StreamExt::boxed),
-            false => self.reader.tail(since).await.map(StreamExt::boxed),
+            true => self.feed.recorded(since).await,
+            false => self.feed.tail(since).await,
         };
         let batches = batches.map_err(|error| interrupted(&error))?;
-        let (directory, erasures) = (self.directory.clone(), self.erasures.clone());
         let events = batches
-            .map(move |batch| filter.select(batch, &directory, &erasures))
+            .map(move |batch| filter.select(batch))
             .map_ok(|events| stream::iter(events.into_iter().map(Ok)))
             .try_flatten();
         let shutdown = self.shutdown.clone();

@@ -131,3 +131,17 @@ fn problems(counted_at: Option<Timestamp>, now: Timestamp) -> Vec<String> {
     let problem = "The guard does not run, so no results are counted and no mail is paused. The log of ingest says why.";
     Vec::from_iter((!is_running).then(|| problem.to_owned()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_guard_is_a_problem() {
+        let now = Timestamp::UNIX_EPOCH + MAX_SILENCE;
+        assert_eq!(problems(Some(now), now), [""; 0]);
+        for counted_at in [None, Some(Timestamp::UNIX_EPOCH)] {
+            assert!(problems(counted_at, now).concat().contains("The guard does not run"));
+        }
+    }
+}

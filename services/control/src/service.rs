@@ -25,6 +25,7 @@ use classify::Classifier;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
 use queue::{Directory, Erasures, Queue};
+use records::{Feed, Leader};
 use redis_state::History;
 use runtime::{ServiceHealth, Tasks};
 use telemetry::Metrics;
@@ -81,13 +82,21 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), tasks).await;
     let Deps { queue, history, clock, metrics, .. } = &deps;
     let Access { directory, keys, memory, health } = access;
-    let domains =
-        domains::start(deps.domains.clone(), queue, directory.clone(), Arc::clone(clock), tasks);
+    let feed = Feed::new(queue, erasures.clone(), directory.clone());
+    let leader = Leader::start(queue, "control", clock, tasks);
+    let domains = domains::start(
+        deps.domains.clone(),
+        queue,
+        directory.clone(),
+        leader.clone(),
+        Arc::clone(clock),
+        tasks,
+    );
     let tenants =
         Tenants { directory: directory.clone(), keys: Arc::clone(keys), clock: Arc::clone(clock) };
-    let (list, records) = (deps.suppressions.clone(), (directory.clone(), erasures.clone()));
+    let list = deps.suppressions.clone();
     let suppressions =
-        suppressions::start(list, queue, records, history, Arc::clone(clock), memory, tasks)
+        suppressions::start(list, queue, feed.clone(), history, Arc::clone(clock), memory, tasks)
             .await?;
     let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
@@ -101,12 +110,10 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         opt_outs: queue.opt_outs(),
     };
     let until = tasks.shutdown().clone();
-    tasks.spawn(
-        "project timelines",
-        timelines::run(queue.event_reader(), history.clone(), erasures.clone(), until),
-    );
-    guard::start(queue, directory, deps.log.clone(), clock, tasks);
-    let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
+    tasks.keep_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
+    guard::start(queue, directory, leader.clone(), deps.log.clone(), clock, tasks);
+    let warm_ups =
+        WarmUpService::start(queue, directory.clone(), leader, clock, metrics, tasks).await;
     let blocklists = BlocklistService::start(queue, clock, tasks).await;
     let dmarc = DmarcService { domains: Arc::clone(&domains), store: queue.dmarc() };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
@@ -120,7 +127,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         .add_service(reputation(&deps, &operations, blocklists, dmarc))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(TlsServer::new(TlsService::new(directory, clock)))
-        .add_service(messages(memory, &deps, directory.clone(), &erasures, tasks).await?)
+        .add_service(messages(memory, &deps, directory.clone(), feed, &erasures, tasks).await?)
         .add_service(TrackingServer::new(TrackingService {
             tenants: tenants.clone(),
             domains: Arc::clone(&domains),
@@ -155,8 +162,7 @@ async fn operations(
         tasks: tasks.clone(),
     };
     let (snapshots, taking) = Snapshots::follow(&deps.queue, &orders, &deps.metrics);
-    let until = tasks.shutdown().token();
-    tasks.spawn("count waiting mail", until.run_until_cancelled_owned(taking));
+    tasks.keep("count waiting mail", taking);
     Ok(OperationsService {
         snapshots,
         health,
@@ -221,6 +227,7 @@ async fn messages(
     memory: &Arc<Memory>,
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
+    feed: Feed,
     erasures: &Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<MessagesServer<MessagesService>> {
@@ -229,7 +236,7 @@ async fn messages(
         history: deps.history.clone(),
         log: deps.log.clone(),
         directory,
-        reader: deps.queue.event_reader(),
+        feed,
         erasures: erasures.clone(),
         canceller: canceller.context("open the cancellations")?,
         memory: Arc::clone(memory),

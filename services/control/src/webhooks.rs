@@ -4,6 +4,7 @@ mod endpoints;
 mod settings;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use access::caller::Caller;
 use access::refusal::violations::{Violations, read_time, status};
@@ -28,6 +29,9 @@ pub(crate) use self::endpoints::Endpoints;
 use self::endpoints::{Found, outbox};
 use crate::answer::page::Page;
 use crate::tenants::Tenants;
+
+/// Longer than the longest timeout of a request to an endpoint.
+const TEST_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// Loads the webhooks, and follows their changes.
 pub(crate) async fn start(
@@ -123,7 +127,11 @@ impl Webhooks for Endpoints {
     ) -> Result<Response<WebhookAttempt>, Status> {
         let TestWebhookRequest { tenant, name } = request.get_ref();
         let record = self.named(&request, tenant, name)?.webhook.encode();
-        let Some(answer) = self.queue.test_webhook(record.into()).await.map_err(unavailable)?
+        let Some(answer) = self
+            .queue
+            .request(queue::Topic::WebhookTest, record.into(), TEST_TIMEOUT)
+            .await
+            .map_err(unavailable)?
         else {
             let problem = "no events service is running, so no webhook is sent; start it with: postrider events-service";
             return Err(status(Code::Unavailable, "NO_EVENTS_SERVICE", problem));

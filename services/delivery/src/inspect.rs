@@ -20,7 +20,6 @@ use model::{Domain, JobId, Provider};
 use prost::Message as _;
 use queue::{Members, Queue};
 use routing::Routing;
-use runtime::Shutdown;
 use throttle::Bottleneck;
 
 use self::runnable::Runnable;
@@ -66,18 +65,12 @@ impl Inspection {
     }
 
     /// Answers until `shutdown`.
-    pub(crate) async fn answer(self, queue: Queue, members: Arc<Members>, shutdown: Shutdown) {
-        let answering = async {
-            loop {
-                let answer = |question| self.answer_one(question);
-                let ended = queue.answer_questions(Arc::clone(&members), answer).await;
-                tracing::debug!(?ended, "questions of ingest not received, trying again");
-                tokio::time::sleep(PAUSE).await;
-            }
-        };
-        tokio::select! {
-            () = answering => {}
-            () = shutdown.requested() => {}
+    pub(crate) async fn answer(self, queue: Queue, members: Arc<Members>) {
+        loop {
+            let answer = |question| self.answer_one(question);
+            let ended = queue.answer_questions(Arc::clone(&members), answer).await;
+            tracing::debug!(?ended, "questions of ingest not received, trying again");
+            tokio::time::sleep(PAUSE).await;
         }
     }
 

@@ -103,7 +103,7 @@ impl Delivery {
 
         let intake = assemble(&config, deps, connector, queue_state, &tasks).await?;
         let (sites, in_progress) = (intake.sites.clone(), intake.duplicates.clone());
-        tasks.spawn("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
+        tasks.keep_draining("postpone", maintain_sites(Arc::clone(&intake), tasks.clone()));
         serve_inspection(&queue, &intake, members, &measured, &tasks);
         let lanes = OwnedLanes::new(&queue, leases.clone(), intake, &config, &tasks);
         tasks.spawn_vital("pull owned lanes", lanes.run(Arc::clone(members)));
@@ -131,10 +131,7 @@ fn serve_inspection(
 ) {
     let runnable = Runnable::observed_by(metrics, members);
     let (inspection, queue) = (Inspection::of(intake, runnable), queue.clone());
-    let (members, until) = (Arc::clone(members), tasks.shutdown().clone());
-    tasks.spawn("serve inspection", async move {
-        inspection.answer(queue, members, until).await;
-    });
+    tasks.keep("serve inspection", inspection.answer(queue, Arc::clone(members)));
 }
 
 /// Returns the waiting jobs to the queue, and finishes the others within `deadline`. Consumes
@@ -159,9 +156,7 @@ fn observe(queue: &Queue, sites: Sites, health: ServiceHealth, metrics: Metrics,
     let until = tasks.shutdown().clone();
     tasks.spawn("measure sites", site_counts::follow(metrics, sites, until));
     let until = tasks.shutdown().clone();
-    tasks.spawn("report readiness", async move {
-        health.follow(check, until).await;
-    });
+    tasks.keep_draining("report readiness", health.follow(check, until));
 }
 
 /// Builds the pipeline, from its last step to its first.
@@ -259,11 +254,8 @@ fn sources(
     let (directory, clock) = (queue_state.directory.clone(), Arc::clone(&deps.clock));
     let sources = Arc::new(Sources::new(directory, configured, deps.sealer.clone(), clock));
     metrics::observe_sources(&deps.metrics, &sources);
-    let (watching, until) = (Arc::clone(&sources).watch(), tasks.shutdown().token());
-    tasks.spawn("watch sources", until.run_until_cancelled_owned(watching));
-    let (trials, until) =
-        (Arc::clone(&sources).answer_trials(deps.queue.clone()), tasks.shutdown().token());
-    tasks.spawn("try sources", until.run_until_cancelled_owned(trials));
+    tasks.keep("watch sources", Arc::clone(&sources).watch());
+    tasks.keep("try sources", Arc::clone(&sources).answer_trials(deps.queue.clone()));
     sources
 }
 
@@ -301,8 +293,7 @@ fn limiter(
     let warm_ups = queue_state.warm_ups.clone();
     let limiter = Arc::new(Limiter::new(config, directory, saved, warm_ups, throttle, clock)?);
     limits::observe(&deps.metrics, &limiter);
-    let (keeping, until) = (Arc::clone(&limiter).keep(), tasks.shutdown().token());
-    tasks.spawn("store learned limits", until.run_until_cancelled_owned(keeping));
+    tasks.keep("store learned limits", Arc::clone(&limiter).keep());
     Ok(limiter)
 }
 

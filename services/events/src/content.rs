@@ -29,12 +29,9 @@ pub(crate) async fn start(
     deps: &Deps,
     tasks: &Tasks,
 ) -> Result<(), QueueError> {
-    let until = || tasks.shutdown().token();
-    let expiring = expire(log.clone(), Arc::clone(&deps.clock));
-    tasks.spawn("expire content", until().run_until_cancelled_owned(expiring));
+    tasks.keep("expire content", expire(log.clone(), Arc::clone(&deps.clock)));
     let stream = deps.queue.open_contents().await?;
-    let writing = ContentWriter { stream, log, forgotten, tally }.run();
-    tasks.spawn("write content", until().run_until_cancelled_owned(writing));
+    tasks.keep("write content", ContentWriter { stream, log, forgotten, tally }.run());
     Ok(())
 }
 

@@ -4,7 +4,6 @@
 //!
 //! Invariant: mail never waits for this service.
 
-mod batch;
 pub mod config;
 mod content;
 mod forgotten;

@@ -7,21 +7,19 @@
 
 mod entry;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use api::v1::Event;
 use futures_util::{Stream, StreamExt as _};
 use message_log::{Gap, MessageLog, Position, Refusal, Removed, Writer};
 use model::{Clock, Tenant, Timestamp};
-use queue::{Cursor, EventReader, QueueError, RecordedBatch, Since};
+use queue::{Cursor, QueueError, Since};
+use records::{Batch, Feed};
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::Deps;
-use crate::batch::decode;
 use crate::forgotten::{Applied, Forgotten};
 use crate::metrics::LogTally;
 
@@ -38,7 +36,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
 /// What the writer needs.
 struct Log {
     log: MessageLog,
-    reader: EventReader,
+    feed: Feed,
     forgotten: Forgotten,
     clock: Arc<dyn Clock>,
     tally: Arc<LogTally>,
@@ -47,21 +45,14 @@ struct Log {
 /// Starts the task that writes the log. Shutdown ends it at once: an open transaction is then written again.
 pub(crate) fn start(
     log: MessageLog,
+    feed: Feed,
     forgotten: Forgotten,
     tally: Arc<LogTally>,
     deps: &Deps,
     tasks: &Tasks,
 ) {
-    let until = || tasks.shutdown().token();
-    let log = Log {
-        log,
-        reader: deps.queue.event_reader(),
-        forgotten,
-        clock: Arc::clone(&deps.clock),
-        tally,
-    };
-    let writing = until().run_until_cancelled_owned(log.run());
-    tasks.spawn("write the message log", writing);
+    let log = Log { log, feed, forgotten, clock: Arc::clone(&deps.clock), tally };
+    tasks.keep("write the message log", log.run());
 }
 
 impl Log {
@@ -102,11 +93,11 @@ impl Log {
     async fn resume(&self, writer: &mut Writer) -> anyhow::Result<Cursor> {
         let stored = writer.cursor().await?;
         let stored: Option<Cursor> = stored.and_then(|cursor| cursor.parse().ok());
-        let (beginning, time) = self.reader.beginning().await?;
-        let end = self.reader.end().await?;
+        let (beginning, time) = self.feed.stream().beginning().await?;
+        let end = self.feed.stream().end().await?;
         match stored {
             Some(stored) if (beginning..=end).contains(&stored) => return Ok(stored),
-            None if self.reader.oldest().await?.is_none() => return Ok(beginning),
+            None if self.feed.stream().oldest().await?.is_none() => return Ok(beginning),
             Some(_) | None => {}
         }
         if let Some(Gap { since, until }) = writer.skip_to(&position(beginning, time)).await? {
@@ -121,13 +112,13 @@ impl Log {
 
     /// Writes the events after `cursor`. Returns if some of them were removed before they were read.
     async fn follow(&self, writer: &mut Writer, mut cursor: Cursor) -> anyhow::Result<()> {
-        let mut batches = pin!(self.reader.tail(Since::Cursor(cursor)).await?);
+        let mut batches = self.feed.tail(Since::Cursor(cursor)).await?;
         let mut next_expiry = Instant::now();
         let mut applied = Applied::default();
         loop {
             let gathered = gather(&mut batches).await?;
             let is_next = gathered.first().map(|it| it.cursor.before()) == Some(cursor);
-            if !is_next && !self.reader.reaches_back_to(Since::Cursor(cursor)).await? {
+            if !is_next && !self.feed.stream().reaches_back_to(Since::Cursor(cursor)).await? {
                 return Ok(());
             }
             let time = match gathered.last() {
@@ -137,16 +128,14 @@ impl Log {
                 }
                 None => {
                     let now = self.clock.now();
-                    if self.reader.end().await? != cursor {
+                    if self.feed.stream().end().await? != cursor {
                         continue;
                     }
                     now
                 }
             };
             self.make_room(writer, &mut applied).await?;
-            let erasures = &self.forgotten.erasures;
-            let events = gathered.into_iter().flat_map(|it| decode(it.payload, erasures));
-            self.store(writer, events.collect(), &position(cursor, time)).await?;
+            self.store(writer, &gathered, &position(cursor, time)).await?;
             if Instant::now() >= next_expiry {
                 next_expiry = Instant::now() + EXPIRY_INTERVAL;
                 if let Err(error) = writer.expire(time.min(self.clock.now())).await {
@@ -192,16 +181,22 @@ impl Log {
     async fn store(
         &self,
         writer: &mut Writer,
-        events: Vec<Event>,
+        batches: &[Batch],
         position: &Position,
     ) -> anyhow::Result<()> {
-        let audited: Vec<_> = events.iter().filter_map(entry::audit_record).collect();
+        let (mut audited, mut entries) = (Vec::new(), Vec::new());
+        for events in batches.iter().map(Batch::decode) {
+            // The audit trail outlives a tenant.
+            audited.extend(
+                events
+                    .current
+                    .iter()
+                    .chain(&events.of_removed_tenants)
+                    .filter_map(entry::audit_record),
+            );
+            entries.extend(events.current.into_iter().filter_map(entry::entry));
+        }
         let mut refusals = writer.write_audit(&audited).await?;
-        let was_removed =
-            |tenant: &Tenant, at| self.forgotten.directory.was_removed_since(tenant, at);
-        let kept =
-            events.into_iter().filter(|event| !api::is_of_removed_tenant(event, was_removed));
-        let entries: Vec<_> = kept.filter_map(entry::entry).collect();
         let count = entries.len();
         let counted_tags = |tenant: &Tenant| self.counted_tags(tenant);
         refusals.extend(writer.write(entries, position, counted_tags).await?);
@@ -228,15 +223,15 @@ fn position(cursor: Cursor, time: Timestamp) -> Position {
 
 /// The batches for one transaction. Empty if none comes within [`IDLE`].
 async fn gather(
-    batches: &mut (impl Stream<Item = Result<RecordedBatch, QueueError>> + Unpin),
-) -> anyhow::Result<Vec<RecordedBatch>> {
+    batches: &mut (impl Stream<Item = Result<Batch, QueueError>> + Unpin),
+) -> anyhow::Result<Vec<Batch>> {
     let (mut gathered, mut bytes) = (Vec::new(), 0);
     let mut next = timeout(IDLE, batches.next()).await;
     let until = Instant::now() + LINGER;
     while let Ok(batch) = next {
         let batch = batch.context("the events have ended")?;
         let batch = batch.context("read events")?;
-        bytes += batch.payload.len();
+        bytes += batch.size();
         gathered.push(batch);
         if bytes >= MAX_BYTES {
             break;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use message_log::MessageLog;
 use model::Clock;
 use queue::{Erasures, Queue};
+use records::Feed;
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
 use signing::Sealer;
 use telemetry::Metrics;
@@ -39,21 +40,22 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
     let tasks = Tasks::new(shutdown.child());
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
     let erasures = follow_erasures(&deps.queue, &tasks).await;
-    webhooks::start(config.webhooks, &deps, erasures.clone(), &tasks).await?;
+    let forgotten = Forgotten::follow(&deps.queue, erasures.clone(), &tasks).await;
+    let feed = Feed::new(&deps.queue, erasures.clone(), forgotten.directory.clone());
+    webhooks::start(config.webhooks, &deps, feed.clone(), erasures, &tasks).await?;
     if let Some(message_log) = deps.log.clone() {
-        let forgotten = Forgotten::follow(&deps.queue, erasures, &tasks).await;
         let tally = Arc::new(LogTally::new(&deps.metrics, Arc::clone(&deps.clock)));
         content::start(message_log.clone(), forgotten.clone(), Arc::clone(&tally), &deps, &tasks)
             .await?;
-        log::start(message_log, forgotten, tally, &deps, &tasks);
+        log::start(message_log, feed, forgotten, tally, &deps, &tasks);
     }
-    let until = tasks.shutdown().token();
-    tasks.spawn("keep time", until.run_until_cancelled_owned(deps.queue.keep_time()));
+    tasks.keep("keep time", deps.queue.keep_time());
     let queue = deps.queue;
     let readiness = move || {
         Readiness::ready_if(queue.is_connected(), "no nats-server is connected, so webhooks wait")
     };
-    tasks.spawn("report readiness", deps.health.follow(readiness, tasks.shutdown().clone()));
+    tasks
+        .keep_draining("report readiness", deps.health.follow(readiness, tasks.shutdown().clone()));
     tracing::info!("events service running");
     tasks.shutdown().requested().await;
     if let Err(busy) = tasks.finish(drain_deadline).await {

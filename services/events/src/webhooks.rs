@@ -32,7 +32,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::StoredWebhook;
 use model::Clock;
-use queue::{Directory, Erasures, EventReader, EventRecorder, Outbox, Outboxes};
+use queue::{Directory, Erasures, EventRecorder, Outbox, Outboxes, Topic};
+use records::Feed;
 use runtime::Tasks;
 
 use self::client::ClientSettings;
@@ -49,7 +50,7 @@ struct Shared {
     directory: Directory<StoredWebhook>,
     outboxes: Outboxes,
     room: Room,
-    reader: EventReader,
+    feed: Feed,
     erasures: Erasures,
     recorder: EventRecorder,
     client: Arc<ClientSettings>,
@@ -75,6 +76,7 @@ impl Shared {
 pub(crate) async fn start(
     config: WebhooksConfig,
     deps: &Deps,
+    feed: Feed,
     erasures: Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<()> {
@@ -82,20 +84,20 @@ pub(crate) async fn start(
     let client = Arc::new(ClientSettings::new(&config, deps)?);
     let outboxes = queue.open_outboxes().await.context("open the outboxes")?;
     let notices = outboxes.notices().await.context("follow the outboxes")?;
-    let tests = queue.webhook_tests().await.context("wait for tests")?;
+    let tests = queue.requests(Topic::WebhookTest).await.context("wait for tests")?;
     let (directory, follow) = queue.webhooks(api::read_webhook);
     tasks.spawn("follow webhooks", until().run_until_cancelled_owned(follow));
     let (running, heartbeats) = queue.webhook_senders();
-    tasks.spawn("find other senders", until().run_until_cancelled_owned(heartbeats));
+    tasks.keep("find other senders", heartbeats);
     let (recorder, record) = queue.event_recorder(api::encode_batch);
-    tasks.spawn("record events of webhooks", until().run_until_cancelled_owned(record));
+    tasks.keep("record events of webhooks", record);
     let testing = test_requests::answer(tests, Arc::clone(&client), tasks.clone());
-    tasks.spawn("answer tests", until().run_until_cancelled_owned(testing));
+    tasks.keep("answer tests", testing);
     let shared = Arc::new(Shared {
         directory,
         room: Room::new(outboxes.clone()),
         outboxes,
-        reader: queue.event_reader(),
+        feed,
         erasures,
         recorder,
         client,
@@ -104,9 +106,9 @@ pub(crate) async fn start(
         tally: Tally::new(&deps.metrics),
         tasks: tasks.clone(),
     });
-    tasks.spawn_vital("queue webhooks", fan_out::run(Arc::clone(&shared)));
+    tasks.keep_draining("queue webhooks", fan_out::run(Arc::clone(&shared)));
     let watching = gaps::watch(Arc::clone(&shared), running.clone());
-    tasks.spawn_vital("watch for gaps", watching);
+    tasks.keep("watch for gaps", watching);
     tasks.spawn_vital("run senders", senders::run(shared, running, notices));
     Ok(())
 }

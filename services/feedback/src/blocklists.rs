@@ -1,13 +1,12 @@
 //! Checks the sources and the sending domains against DNS blocklists, in rounds.
 //!
-//! One process of the cluster [claims](claim) a round. It [asks](query) each list, compares the answers with the last
+//! The process that leads runs them (ADR 71). It [asks](query) each list, compares the answers with the last
 //! [`results`], adds the [`evidence`] from recent events, records the [`changes`] as events, and stores the results.
 //!
 //! Invariants: a listing ends only when its list works and says so. The zone of a list can contain a paid key, so
 //! only the list's name leaves this module.
 
 mod changes;
-mod claim;
 pub(crate) mod config;
 mod evidence;
 pub(crate) mod gauges;
@@ -25,18 +24,18 @@ use api::v1::BlocklistStatus;
 use api::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 use model::{Clock, DirectoryRecord, Timestamp};
 use prost::Message as _;
-use queue::{Directory, EventReader, EventRecorder};
+use queue::{Directory, EventRecorder};
+use records::{Feed, Leader};
 use routing::Records;
 
-use self::claim::Claim;
 pub(crate) use self::list::List;
 use self::results::Earlier;
 use crate::sources::Sources;
 
-/// How often a process looks whether a round is due.
+/// How often the leader looks whether a round is due.
 const TICK: Duration = Duration::from_millis(500);
-/// How long after a round a change of the settings or the sources causes the next. Processes with different settings
-/// would otherwise query the lists without a pause.
+/// How long after a round a change of the settings or the sources causes the next. Lists count the queries of
+/// their users.
 const MIN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs the rounds that are due.
@@ -48,7 +47,7 @@ pub(crate) struct Checker {
     pub(crate) sources: Arc<Sources>,
     pub(crate) directory: Directory<DirectoryRecord>,
     pub(crate) records: Directory<BlocklistRecord>,
-    pub(crate) reader: EventReader,
+    pub(crate) feed: Feed,
     pub(crate) events: EventRecorder,
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -65,19 +64,22 @@ struct Round {
 
 impl Checker {
     /// Runs forever.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self, leader: Leader) {
         self.records.loaded().await;
         loop {
-            // Read the claim first: whoever has released it has stored its results before.
-            if let Some(claim) = Claim::if_free(&self.records, &*self.clock)
-                && let Some(round) = self.due()
-                && let Err(error) = claim.hold_during(self.check(round)).await
-            {
+            if let Some(Err(error)) = leader.during(self.check_if_due()).await {
                 let error = format!("{error:#}");
                 tracing::warn!(error, "blocklists not checked, trying again");
                 tokio::time::sleep(MIN_INTERVAL).await;
             }
             tokio::time::sleep(TICK).await;
+        }
+    }
+
+    async fn check_if_due(&self) -> anyhow::Result<()> {
+        match self.due() {
+            Some(round) => self.check(round).await,
+            None => Ok(()),
         }
     }
 
@@ -111,7 +113,7 @@ impl Checker {
         targets.extend(results::domains(&self.directory));
         let answers = query::ask_all(&self.dns, &self.lists, &targets).await;
         let mut found = results::judge(targets, &answers, &earlier, round.began);
-        evidence::add(&mut found, &self.lists, &self.reader, self.clock.now()).await;
+        evidence::add(&mut found, &self.lists, &self.feed, self.clock.now()).await;
         // Record the events first, so that none is lost. A process that repeats the round gives them the same ids.
         let number = round.based_on.unwrap_or_default();
         let changes = changes::events(&found, &earlier, &self.lists, number, round.began);
@@ -126,7 +128,6 @@ impl Checker {
             status: Some(status).filter(|_| !self.lists.is_empty()),
             inputs: round.inputs,
             request: round.request,
-            claimed_until: None,
         };
         let stored = self.records.put(BLOCKLIST_RESULTS, record.encode_to_vec(), round.based_on);
         stored.await.map(drop).context("store the results")

@@ -9,6 +9,7 @@ use classify::Classifier;
 use message_log::MessageLog;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
+use records::{Feed, Leader};
 use redis_state::History;
 use routing::{Providers, Records};
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks, serve_http};
@@ -107,12 +108,10 @@ impl Feedback {
         let Self { config, deps, listener, web } = self;
         let tasks = Tasks::new(shutdown.child());
         let background = Tasks::new(tasks.shutdown().clone());
-        let until = tasks.shutdown().token();
-        let keep_time = until.run_until_cancelled_owned(deps.queue.keep_time());
-        tasks.spawn("keep time", keep_time);
+        tasks.keep("keep time", deps.queue.keep_time());
         // Load the sending domains first, or mail to their addresses would be refused permanently.
         let Some(tenants) = load_tenants(&deps.queue, &background).await else {
-            return Ok(());
+            return tasks.failure().or(background.failure()).map_or(Ok(()), Err);
         };
         let addressees = Arc::new(addressees(&config, &deps, Arc::clone(&tenants)));
         let inbox = Arc::new(Inbox {
@@ -142,9 +141,12 @@ impl Feedback {
             let links = tracked_links(&config, &deps, &tenants, &tasks)?;
             let router = unsubscribe::router(inbox, tenants).merge(links);
             let serving = serve_http(listener, MAX_WEB_CONNECTIONS, tasks.clone(), router);
-            tasks.spawn("serve the unsubscribe page and links", serving);
+            tasks.keep_draining("serve the unsubscribe page and links", serving);
         }
-        tasks.spawn("report readiness", deps.health.follow(readiness, tasks.shutdown().clone()));
+        tasks.keep_draining(
+            "report readiness",
+            deps.health.follow(readiness, tasks.shutdown().clone()),
+        );
         tracing::info!(%address, "feedback listening");
         tasks.spawn_vital("read reports", Arc::new(reader).run(tasks.clone()));
         tasks.shutdown().requested().await;
@@ -154,7 +156,7 @@ impl Feedback {
         if let Err(busy) = background.finish(config.drain_deadline).await {
             tracing::warn!(%busy, "events may not all be recorded, their reports are read again");
         }
-        tasks.failure().map_or(Ok(()), Err)
+        tasks.failure().or(background.failure()).map_or(Ok(()), Err)
     }
 }
 
@@ -225,7 +227,6 @@ fn check_blocklists(
     };
     let (records, follow) = deps.queue.blocklists(api::read_blocklist_record);
     blocklists::gauges::observe(&deps.metrics, &records);
-    let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
     let checker = Checker {
         lists,
         interval: config.blocklists.interval,
@@ -233,15 +234,14 @@ fn check_blocklists(
         directory: sources.directory.clone(),
         sources,
         records,
-        reader: deps.queue.event_reader(),
-        events,
+        feed: Feed::for_counting(&deps.queue),
+        events: records::event_recorder(&deps.queue, background),
         clock: Arc::clone(&deps.clock),
     };
     let until = || background.shutdown().token();
     background.spawn("follow blocklists", until().run_until_cancelled_owned(follow));
-    background.spawn("check blocklists", until().run_until_cancelled_owned(checker.run()));
-    // Ends by itself, once the checker has.
-    background.spawn("record events of blocklists", record_events);
+    let leader = Leader::start(&deps.queue, "feedback", &deps.clock, background);
+    background.keep("check blocklists", checker.run(leader));
     Ok(())
 }
 
@@ -252,9 +252,7 @@ fn reader(
     tenants: Arc<Tenants>,
     background: &Tasks,
 ) -> anyhow::Result<Reader> {
-    let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
-    // Ends by itself, once the reader has.
-    background.spawn("record events", record_events);
+    let events = records::event_recorder(&deps.queue, background);
     Ok(Reader {
         reports: deps.queue.reports(),
         failures: FailureNotes { failures: deps.queue.failures(), host: deps.host.to_string() },

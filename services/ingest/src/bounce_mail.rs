@@ -79,7 +79,7 @@ impl Bouncer {
         };
         let until_shutdown = pulled.take_until(Box::pin(shutdown.requested()));
         let taking = until_shutdown.try_for_each_concurrent(CONCURRENCY, |failure| async move {
-            self.settle_one(failure).await;
+            runtime::contain("send a bounce mail", self.settle_one(failure)).await;
             Ok(())
         });
         taking.await

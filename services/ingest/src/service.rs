@@ -93,7 +93,7 @@ impl Ingest {
         let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
         let keys = Arc::new(Keys::new(config.keys(), directory.clone(), history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
-        tasks.spawn("keep uses of API keys", flush_uses);
+        tasks.keep_draining("keep uses of API keys", flush_uses);
         Access {
             directory,
             keys,
@@ -110,19 +110,11 @@ impl Ingest {
         let Services { routes, agent } =
             start_services(config.clone(), &access, routes, &deps, &tasks).await?;
         let Access { keys, memory, .. } = access;
-        let (keep_time, end) = (deps.queue.keep_time(), tasks.shutdown().clone());
-        tasks.spawn("keep time", async move {
-            tokio::select! {
-                () = keep_time => {}
-                () = end.requested() => {}
-            }
-        });
+        tasks.keep("keep time", deps.queue.keep_time());
         let tls = certificate.as_ref().map(|one| one.server(&["h2", "http/1.1"]));
         if let Some(certificate) = certificate {
             certificate.observe(&deps.metrics);
-            let following = tasks.shutdown().token();
-            let following = following.run_until_cancelled_owned(certificate.follow());
-            tasks.spawn("follow the certificate", following);
+            tasks.keep("follow the certificate", certificate.follow());
         }
         tracing::info!(address = %listener.local_addr()?, "ingest listening");
         let clients = Tasks::new(tasks.shutdown().clone());
@@ -136,7 +128,7 @@ impl Ingest {
             tracing::warn!(%busy, "ingest stopped at its deadline");
         }
         deps.history.catch_up(REDIS_FLUSH_TIMEOUT).await;
-        tasks.failure().map_or(Ok(()), Err)
+        tasks.failure().or(clients.failure()).map_or(Ok(()), Err)
     }
 }
 
@@ -162,7 +154,7 @@ async fn start_services(
     let largest_call = Memory::largest_call(config.memory);
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
     let bouncer = bouncer(deps, directory.clone(), agent.clone(), tasks).await?;
-    tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
+    tasks.keep_draining("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let routes = routes
         .add_service(health)
         .add_service(reflection().build_v1().context("describe the API")?)

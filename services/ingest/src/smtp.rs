@@ -104,7 +104,7 @@ impl SmtpListeners {
                 settings: settings(config, &hostname, mode, self.tls.clone()),
                 mode,
             });
-            clients.spawn("smtp listener", listening.serve(listener, clients.clone()));
+            clients.keep("smtp listener", listening.serve(listener, clients.clone()));
         }
         Ok(())
     }
@@ -172,11 +172,7 @@ struct SmtpListener {
 impl SmtpListener {
     async fn serve(self: Arc<Self>, listener: TcpListener, clients: Tasks) {
         loop {
-            let accepted = tokio::select! {
-                () = clients.shutdown().requested() => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
+            match listener.accept().await {
                 Ok((stream, address)) => {
                     let session =
                         Arc::clone(&self).run_session(stream, address, clients.shutdown().child());

@@ -23,7 +23,7 @@ use cli::client::{
 };
 use cli::print::{EXIT_REFUSED, Failure, print, print_unescaped};
 use cli::{classify, load, verify};
-use runtime::{Shutdown, Tasks};
+use runtime::Tasks;
 use telemetry::Telemetry;
 
 use crate::config::{Config, keys, reference};
@@ -284,14 +284,14 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
     telemetry.start_logs(config.log.format, filter)?;
     runtime::raise_open_files();
     let mut observed = Observed::of(&telemetry);
-    // The health port answers until the process exits, also while the services shut down.
-    let port_tasks = Tasks::new(Shutdown::default());
     let run = async |shutdown| {
+        // The health port answers until the process exits, also while the services shut down.
+        let port_tasks = Tasks::outliving(&shutdown);
         if service.has_health_port() {
             observed.health_address =
                 health_port::start(&config.health, observed.clone(), &port_tasks).await?;
         }
-        match service {
+        let ended = match service {
             Service::Ingest => serve::ingest(config, observed, shutdown).await,
             Service::Delivery => serve::delivery(config, observed, additions, shutdown).await,
             Service::Feedback => serve::feedback(config, observed, shutdown).await,
@@ -301,7 +301,8 @@ async fn run_service(service: Service, config: Config, additions: Additions) -> 
             Service::Unread => unread::run(&config).await,
             Service::Mailsim => serve::mailsim(config, observed, shutdown).await,
             Service::All(args) => serve::all(config, observed, args, additions, shutdown).await,
-        }
+        };
+        port_tasks.failure().map_or(ended, Err)
     };
     let ended = serve::run_until_signal(run).await;
     telemetry.end().await;

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use api::v1::{WatchRequest, WatchResponse};
+use api::v1::{GuardAction, GuardPolicy, SetGuardPolicyRequest, WatchRequest, WatchResponse};
 use clap::Args;
 use cli::client::{ApiClient, ServerArgs, refuse_flags};
 use cli::print::{print, print_stderr};
@@ -80,6 +80,7 @@ async fn run_cluster(args: &DemoArgs, shutdown: &Shutdown) -> anyhow::Result<Exi
     let ledger = stack.ledger();
     let demonstrate = async {
         let admin = ApiClient::new(&ServerArgs::new(stack.url(), admin_key))?;
+        switch_off_the_guard(&admin).await?;
         let records = send_and_watch(args, &mut stack, admin.clone(), &tasks).await?;
         let statistics = match stack.postgres() {
             Ok(_) => Some(Statistics::read(&admin, &ledger).await?),
@@ -147,6 +148,14 @@ async fn start(args: &DemoArgs, dir: std::path::PathBuf, admin_key: &str) -> any
         stack.start_worker(&worker(number))?;
     }
     Ok(stack)
+}
+
+/// The guard would pause the newsletter, because a tenth of the demo's addresses are dead.
+async fn switch_off_the_guard(admin: &ApiClient) -> anyhow::Result<()> {
+    let policy = Some(GuardPolicy { action: GuardAction::Off.into(), ..GuardPolicy::default() });
+    let set =
+        admin.reputation().set_guard_policy(SetGuardPolicyRequest { policy, merge: true }).await;
+    set.map(drop).context("set the guard's policy")
 }
 
 fn worker(number: usize) -> String {

@@ -77,14 +77,13 @@ pub(crate) async fn ingest(
     observed: Observed,
     shutdown: Shutdown,
 ) -> anyhow::Result<()> {
-    let background = Tasks::new(Shutdown::default());
+    let background = Tasks::outliving(&shutdown);
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let (deps, control) = deps::api(&config, &queue, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest, deps).await?;
     let ended = serve_api(ingest, control, shutdown).await;
-    close(&queue, &background).await;
-    ended
+    close(&queue, &background).await.and(ended)
 }
 
 /// Runs ingest, with the calls of control on its port.
@@ -106,14 +105,13 @@ pub(crate) async fn delivery(
     additions: Additions,
     shutdown: Shutdown,
 ) -> anyhow::Result<()> {
-    let background = Tasks::new(Shutdown::default());
+    let background = Tasks::outliving(&shutdown);
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let hook = additions.hook;
     let deps = deps::delivery(&config, &queue, suppressions, &observed, &background, hook).await?;
     let ended = Delivery::prepare(config.delivery, deps, &deps::host_name())?.run(shutdown).await;
-    close(&queue, &background).await;
-    ended
+    close(&queue, &background).await.and(ended)
 }
 
 /// Runs the feedback service.
@@ -123,13 +121,12 @@ pub(crate) async fn feedback(
     shutdown: Shutdown,
 ) -> anyhow::Result<()> {
     config.domains.check_returns()?;
-    let background = Tasks::new(Shutdown::default());
+    let background = Tasks::outliving(&shutdown);
     let queue = deps::queue_of_feedback(&config, &observed, &background, &shutdown).await?;
     let deps = deps::feedback(&config, &queue, &observed).await?;
     let deps = deps.context("use domains.return_path_host")?;
     let ended = Feedback::bind(config.feedback, deps).await?.run(shutdown).await;
-    close(&queue, &background).await;
-    ended
+    close(&queue, &background).await.and(ended)
 }
 
 /// Runs the proxy.
@@ -148,12 +145,11 @@ pub(crate) async fn events(
     observed: Observed,
     shutdown: Shutdown,
 ) -> anyhow::Result<()> {
-    let background = Tasks::new(Shutdown::default());
+    let background = Tasks::outliving(&shutdown);
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let deps = deps::events(&config, &queue, &observed)?;
     let ended = events::run(config.events, deps, shutdown).await;
-    close(&queue, &background).await;
-    ended
+    close(&queue, &background).await.and(ended)
 }
 
 /// Runs the web console.
@@ -236,7 +232,7 @@ async fn services(
     additions: Additions,
     shutdown: Shutdown,
 ) -> anyhow::Result<()> {
-    let background = Tasks::new(Shutdown::default());
+    let background = Tasks::outliving(&shutdown);
     let services = Tasks::new(shutdown.clone());
     let queue = deps::queue(&config, &background, &shutdown).await?;
     let feedback = match deps::feedback(&config, &queue, &observed).await? {
@@ -298,15 +294,16 @@ async fn services(
     if let Err(busy) = services.finish(config.delivery.drain_deadline + SHUTDOWN_GRACE).await {
         tracing::warn!(%busy, "services stopped at their deadline");
     }
-    close(&queue, &background).await;
+    close(&queue, &background).await?;
     services.failure().map_or(Ok(()), Err)
 }
 
-/// Stops the background tasks, and then the queue that they use.
-async fn close(queue: &Queue, background: &Tasks) {
+/// Stops the background tasks, and then the queue that they use. Returns the failure of a vital one.
+async fn close(queue: &Queue, background: &Tasks) -> anyhow::Result<()> {
     background.shutdown().request();
     if let Err(busy) = background.finish(SHUTDOWN_GRACE).await {
         tracing::debug!(%busy, "background tasks ended with the process");
     }
     queue.close().await;
+    background.failure().map_or(Ok(()), Err)
 }

@@ -10,7 +10,7 @@ const MESSAGES: usize = 600;
 const WORKERS: usize = 3;
 const CONNECTIONS: u32 = 6;
 /// The log messages that are expected while the queue is down.
-pub(crate) const LOGGED_WITHOUT_A_QUEUE: [&str; 13] = [
+pub(crate) const LOGGED_WITHOUT_A_QUEUE: [&str; 15] = [
     "events not stored yet, publishing again",
     "job lease lost, leaving the job to redelivery",
     "job leases not confirmed by the nats-server",
@@ -24,6 +24,8 @@ pub(crate) const LOGGED_WITHOUT_A_QUEUE: [&str; 13] = [
     "cancellations not followed, trying again",
     "suppression list not followed, trying again",
     "records not followed, trying again",
+    "guard interrupted, trying again",
+    "lease of the leader not stored, trying again",
 ];
 
 #[tokio::test]

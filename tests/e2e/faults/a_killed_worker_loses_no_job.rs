@@ -35,7 +35,9 @@ async fn a_killed_worker_loses_no_job() -> anyhow::Result<()> {
         config.delivery.limits.connections = CONNECTIONS;
         config.delivery.retry_delays = vec![RETRY.into()];
     });
-    let mut cluster = setup.start_with(WORKERS).await?;
+    let mut cluster = setup.administered().start_with(WORKERS).await?;
+    // A tenth of the addresses are dead, and all must be tried.
+    cluster.administer("guard set --action off").await?;
     let api = cluster.api(0)?;
     let mut events = api.events().await?;
     let (mut books, mut accepted, mut killed) = (Books::default(), Vec::new(), Vec::new());

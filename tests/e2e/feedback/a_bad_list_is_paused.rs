@@ -1,5 +1,5 @@
 //! The guard pauses mail to a bad list, with or without a campaign, and other mail goes on. Its figures are those of
-//! the ledger, although feedback is killed and runs twice.
+//! the ledger, although its leader changes twice, once by a kill.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use api::v1::{
 };
 use mailsim::ledger::Entry;
 use model::{Clock as _, SystemClock};
-use postrider::local::{Service, free_port};
+use postrider::local::Service;
 use tests::{ADMIN_KEY, Api, Cluster, PATIENCE, Setup, eventually, letter, sized, submit_all};
 use tonic::Code;
 
@@ -35,13 +35,11 @@ async fn a_bad_list_is_paused() -> anyhow::Result<()> {
     let setup =
         setup.allowing("mail paused by the guard").allowing("mail is above a line of the guard");
     let mut cluster = setup.start_with(2).await?;
-    let problems = reputation(&cluster.admin()?).await?.problems;
-    assert!(problems.concat().contains("The guard does not run"), "{problems:?}");
     cluster.stack()?.start_feedback().await?;
     for (number, tenant) in TENANTS.iter().enumerate() {
         cluster.stack()?.add_domain(number, &format!("{tenant}.example")).await?;
     }
-    cluster.logged("feedback", "guard leading").await?;
+    cluster.logged("ingest", "guard leading").await?;
 
     policies_are_set(&cluster).await?;
     a_campaign_stops_after_its_first_portion(&cluster).await?;
@@ -55,6 +53,30 @@ async fn a_bad_list_is_paused() -> anyhow::Result<()> {
     println!("campaign: {tried} of {} were tried", list_size());
     assert!(tried <= portion(), "{tried}");
     a_campaign_is_released_for_good(&cluster).await?;
+    cluster.finish().await
+}
+
+/// Addresses that are refused at once need no return path, and no process but ingest.
+#[tokio::test]
+async fn a_bad_list_is_paused_without_feedback() -> anyhow::Result<()> {
+    let mut cluster = Setup::new(PROGRAM).allowing("mail paused by the guard").start().await?;
+    cluster.reconfigure(|config| {
+        config.domains.return_path_host.clear();
+        config.domains.spf_include.clear();
+    })?;
+    cluster.stack()?.start_ingest().await?;
+    cluster.start_workers(1).await?;
+    cluster.logged("ingest", "guard leading").await?;
+    let api = cluster.api(ACME)?;
+    submit_all(&api, bad_list("spring").take(200).map(|to| campaign(ACME, "spring", &to)), drop)
+        .await?;
+    cluster.logged("ingest", "mail paused by the guard").await?;
+    // A worker may send the first messages before it has heard of the pause.
+    eventually("the campaign waits", PATIENCE, async || {
+        api.submit(campaign(ACME, "spring", "ann+late@gmail.example")).await?;
+        Ok(findings(&api).await?.pop().filter(|finding| finding.is_paused && finding.waiting > 0))
+    })
+    .await?;
     cluster.finish().await
 }
 
@@ -138,20 +160,17 @@ async fn mail_without_labels_is_paused_by_choice(cluster: &mut Cluster) -> anyho
         eventually("a warning", PATIENCE, async || Ok(findings(&api).await?.pop())).await?;
     assert!(!warning.is_paused && warning.reason.ends_with("the line is 10 %"), "{warning:?}");
 
-    // A second process takes over, and is killed with counts that it has not stored.
-    let listen = free_port()?.to_string();
-    cluster.start_service(&Service {
-        environment: &[("POSTRIDER__FEEDBACK__LISTEN", listen.as_str())],
-        ..Service::new("feedback-2", "feedback")
-    })?;
-    cluster.logged("feedback-2", "guard leading").await?;
+    // A second process takes over from one that stops, and is killed with counts that it has not stored.
+    cluster.another_ingest().await?;
+    assert!(!cluster.log("ingest-2")?.contains("guard leading"));
+    cluster.take("ingest")?.stop(PATIENCE).await?;
+    cluster.logged("ingest-2", "guard leading").await?;
+    cluster.start_service(&Service::new("ingest-3", "ingest"))?;
+    cluster.logged("ingest-3", "ingest listening").await?;
+    let api = cluster.api(GLOBEX)?;
     submit_all(&api, list.by_ref().take(100), drop).await?;
-    cluster.kill("feedback-2").await?;
-    cluster.start_service(&Service {
-        environment: &[("POSTRIDER__FEEDBACK__LISTEN", listen.as_str())],
-        ..Service::new("feedback-3", "feedback")
-    })?;
-    cluster.logged("feedback-3", "guard leading").await?;
+    cluster.kill("ingest-2").await?;
+    cluster.logged("ingest-3", "guard leading").await?;
     cluster.administer("guard set --tenant globex --action pause").await?;
     submit_all(&api, list, drop).await?;
     let finding = eventually("the rest of the list is paused", PATIENCE, async || {

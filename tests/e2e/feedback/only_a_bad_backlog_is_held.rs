@@ -22,13 +22,24 @@ async fn only_a_bad_backlog_is_held() -> anyhow::Result<()> {
         .allowing("mail is above a line of the guard");
     let mut cluster = setup.start_with(1).await?;
     cluster.start_service(&Service::new("events", "events-service"))?;
-    let api = cluster.api(0)?;
+    cluster.logged("ingest", "guard leading").await?;
     let customers = ["ann+logged@gmail.example", "ann+seen@gmail.example"];
-    // The guard does not run yet, so only the message log knows the first customer.
-    let receipt = api.submit(letter(customers[0])).await?.message_id;
-    api.has_event(&receipt, EventKind::Delivered).await?;
-    cluster.stack()?.start_feedback().await?;
-    cluster.logged("feedback", "guard leading").await?;
+    // The guard forgets the first customer when it restarts, so only the message log knows her.
+    cluster.api(0)?.submit(letter(customers[0])).await?;
+    eventually("the guard has stored its position", PATIENCE, async || {
+        let found =
+            cluster.admin()?.reputation().get_reputation(GetReputationRequest::default()).await?;
+        let mut results =
+            found.into_inner().sources.into_iter().filter_map(|source| source.results);
+        Ok(results.any(|results| results.tried == 1).then_some(()))
+    })
+    .await?;
+    cluster.take("ingest")?.stop(PATIENCE).await?;
+    cluster.start_service(&Service::new("ingest-2", "ingest"))?;
+    for text in ["ingest listening", "guard leading"] {
+        cluster.logged("ingest-2", text).await?;
+    }
+    let api = cluster.api(0)?;
     let receipt = api.submit(letter(customers[1])).await?.message_id;
     api.has_event(&receipt, EventKind::Delivered).await?;
 
@@ -43,7 +54,7 @@ async fn only_a_bad_backlog_is_held() -> anyhow::Result<()> {
         }
     });
     submit_all(&api, list, drop).await?;
-    cluster.logged("feedback", "mail paused by the guard").await?;
+    cluster.logged("ingest-2", "mail paused by the guard").await?;
     let later = api.submit(letter("ann+later@gmail.example")).await?;
     api.has_event(&later.message_id, EventKind::Delivered).await?;
 

@@ -18,7 +18,7 @@ const STALLED: &str = r#"reader="stalled""#;
 
 #[tokio::test]
 async fn nothing_fills_up_unseen() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).allowing(LOSING);
+    let setup = Setup::new(PROGRAM).allowing(LOSING).removing_events();
     let mut cluster = setup.start_with(0).await?;
     limit_memory(&cluster.stack()?.redis().url, REDIS_LIMIT).await?;
     let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);

@@ -151,6 +151,7 @@ async fn a_reply_affects_only_its_message() -> anyhow::Result<()> {
     let cases = cases();
     let record = tempfile::tempdir()?;
     let setup = Setup::new(PROGRAM)
+        .administered()
         .allowing("job leases not confirmed by the nats-server")
         .allowing("redis does not answer, each worker keeps to its share of the limits")
         .allowing("redis does not answer, going on without histories")
@@ -167,6 +168,8 @@ async fn a_reply_affects_only_its_message() -> anyhow::Result<()> {
             config.mailsim.providers = cases.iter().map(Case::provider).collect();
         });
     let cluster = setup.start_with(1).await?;
+    // Many of the replies say that the address is dead, and all mail must be tried.
+    cluster.administer("guard set --action off").await?;
     let api = cluster.api(0)?;
     let letters = cases.iter().flat_map(Case::letters).collect();
     let ended = deliver_all(&api, letters, TIMEOUT).await?;

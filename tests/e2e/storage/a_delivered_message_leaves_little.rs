@@ -21,7 +21,7 @@ const REDIS_BYTES: &str = "local sum = 0 \
 
 #[tokio::test]
 async fn a_delivered_message_leaves_little() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(1).await?;
+    let mut cluster = Setup::new(PROGRAM).removing_events().start_with(1).await?;
     let (api, redis) = (cluster.api(0)?, cluster.stack()?.redis().url.clone());
     let nats = cluster.nats_url()?;
     // Compression begins three seconds after ingest's first heartbeat.

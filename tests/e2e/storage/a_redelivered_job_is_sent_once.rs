@@ -78,7 +78,10 @@ impl Worker {
 
 #[tokio::test]
 async fn a_killed_server_puts_leases_in_doubt() -> anyhow::Result<()> {
-    let mut cluster = Setup::new(PROGRAM).start_with(0).await?;
+    let setup = Setup::new(PROGRAM)
+        .allowing("guard interrupted, trying again")
+        .allowing("lease of the leader not stored, trying again");
+    let mut cluster = setup.start_with(0).await?;
     let url = cluster.nats_url()?.to_owned();
     let (_first, ours) = Worker::with_jobs(&url).await?;
     cluster.stack()?.nats_mut()[0].kill_and_restart().await?;

@@ -72,7 +72,7 @@ async fn there_are_no_events_since_a_far_future() -> anyhow::Result<()> {
 #[tokio::test]
 async fn an_expired_cursor_is_refused() -> anyhow::Result<()> {
     // The purge can remove an audit entry before the open watch has read it.
-    let setup = Setup::new(PROGRAM).allowing("watch interrupted");
+    let setup = Setup::new(PROGRAM).allowing("watch interrupted").removing_events();
     let cluster = setup.start_with(0).await?;
     let (api, verbs) = (cluster.api(0)?, cluster.verbs()?);
     let mut events = api.messages().watch(WatchRequest::default()).await?;

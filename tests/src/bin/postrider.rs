@@ -1,5 +1,5 @@
 //! The program under test. It has the real `main` and allocator, and a hook that crashes on some
-//! recipients.
+//! recipients. The vital task that `POSTRIDER_TEST_PANIC` names panics.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,6 +30,9 @@ impl Hook for Poison {
 fn main() -> ExitCode {
     #[cfg(feature = "sabotage")]
     sabotage();
+    if let Some(task) = runtime::environment("POSTRIDER_TEST_PANIC") {
+        runtime::doom(task);
+    }
     postrider::main_with(Additions { hook: Some(Arc::new(Poison)) })
 }
 

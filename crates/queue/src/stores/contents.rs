@@ -96,7 +96,7 @@ impl Contents {
     ) -> Result<impl Stream<Item = Result<PulledContent, QueueError>> + Send + use<>, QueueError>
     {
         let config = pull::Config {
-            durable_name: Some("keepers".to_owned()),
+            durable_name: Some("message-log".to_owned()),
             ack_policy: AckPolicy::Explicit,
             ..pull::Config::default()
         };

@@ -111,7 +111,7 @@ impl Failures {
     ) -> Result<impl Stream<Item = Result<PulledFailure, QueueError>> + Send + use<>, QueueError>
     {
         let config = pull::Config {
-            durable_name: Some("tellers".to_owned()),
+            durable_name: Some("bounce-mail".to_owned()),
             ack_policy: AckPolicy::Explicit,
             ack_wait: self.ack_wait,
             max_ack_pending: MAX_ACK_PENDING,

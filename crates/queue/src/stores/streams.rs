@@ -44,6 +44,8 @@ pub(crate) const TLS_POLICIES: &str = "tls-policies";
 pub const TLS_POLICIES_AGE: Duration = Duration::from_secs(35 * 86_400);
 /// The bucket of the guard: its policies, and what it has counted.
 pub(crate) const GUARD: &str = "guard";
+/// The bucket with the lease of each service's leader.
+pub(crate) const LEADERS: &str = "leaders";
 /// The bucket of operators' orders.
 pub(crate) const ORDERS: &str = "orders";
 /// The bucket of webhooks.
@@ -98,7 +100,7 @@ pub(crate) async fn set_up(
     ensure_bucket(jetstream, ERASURES, erasures::age(max_age, settings), settings).await?;
     ensure_stream(jetstream, suppressions(settings)).await?;
     ensure_stream(jetstream, opt_outs::stream(settings)).await?;
-    for bucket in [DIRECTORY, GUARD, ORDERS, ENDPOINTS, WARM_UPS] {
+    for bucket in [DIRECTORY, GUARD, LEADERS, ORDERS, ENDPOINTS, WARM_UPS] {
         ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
     }
     ensure_bucket(jetstream, LOGOUTS, LOGOUTS_AGE, settings).await?;
@@ -297,6 +299,7 @@ pub(crate) async fn missing(
         format!("KV_{ERASURES}"),
         format!("KV_{DIRECTORY}"),
         format!("KV_{GUARD}"),
+        format!("KV_{LEADERS}"),
         format!("KV_{LOGOUTS}"),
         format!("KV_{WARM_UPS}"),
         SUPPRESSIONS.to_owned(),

@@ -1,11 +1,11 @@
-//! Checks the DNS records of all sending domains regularly.
+//! Checks the DNS records of all sending domains regularly, in the process that leads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use model::{DomainState, KeyStage, SendingDomain, Timestamp};
-use runtime::Shutdown;
+use records::Leader;
 
 use crate::domains::Domains;
 
@@ -17,31 +17,32 @@ const EAGER_PERIOD: Duration = Duration::from_secs(86_400);
 const CONCURRENCY: usize = 8;
 
 /// Checks each domain once per `interval`, and 60 times as often while its records are awaited.
-pub(crate) async fn run(domains: Arc<Domains>, interval: Duration, shutdown: Shutdown) {
+pub(crate) async fn run(domains: Arc<Domains>, interval: Duration, leader: Leader) {
     let mut ticks = tokio::time::interval(interval / SLICES);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     for slice in (0..SLICES).cycle() {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = shutdown.requested() => return,
-        }
-        let now = domains.clock.now();
-        let mut due = domains.list(None);
-        due.retain(|found| {
-            let age = now.duration_since(last_change(&found.domain)).unsigned_abs();
-            slice == slice_of(&found.domain) || awaits_records(&found.domain) && age < EAGER_PERIOD
-        });
-        let checks = stream::iter(&due).for_each_concurrent(CONCURRENCY, async |found| {
+        ticks.tick().await;
+        leader.during(check_slice(&domains, slice)).await;
+    }
+}
+
+async fn check_slice(domains: &Domains, slice: u32) {
+    let now = domains.clock.now();
+    let mut due = domains.list(None);
+    due.retain(|found| {
+        let age = now.duration_since(last_change(&found.domain)).unsigned_abs();
+        slice == slice_of(&found.domain) || awaits_records(&found.domain) && age < EAGER_PERIOD
+    });
+    let checks = stream::iter(&due).for_each_concurrent(CONCURRENCY, async |found| {
+        let checking = async {
             if let Err(error) = domains.recheck(found).await {
                 // A concurrent change, or the queue is unavailable. The next check retries.
                 tracing::debug!(domain = %found.domain.name, %error, "domain not checked");
             }
-        });
-        tokio::select! {
-            () = checks => {}
-            () = shutdown.requested() => return,
-        }
-    }
+        };
+        runtime::contain("check a domain", checking).await;
+    });
+    checks.await;
 }
 
 /// Whether the domain waits for DNS records to be published.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::{Clock, DirectoryRecord};
 use queue::{Directory, Queue};
+use records::Leader;
 use routing::Records;
 use runtime::Tasks;
 use signing::Sealer;
@@ -33,12 +34,11 @@ pub(crate) fn start(
     deps: DomainDeps,
     queue: &Queue,
     directory: Directory<DirectoryRecord>,
+    leader: Leader,
     clock: Arc<dyn Clock>,
     tasks: &Tasks,
 ) -> Arc<Domains> {
-    let (events, record_events) = queue.event_recorder(api::encode_batch);
-    // This task ends when the last recorder is dropped.
-    tasks.spawn("record events of domains", record_events);
+    let events = records::event_recorder(queue, tasks);
     let domains = Arc::new(Domains {
         directory,
         sealer: deps.sealer,
@@ -50,8 +50,6 @@ pub(crate) fn start(
         tasks: tasks.clone(),
     });
     domains.check_secret();
-    let until = tasks.shutdown().clone();
-    let rechecking = recheck::run(Arc::clone(&domains), deps.check_interval, until);
-    tasks.spawn("check domains", rechecking);
+    tasks.keep("check domains", recheck::run(Arc::clone(&domains), deps.check_interval, leader));
     domains
 }

@@ -1,8 +1,7 @@
 //! The guard: counts the results of all mail, and pauses what is above a line (ADR 61). The rule is in
 //! [`reputation::guard`].
 //!
-//! One feedback process leads: it follows the events, and stores the position every few seconds. Another takes over
-//! when that stops, and a new process takes over at once.
+//! It runs in the process that leads (ADR 71), follows the events, and stores its position every few seconds.
 //!
 //! Invariant: each batch of events counts once, wherever a process is killed. A tenant's record has the cursor that its
 //! counts reach to, and is replaced only at the revision that was read. The position is stored after all of them.
@@ -20,8 +19,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use message_log::MessageLog;
-use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant, Timestamp};
-use queue::{ChangeError, Cursor, Directory, EventReader, Queue, RecordedBatch, Since};
+use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant};
+use queue::{ChangeError, Cursor, Directory, Queue};
+use records::{Batch, Feed, Leader};
 use reputation::guard::{
     Backlogs, GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
     Readers, Repeats,
@@ -37,8 +37,6 @@ use self::tally::Tally;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two stores of the counts.
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the position must stay the same before another process takes over.
-const TAKEOVER_DELAY: Duration = Duration::from_secs(15);
 /// The time between two searches for the records of tenants that no longer send.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// How many records are stored at once.
@@ -48,6 +46,7 @@ const CONCURRENCY: usize = 16;
 pub(crate) fn start(
     queue: &Queue,
     directory: &Directory<DirectoryRecord>,
+    leader: Leader,
     log: Option<MessageLog>,
     clock: &Arc<dyn Clock>,
     tasks: &Tasks,
@@ -57,34 +56,32 @@ pub(crate) fn start(
     tasks.spawn("follow the guard", until().run_until_cancelled_owned(follow));
     let (orders, follow) = queue.orders(api::read_order);
     tasks.spawn("follow orders", until().run_until_cancelled_owned(follow));
-    let (events, record_events) = queue.event_recorder(api::encode_batch);
-    tasks.spawn("record events of the guard", record_events);
+    let events = records::event_recorder(queue, tasks);
     let guard = Guard {
         records,
         directory: directory.clone(),
-        reader: queue.event_reader(),
+        feed: Feed::for_counting(queue),
         pauses: Pauses { orders, events, log },
         readers: Readers::default(),
         clock: Arc::clone(clock),
-        own_revision: None,
     };
-    tasks.spawn("guard", until().run_until_cancelled_owned(guard.run()));
+    tasks.keep("guard", guard.run(leader));
 }
 
 struct Guard {
     records: Directory<GuardRecord>,
     directory: Directory<DirectoryRecord>,
-    reader: EventReader,
+    feed: Feed,
     pauses: Pauses,
     readers: Readers,
     clock: Arc<dyn Clock>,
-    /// The revision of the position that this process has stored last, or has begun from.
-    own_revision: Option<u64>,
 }
 
 /// What the leader has counted.
 struct Lead {
     position: Position,
+    /// The revision of the stored position.
+    revision: Option<u64>,
     /// The last batch that is counted.
     reached: Cursor,
     /// The tenants that have a finding, or have had mail since the last store.
@@ -95,10 +92,10 @@ struct Lead {
 }
 
 impl Guard {
-    async fn run(mut self) {
+    async fn run(mut self, leader: Leader) {
         tokio::join!(self.records.loaded(), self.pauses.orders.loaded());
         loop {
-            if let Err(error) = self.lead().await {
+            if let Some(Err(error)) = leader.during(self.lead()).await {
                 match error.downcast_ref::<ChangeError>() {
                     Some(ChangeError::Outdated) => {
                         tracing::debug!("another process has changed the guard's records")
@@ -109,38 +106,16 @@ impl Guard {
                     ),
                 }
             }
-            self.wait_for_turn().await;
-        }
-    }
-
-    /// Waits for as long as another process leads.
-    async fn wait_for_turn(&self) {
-        let (mut seen, mut seen_at) = (self.revision(), Instant::now());
-        loop {
             sleep(REVIEW_INTERVAL).await;
-            let revision = self.revision();
-            if revision != seen {
-                (seen, seen_at) = (revision, Instant::now());
-            }
-            if revision == self.own_revision || seen_at.elapsed() >= TAKEOVER_DELAY {
-                return;
-            }
         }
     }
 
-    fn revision(&self) -> Option<u64> {
-        self.records.get(POSITION_KEY).map(|record| record.revision)
-    }
-
-    /// Counts and reviews until another process takes over.
+    /// Counts and reviews until something fails.
     async fn lead(&mut self) -> anyhow::Result<()> {
         let mut lead = self.take_over().await?;
         tracing::info!("guard leading");
-        let since = match self.reader.reaches_back_to(Since::Cursor(lead.reached)).await? {
-            true => Since::Cursor(lead.reached),
-            false => Since::Time(Timestamp::UNIX_EPOCH),
-        };
-        let mut batches = Box::pin(self.reader.tail(since).await.context("follow events")?);
+        let since = self.feed.resume(lead.reached).await?;
+        let mut batches = self.feed.tail(since).await.context("follow events")?;
         let (mut store_at, mut sweep_at) = (Instant::now() + STORE_INTERVAL, Instant::now());
         loop {
             let mut review = pin!(sleep_until(Instant::now() + REVIEW_INTERVAL));
@@ -148,12 +123,8 @@ impl Guard {
                 tokio::select! {
                     biased;
                     () = &mut review => break,
-                    batch = batches.try_next() => self.count(&mut lead, batch?.context("read events")?),
+                    batch = batches.try_next() => self.count(&mut lead, &batch?.context("read events")?),
                 }
-            }
-            if self.revision() != self.own_revision {
-                tracing::info!("guard handed over to another process");
-                return Ok(());
             }
             if Instant::now() >= sweep_at {
                 self.sweep(&mut lead).await?;
@@ -168,17 +139,18 @@ impl Guard {
     }
 
     /// Goes on from the stored position, and claims it. The very first leader judges no mail from before its time.
-    async fn take_over(&mut self) -> anyhow::Result<Lead> {
+    async fn take_over(&self) -> anyhow::Result<Lead> {
         let record = self.records.get(POSITION_KEY);
-        self.own_revision = record.as_ref().map(|record| record.revision);
+        let revision = record.as_ref().map(|record| record.revision);
         let stored = record.and_then(|record| record.value.ok()?.position().cloned());
         let position = stored.unwrap_or_default();
         let reached = match position.cursor.parse() {
             Ok(cursor) => cursor,
-            Err(_) => self.reader.end().await.context("find the last event")?,
+            Err(_) => self.feed.stream().end().await.context("find the last event")?,
         };
         let mut lead = Lead {
             position,
+            revision,
             reached,
             tallies: HashMap::new(),
             repeats: Repeats::default(),
@@ -188,12 +160,11 @@ impl Guard {
         Ok(lead)
     }
 
-    fn count(&mut self, lead: &mut Lead, batch: RecordedBatch) {
+    fn count(&mut self, lead: &mut Lead, batch: &Batch) {
         let (now, (plan, _)) = (self.clock.now(), self.directory.source_plan().unwrap_or_default());
         lead.reached = batch.cursor;
         let releases = self.pauses.releases(now);
-        // Ingest logs a batch that cannot be read.
-        for event in &api::decode_batch(batch.payload).unwrap_or_default() {
+        for event in &batch.decode().current {
             let is_released = releases.iter().any(|release| is_released(event, release));
             if let Some(step) = step(event, &self.readers).filter(|_| !is_released) {
                 let backlogs = lead.backlogs.entry(event.tenant.clone()).or_default();
@@ -265,7 +236,7 @@ impl Guard {
     }
 
     /// Stores the tenants' records, and then the position.
-    async fn store(&mut self, lead: &mut Lead) -> Result<(), ChangeError> {
+    async fn store(&self, lead: &mut Lead) -> Result<(), ChangeError> {
         let mut storing = Vec::new();
         for tally in lead.tallies.values_mut() {
             storing.push(tally.store(&self.records, lead.reached));
@@ -275,7 +246,7 @@ impl Guard {
         lead.position.cursor = lead.reached.to_string();
         lead.position.stored_at = self.clock.now();
         let bytes = GuardRecord::Position(lead.position.clone()).encode();
-        self.own_revision = Some(self.records.put(POSITION_KEY, bytes, self.own_revision).await?);
+        lead.revision = Some(self.records.put(POSITION_KEY, bytes, lead.revision).await?);
         Ok(())
     }
 

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use model::{DirectoryRecord, RecipientEvent, RecipientKey, Tenant};
-use queue::{Directory, Erasures, EventReader, QueueError};
+use model::{RecipientEvent, RecipientKey, Tenant};
+use queue::QueueError;
+use records::{Events, Feed};
 use runtime::Shutdown;
 use suppression::shard;
 
-use crate::follow::timelines;
+use crate::follow::timelines::DRAIN_TIMEOUT;
 use crate::suppressions::Writer;
 use crate::suppressions::share::Share;
 use crate::suppressions::writer::WriteError;
@@ -23,32 +23,15 @@ const READER: &str = "suppressions";
 const CONCURRENCY: usize = 16;
 
 /// Applies batches of events until shutdown.
-pub(crate) async fn run(
-    reader: EventReader,
-    writer: Arc<Writer>,
-    directory: Directory<DirectoryRecord>,
-    erasures: Erasures,
-    shutdown: Shutdown,
-) {
-    let apply = |batches| apply(&writer, &directory, &erasures, batches);
-    timelines::follow(reader, READER, shutdown, apply).await;
+pub(crate) async fn run(feed: Feed, writer: Arc<Writer>, shutdown: Shutdown) {
+    let feed = feed.keeping_keys();
+    feed.share(READER, shutdown.requested(), DRAIN_TIMEOUT, |events| apply(&writer, events)).await;
 }
 
-/// Applies the batches, and returns whether all changes are stored. Idempotent.
-async fn apply(
-    writer: &Writer,
-    directory: &Directory<DirectoryRecord>,
-    erasures: &Erasures,
-    batches: Vec<Bytes>,
-) -> bool {
-    let events = batches.into_iter().flat_map(timelines::events);
-    let events = events.filter(|event| !timelines::is_of_removed_tenant(event, directory));
-    // An erased recipient is still suppressed, by her key.
-    let events = events.map(|event| api::v1::Event {
-        recipient_key: event.recipient_key.clone(),
-        ..timelines::without_erased(event, erasures)
-    });
-    let events = relevant(writer, events.filter_map(api::recipient_event).collect());
+/// Applies the events, and returns whether all changes are stored. Idempotent.
+async fn apply(writer: &Writer, events: Events) -> bool {
+    let events =
+        relevant(writer, events.current.into_iter().filter_map(api::recipient_event).collect());
     let mut shards: BTreeMap<(u16, Tenant), Vec<RecipientEvent>> = BTreeMap::new();
     for event in events {
         let number = (writer.known).shard_of(Some(&event.tenant), event.recipient_key);

@@ -9,15 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use api::v1::{self, BounceClass, EventKind};
+use api::v1::{self, EventKind};
 use futures_util::TryStreamExt as _;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Provider, SourcePlan, Timestamp};
 use prost::Message as _;
-use queue::{ChangeError, Cursor, Directory, EventReader, EventRecorder, RecordedBatch, Since};
-use reputation::{Change, Day, Outcome, WarmUp};
+use queue::{ChangeError, Cursor, Directory, EventRecorder};
+use records::{Batch, Feed, Leader};
+use reputation::{Change, Day, WarmUp};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::follow::timelines;
+use super::outcome::for_warm_up;
 
 /// The pause between two rounds.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -30,7 +31,7 @@ const DAY_GRACE: Duration = Duration::from_secs(60);
 pub(crate) struct Counter {
     pub(crate) warm_ups: Directory<WarmUp>,
     pub(crate) directory: Directory<DirectoryRecord>,
-    pub(crate) reader: EventReader,
+    pub(crate) feed: Feed,
     pub(crate) events: EventRecorder,
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -49,17 +50,14 @@ struct Tally {
 type Tallies = HashMap<String, Tally>;
 
 impl Counter {
-    /// Runs forever. A process skips its round if another one has just written, so one of them does the work.
-    pub(crate) async fn run(self) {
-        let changes = self.warm_ups.changes();
+    /// Runs forever, and counts while this process leads.
+    pub(crate) async fn run(self, leader: Leader) {
         loop {
-            let seen = *changes.borrow();
             sleep(INTERVAL).await;
-            if *changes.borrow() != seen {
-                continue;
-            }
-            let round = timeout(ROUND_TIME * 3, self.round()).await;
-            if let Err(error) = round.context("no answer in time").flatten() {
+            let round = async {
+                timeout(ROUND_TIME * 3, self.round()).await.context("no answer in time").flatten()
+            };
+            if let Some(Err(error)) = leader.during(round).await {
                 let error = format!("{error:#}");
                 tracing::warn!(error, "results of warm-ups not counted, trying again");
             }
@@ -72,7 +70,7 @@ impl Counter {
             return Ok(());
         };
         let now = self.clock.now();
-        let end = self.reader.end().await.context("find the last event")?;
+        let end = self.feed.stream().end().await.context("find the last event")?;
         let reached = self.count(&mut tallies, from, end).await?;
         for (source, mut tally) in tallies {
             tally.warm_up.cursor = reached.max(tally.from).to_string();
@@ -113,16 +111,13 @@ impl Counter {
             return Ok(from);
         }
         // Lost events count for nothing, which holds the stage.
-        let since = match self.reader.reaches_back_to(Since::Cursor(from)).await? {
-            true => Since::Cursor(from),
-            false => Since::Time(Timestamp::UNIX_EPOCH),
-        };
+        let since = self.feed.resume(from).await?;
         let (plan, _) = self.directory.source_plan().map_err(anyhow::Error::msg)?;
-        let mut batches = Box::pin(self.reader.recorded(since).await?);
+        let mut batches = self.feed.recorded(since).await?;
         let (deadline, mut reached) = (Instant::now() + ROUND_TIME, from);
         while let Some(batch) = batches.try_next().await.context("read events")? {
             reached = batch.cursor;
-            count_batch(tallies, batch, &plan, self.clock.now());
+            count_batch(tallies, &batch, &plan, self.clock.now());
             if Instant::now() >= deadline {
                 return Ok(reached);
             }
@@ -154,9 +149,9 @@ impl Counter {
     }
 }
 
-fn count_batch(tallies: &mut Tallies, batch: RecordedBatch, plan: &SourcePlan, now: Timestamp) {
-    for event in timelines::events(batch.payload) {
-        let (Some(hop), Some(outcome)) = (&event.hop, outcome(&event)) else {
+fn count_batch(tallies: &mut Tallies, batch: &Batch, plan: &SourcePlan, now: Timestamp) {
+    for event in batch.decode().current {
+        let (Some(hop), Some(outcome)) = (&event.hop, for_warm_up(&event)) else {
             continue;
         };
         // Events name the default source by `delivery.source`.
@@ -174,25 +169,6 @@ fn count_batch(tallies: &mut Tallies, batch: RecordedBatch, plan: &SourcePlan, n
             tally.changes.extend(changes);
         }
     }
-}
-
-/// What an event says about the reputation of its source. A failure without a reply says nothing.
-fn outcome(event: &v1::Event) -> Option<Outcome> {
-    Some(match event.kind() {
-        EventKind::Delivered => Outcome::Delivered,
-        EventKind::Complained => Outcome::Complaint,
-        _ if !event.report_id.is_empty() => {
-            return event.is_dead_address.then_some(Outcome::LateDeadAddress);
-        }
-        EventKind::Bounced | EventKind::Deferred if event.reply.is_some() => {
-            match event.bounce_class() {
-                _ if event.is_dead_address => Outcome::DeadAddress,
-                BounceClass::Reputation => Outcome::Blocked,
-                _ => Outcome::Refused,
-            }
-        }
-        _ => return None,
-    })
 }
 
 fn event(source: &str, warm_up: &WarmUp, change: &Change, now: Timestamp) -> v1::Event {

@@ -8,7 +8,6 @@ use redis_state::{History, HistoryError};
 use tonic::{Code, Status};
 
 use super::history_unavailable;
-use crate::follow::timelines::is_of_removed_tenant;
 
 /// A message and those of its jobs that were asked for.
 pub(crate) struct MessageJobs {
@@ -32,7 +31,8 @@ pub(crate) async fn look_up(
     }
     let event = any_event(history, tenant, &found.jobs).await;
     let event = event.map_err(history_unavailable)?;
-    let is_own = event.is_some_and(|event| !is_of_removed_tenant(&event, directory));
+    let was_removed_since = |tenant: &Tenant, at| directory.was_removed_since(tenant, at);
+    let is_own = event.is_some_and(|event| !api::is_of_removed_tenant(&event, was_removed_since));
     Ok(is_own.then_some(found))
 }
 

@@ -3,12 +3,12 @@
 use access::refusal::violations::{Violations, read_time};
 use api::v1::watch_request::Start;
 use api::v1::{self, WatchRequest, WatchResponse};
-use model::{DirectoryRecord, MessageId, Tenant};
-use queue::{Cursor, Directory, Erasures, QueueError, RecordedBatch, Since};
+use model::{MessageId, Tenant};
+use queue::{Cursor, QueueError, Since};
+use records::Batch;
 use tonic::Status;
 
 use super::interrupted;
-use crate::follow::timelines;
 
 /// After this many batches without a matching event, a watcher gets a new cursor. Otherwise its
 /// last cursor would expire.
@@ -63,20 +63,16 @@ impl WatchFilter {
     /// The responses to send to the watcher for one batch.
     pub(crate) fn select(
         &mut self,
-        batch: Result<RecordedBatch, QueueError>,
-        directory: &Directory<DirectoryRecord>,
-        erasures: &Erasures,
+        batch: Result<Batch, QueueError>,
     ) -> Result<Vec<WatchResponse>, Status> {
         let batch = batch.map_err(|error| interrupted(&error))?;
-        let events = timelines::events(batch.payload);
+        let events = batch.decode().current;
         let mut selected: Vec<WatchResponse> = events
             .into_iter()
-            .filter(|event| {
-                self.matches(event) && !timelines::is_of_removed_tenant(event, directory)
-            })
+            .filter(|event| self.matches(event))
             // Use the previous batch's cursor, so that a client that stops halfway reads this batch again.
             .map(|event| WatchResponse {
-                event: Some(timelines::without_erased(event, erasures)),
+                event: Some(event),
                 cursor: batch.cursor.before().to_string(),
             })
             .collect();

@@ -77,7 +77,7 @@ impl Checker {
 
     async fn ask_worker(&self, trial: SourceTrial) -> Result<SourceTrialResult, Status> {
         let trial = trial.encode_to_vec().into();
-        let answer = self.queue.request_trial(trial, TRIAL_TIMEOUT).await;
+        let answer = self.queue.request(queue::Topic::SourceTrial, trial, TRIAL_TIMEOUT).await;
         let answer = answer.ok().flatten().map(SourceTrialResult::decode);
         answer.and_then(Result::ok).ok_or_else(|| {
             let problem = "no worker has answered; a source is checked from a worker, so start `postrider delivery`";

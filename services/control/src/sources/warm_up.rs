@@ -14,6 +14,7 @@ use api::v1::{
 };
 use model::{Clock, DirectoryRecord, Source, Way};
 use queue::{ChangeError, Directory, EventReader, Queue};
+use records::{Feed, Leader};
 use reputation::{Progress, Schedule, WarmUp};
 use runtime::Tasks;
 use telemetry::Metrics;
@@ -91,6 +92,7 @@ impl WarmUpService {
     pub(crate) async fn start(
         queue: &Queue,
         directory: Directory<DirectoryRecord>,
+        leader: Leader,
         clock: &Arc<dyn Clock>,
         metrics: &Metrics,
         tasks: &Tasks,
@@ -100,17 +102,14 @@ impl WarmUpService {
         tasks.spawn("follow warm-ups", until().run_until_cancelled_owned(follow));
         until().run_until_cancelled(warm_ups.loaded()).await;
         gauges::observe(metrics, &warm_ups);
-        let (events, record_events) = queue.event_recorder(api::encode_batch);
-        tasks.spawn("record events of warm-ups", record_events);
         let counter = Counter {
             warm_ups: warm_ups.clone(),
             directory: directory.clone(),
-            reader: queue.event_reader(),
-            events,
+            feed: Feed::for_counting(queue),
+            events: records::event_recorder(queue, tasks),
             clock: Arc::clone(clock),
         };
-        let counting = until().run_until_cancelled_owned(counter.run());
-        tasks.spawn("count results of warm-ups", counting);
+        tasks.keep("count results of warm-ups", counter.run(leader));
         Self { warm_ups, directory, reader: queue.event_reader() }
     }
 

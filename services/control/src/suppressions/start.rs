@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use access::memory::Memory;
 use anyhow::Context as _;
-use model::{Clock, DirectoryRecord};
-use queue::{Directory, Erasures, Queue};
+use model::Clock;
+use queue::Queue;
+use records::Feed;
 use redis_state::History;
 use runtime::Tasks;
 use suppression::{Rules, Suppressions};
@@ -26,7 +27,7 @@ pub struct SuppressionDeps {
 pub(crate) async fn start(
     deps: SuppressionDeps,
     queue: &Queue,
-    (directory, erasures): (Directory<DirectoryRecord>, Erasures),
+    feed: Feed,
     history: &History,
     clock: Arc<dyn Clock>,
     memory: &Arc<Memory>,
@@ -35,12 +36,10 @@ pub(crate) async fn start(
     let store = queue.suppressions().await;
     let store = store.context("open the suppression list")?;
     let writer = Arc::new(Writer::new(store, deps.known, deps.rules, clock));
-    let (reader, until) = (queue.event_reader(), tasks.shutdown().clone());
     let suppressing =
-        follow::suppressions::run(reader, Arc::clone(&writer), directory, erasures, until);
-    tasks.spawn("suppress by events", suppressing);
-    let naming = unnamed::run(Arc::clone(&writer), history.clone());
-    let naming = tasks.shutdown().token().run_until_cancelled_owned(naming);
-    tasks.spawn("find addresses of suppressions", naming);
+        follow::suppressions::run(feed, Arc::clone(&writer), tasks.shutdown().clone());
+    tasks.keep_draining("suppress by events", suppressing);
+    tasks
+        .keep("find addresses of suppressions", unnamed::run(Arc::clone(&writer), history.clone()));
     Ok(SuppressionsService { writer, memory: Arc::clone(memory), tasks: tasks.clone() })
 }

@@ -67,8 +67,7 @@ impl Dane {
         });
         this.observe(metrics);
         if mode != DaneMode::Off {
-            let (probing, until) = (Arc::clone(&this).keep_probing(), tasks.shutdown().token());
-            tasks.spawn("probe dnssec", until.run_until_cancelled_owned(probing));
+            tasks.keep("probe dnssec", Arc::clone(&this).keep_probing());
         }
         this
     }

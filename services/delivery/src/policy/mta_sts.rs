@@ -122,8 +122,7 @@ impl MtaSts {
             clock: Arc::clone(clock),
             tasks: tasks.clone(),
         });
-        let (refreshing, until) = (Arc::clone(&this).refresh_all(), tasks.shutdown().token());
-        tasks.spawn("refresh MTA-STS policies", until.run_until_cancelled_owned(refreshing));
+        tasks.keep("refresh MTA-STS policies", Arc::clone(&this).refresh_all());
         this
     }
 

@@ -5,26 +5,37 @@ use std::time::Duration;
 
 use api::internal::{SourceTrial, SourceTrialResult};
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use model::{DEFAULT_NAME, Domain, Source};
 use prost::Message as _;
-use queue::Queue;
-use tokio::time::{sleep, timeout};
+use queue::{Queue, Request, Topic};
+use runtime::contain;
+use tokio::time::timeout;
 
 use super::Sources;
 use crate::connect::probe::Probe;
 
 /// How long a trial may take. A firewall that blocks port 25 usually drops packets silently.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The pause before subscribing to requests again after a failure.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How many trials a worker runs at once.
+const CONCURRENCY: usize = 16;
 
 impl Sources {
-    /// Answers requests of ingest, for ever.
+    /// Answers the requests of control, until the connection is closed.
     pub(crate) async fn answer_trials(self: Arc<Self>, queue: Queue) {
-        loop {
-            let ended = queue.answer_trials(|request| self.answer(request)).await;
-            tracing::debug!(?ended, "requests for trials not received, trying again");
-            sleep(PAUSE).await;
+        let answer = |request: Request| async {
+            let result = self.answer(request.payload.clone()).await;
+            request.answer(result).await;
+        };
+        match queue.requests(Topic::SourceTrial).await {
+            Ok(requests) => {
+                requests
+                    .for_each_concurrent(CONCURRENCY, |request| {
+                        contain("try a source", answer(request))
+                    })
+                    .await
+            }
+            Err(error) => tracing::warn!(%error, "requests for trials not received"),
         }
     }
 

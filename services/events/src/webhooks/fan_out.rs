@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::StoredWebhook;
 use api::v1::Event;
@@ -11,10 +12,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use model::Timestamp;
 use queue::{Derived, Directory, Outbox, QueueError};
+use records::Events;
 
 use super::request::{self, Group};
-use super::{RETRY_DELAY, Shared, body, gaps, inbox, outbox, readable, time};
-use crate::batch::decode;
+use super::{Shared, body, gaps, inbox, outbox, readable, time};
 use crate::metrics::Loss;
 
 /// The name that all processes share, so that each batch is read by one of them.
@@ -26,11 +27,14 @@ const BUDGET: usize = 8 << 20;
 /// The cost of storing a request, in bytes of [`BUDGET`].
 const REQUEST_COST: usize = 32 << 10;
 
+/// How long the reader may still store requests when it stops. After this time its batches are redelivered anyway.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The webhooks that are switched on, by tenant.
 type Enabled = HashMap<String, Vec<Arc<StoredWebhook>>>;
 
 /// Queues requests until shutdown. Does not read events while no webhook is switched on.
-pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub(super) async fn run(shared: Arc<Shared>) {
     let shutdown = shared.tasks.shutdown();
     // New requests would hide what has expired while no process was running.
     shutdown.token().run_until_cancelled(gaps::check_until_done(&shared)).await;
@@ -38,7 +42,7 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let start = tokio::select! {
             biased;
-            () = shutdown.requested() => return Ok(()),
+            () = shutdown.requested() => return,
             start = wait_for(&shared, || first_enabled_at(&enabled.get())) => start,
         };
         let stop = async {
@@ -47,16 +51,12 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
                 () = wait_for(&shared, || enabled.get().is_empty().then_some(())) => {}
             }
         };
-        let reader = shared.reader.clone().starting_at(start);
-        let reader = reader.catching_up_by(MAX_READ_BYTES);
-        let apply = |batches| queue_all(&shared, enabled.get(), batches);
-        if let Err(error) = reader.project(READER, stop, apply).await {
-            tracing::warn!(%error, name = READER, "projection of events interrupted, resuming");
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
+        let feed = shared.feed.clone().catching_up(start, MAX_READ_BYTES);
+        feed.share(READER, stop, DRAIN_TIMEOUT, |events| queue_all(&shared, enabled.get(), events))
+            .await;
         // A webhook gets no events from before it was switched on, so the position is of no use now.
         if enabled.get().is_empty()
-            && let Err(error) = shared.reader.retire(READER).await
+            && let Err(error) = shared.feed.stream().retire(READER).await
         {
             tracing::debug!(%error, "reader not removed; another process may have removed it");
         }
@@ -90,11 +90,9 @@ async fn wait_for<T>(shared: &Shared, probe: impl Fn() -> Option<T>) -> T {
 }
 
 /// Returns whether to acknowledge the batches.
-async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, batches: Vec<Bytes>) -> bool {
-    let events: Vec<Event> =
-        batches.into_iter().flat_map(|batch| decode(batch, &shared.erasures)).collect();
+async fn queue_all(shared: &Shared, enabled: Arc<Enabled>, events: Events) -> bool {
     let mut by_tenant = HashMap::<&str, Vec<&Event>>::new();
-    for event in &events {
+    for event in &events.current {
         by_tenant.entry(&event.tenant).or_default().push(event);
     }
     let mut queueing = Vec::new();

@@ -47,25 +47,18 @@ struct Gap {
     events: u64,
 }
 
-/// Checks until shutdown, whenever it is this process's turn.
-pub(super) async fn watch(
-    shared: Arc<Shared>,
-    running: watch::Receiver<Option<Running>>,
-) -> anyhow::Result<()> {
-    let (until, mut pause) = (shared.tasks.shutdown().token(), INTERVAL);
-    let watching = async {
-        loop {
-            sleep(pause).await;
-            let is_own = running.borrow().as_ref().is_some_and(|all| all.owns(b"gaps"));
-            let began = Instant::now();
-            if is_own && let Err(error) = check(&shared).await {
-                tracing::warn!(%error, "webhooks not checked for gaps, trying again");
-            }
-            pause = INTERVAL.max(began.elapsed() * PAUSE_FACTOR);
+/// Checks forever, whenever it is this process's turn.
+pub(super) async fn watch(shared: Arc<Shared>, running: watch::Receiver<Option<Running>>) {
+    let mut pause = INTERVAL;
+    loop {
+        sleep(pause).await;
+        let is_own = running.borrow().as_ref().is_some_and(|all| all.owns(b"gaps"));
+        let began = Instant::now();
+        if is_own && let Err(error) = check(&shared).await {
+            tracing::warn!(%error, "webhooks not checked for gaps, trying again");
         }
-    };
-    let _: Option<()> = until.run_until_cancelled(watching).await;
-    Ok(())
+        pause = INTERVAL.max(began.elapsed() * PAUSE_FACTOR);
+    }
 }
 
 /// Checks once, however many attempts that takes.
@@ -94,14 +87,14 @@ async fn check(shared: &Shared) -> Result<(), QueueError> {
 /// Looks in the direction in which events move, so that each is seen in one of its places.
 async fn look(shared: &Shared) -> Result<Present, QueueError> {
     let began = shared.clock.now();
-    let (cursor, next_at) = shared.reader.progress(READER).await?;
+    let (cursor, next_at) = shared.feed.stream().progress(READER).await?;
     let sizes = shared.outboxes.sizes(None).await?;
     let reads = stream::iter(sizes.outboxes).map(|(outbox, size)| backlog(shared, outbox, size));
     let backlogs: Vec<_> = reads.buffer_unordered(CONCURRENT_READS).try_collect().await?;
     let mut backlogs: Vec<_> = backlogs.into_iter().flatten().collect();
     backlogs.sort_unstable_by_key(|(_, backlog)| backlog.number);
     Ok(Present {
-        events_begin: shared.reader.beginning().await?,
+        events_begin: shared.feed.stream().beginning().await?,
         outboxes_created_at: Timestamp::from_millisecond(sizes.created_at).unwrap_or_default(),
         checkpoint: WebhookCheckpoint {
             taken_at: Some(timestamp_to_wire(shared.clock.now())),

@@ -47,11 +47,11 @@ async fn queue_from(
     let is_replayed = |event: &&Event| {
         event.tenant == webhook.tenant.as_str() && times.contains(&time(event.occurred_at))
     };
-    let mut batches = Box::pin(shared.reader.recorded(position.0).await?);
+    let mut batches = shared.feed.recorded(position.0).await?;
     let has_lost = match position.0 {
-        Since::Cursor(_) => !shared.reader.reaches_back_to(position.0).await?,
+        Since::Cursor(_) => !shared.feed.stream().reaches_back_to(position.0).await?,
         Since::Time(_) | Since::Now => {
-            shared.reader.oldest().await? > Some(position.1 + START_DELAY)
+            shared.feed.stream().oldest().await? > Some(position.1 + START_DELAY)
         }
     };
     if has_lost && Some(position.1) <= time(span.until) {
@@ -61,7 +61,7 @@ async fn queue_from(
         let Some(current) = shared.current(webhook) else {
             break;
         };
-        let events = crate::batch::decode(batch.payload, &shared.erasures);
+        let events = batch.decode().current;
         let events = events.iter().filter(is_replayed);
         let events: Vec<&Event> = events.filter(|event| body::wants(&current, event)).collect();
         let groups = request::groups(&events, current.shown.batch_size);

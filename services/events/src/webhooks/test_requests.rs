@@ -8,7 +8,7 @@ use api::v1::WebhookAttempt;
 use futures_util::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use prost::Message as _;
-use queue::WebhookTest;
+use queue::Request;
 use runtime::Tasks;
 
 use super::body;
@@ -19,7 +19,7 @@ const MAX_TESTS: usize = 16;
 
 /// Runs each test in its own task, and one at a time for each webhook's name.
 pub(super) async fn answer(
-    tests: impl Stream<Item = WebhookTest>,
+    tests: impl Stream<Item = Request>,
     settings: Arc<ClientSettings>,
     tasks: Tasks,
 ) {
@@ -39,11 +39,11 @@ pub(super) async fn answer(
 }
 
 async fn run(
-    test: &WebhookTest,
+    test: &Request,
     settings: &Arc<ClientSettings>,
     running: &Mutex<HashSet<String>>,
 ) -> anyhow::Result<WebhookAttempt> {
-    let (webhook, client) = (StoredWebhook::decode(test.webhook.clone())?, Client::new(settings)?);
+    let (webhook, client) = (StoredWebhook::decode(test.payload.clone())?, Client::new(settings)?);
     begin(&mut running.lock(), &webhook)?;
     let posted = client.post(&webhook, &body::test_request(&webhook, settings.clock.now())).await;
     running.lock().remove(&webhook.key());

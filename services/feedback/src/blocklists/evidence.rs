@@ -10,7 +10,8 @@ use std::time::Duration;
 use api::v1::{BlocklistResult, BounceClass, Event, EventKind, ListingRefusals, ListingTenant};
 use futures_util::TryStreamExt as _;
 use model::{Timestamp, without_addresses};
-use queue::{EventReader, QueueError, Since};
+use queue::{QueueError, Since};
+use records::Feed;
 use tokio::time::{Instant, timeout_at};
 
 use super::list::List;
@@ -42,7 +43,7 @@ type Tallies = HashMap<String, HashMap<String, Tally>>;
 pub(super) async fn add(
     results: &mut [BlocklistResult],
     lists: &[List],
-    reader: &EventReader,
+    feed: &Feed,
     now: Timestamp,
 ) {
     let mut listed: Vec<_> =
@@ -60,7 +61,7 @@ pub(super) async fn add(
                 .entry(result.name.clone())
                 .or_default();
         }
-        let oldest = match timeout_at(deadline, count(&mut tallies, lists, reader, since)).await {
+        let oldest = match timeout_at(deadline, count(&mut tallies, lists, feed, since)).await {
             Ok(Ok(oldest)) => oldest,
             Ok(Err(error)) => {
                 return tracing::warn!(%error, "events about listed sources and domains not read");
@@ -81,13 +82,13 @@ pub(super) async fn add(
 async fn count(
     tallies: &mut Tallies,
     lists: &[List],
-    reader: &EventReader,
+    feed: &Feed,
     since: Timestamp,
 ) -> Result<Option<Timestamp>, QueueError> {
-    let oldest = reader.oldest().await?;
-    let mut batches = Box::pin(reader.recorded(Since::Time(since)).await?);
+    let oldest = feed.stream().oldest().await?;
+    let mut batches = feed.recorded(Since::Time(since)).await?;
     while let Some(batch) = batches.try_next().await? {
-        for event in api::decode_batch(batch.payload).unwrap_or_default() {
+        for event in batch.decode().current {
             let Some(hop) = event.hop.as_ref().filter(|_| !event.job_id.is_empty()) else {
                 continue;
             };

@@ -77,9 +77,7 @@ impl Recorder {
         directory: Directory<DirectoryRecord>,
         tasks: &Tasks,
     ) -> anyhow::Result<Self> {
-        let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
-        // Ends by itself, once the recorder is dropped.
-        tasks.spawn("record opens and clicks", record_events);
+        let events = records::event_recorder(&deps.queue, tasks);
         let outcomes = deps.metrics.counter(&TRACKING_EVENTS);
         for outcome in ["person", "machine", "over_limit", "ignored", "lost"] {
             outcomes.add(0, &["opened", outcome]);

@@ -53,12 +53,13 @@ impl ContentKeeper {
             outcomes: metrics.counter(&KEPT_CONTENT),
         };
         let (pending, outcomes) = (Arc::clone(&keeper.pending), keeper.outcomes.clone());
-        tasks.spawn("keep content", async move {
+        tasks.spawn_vital("keep content", async move {
             while woken.recv().await.is_some() {
                 tokio::time::sleep(LINGER).await;
                 let taken = std::mem::take(&mut *pending.lock());
                 store(&stream, taken, &outcomes).await;
             }
+            Ok(())
         });
         keeper
     }

@@ -211,38 +211,28 @@ async fn check_queue(queue: &Queue, readiness: &Readiness, storage_usage: &Gauge
 
 /// Republishes schedules that became due while the storage was full. Scans at startup, and whenever
 /// the storage has been full or unwritable.
-pub(crate) async fn republish_overdue(
-    publisher: Publisher,
-    readiness: Readiness,
-    shutdown: Shutdown,
-) {
-    let republishing = async {
-        loop {
-            // A schedule that fires during a scan can hide others, so scan twice.
-            let (mut scans, mut pause) = (0, REPUBLISH_DELAY);
-            while scans < 2 {
-                // Also scan while the storage is nearly full: overdue schedules may be the cause.
-                readiness.wait_for(&[State::Ready, State::Full]).await;
-                tokio::time::sleep(pause).await;
-                let (is_ready, began) = (readiness.get() == State::Ready, Instant::now());
-                match publisher.republish_overdue().await {
-                    Ok(schedules) => {
-                        scans = if is_ready { scans + 1 } else { 0 };
-                        tracing::info!(schedules, "looked for overdue schedules");
-                    }
-                    Err(error) => {
-                        tracing::debug!(%error, "scan for overdue schedules failed, trying later")
-                    }
+pub(crate) async fn republish_overdue(publisher: Publisher, readiness: Readiness) {
+    loop {
+        // A schedule that fires during a scan can hide others, so scan twice.
+        let (mut scans, mut pause) = (0, REPUBLISH_DELAY);
+        while scans < 2 {
+            // Also scan while the storage is nearly full: overdue schedules may be the cause.
+            readiness.wait_for(&[State::Ready, State::Full]).await;
+            tokio::time::sleep(pause).await;
+            let (is_ready, began) = (readiness.get() == State::Ready, Instant::now());
+            match publisher.republish_overdue().await {
+                Ok(schedules) => {
+                    scans = if is_ready { scans + 1 } else { 0 };
+                    tracing::info!(schedules, "looked for overdue schedules");
                 }
-                // With many schedules a scan is slow. Limit the load on nats-server.
-                pause = REPUBLISH_DELAY.max(10 * began.elapsed());
+                Err(error) => {
+                    tracing::debug!(%error, "scan for overdue schedules failed, trying later")
+                }
             }
-            readiness.wait_for(&[State::Full, State::Unwritable]).await;
+            // With many schedules a scan is slow. Limit the load on nats-server.
+            pause = REPUBLISH_DELAY.max(10 * began.elapsed());
         }
-    };
-    tokio::select! {
-        () = republishing => {}
-        () = shutdown.requested() => {}
+        readiness.wait_for(&[State::Full, State::Unwritable]).await;
     }
 }
 

@@ -38,12 +38,11 @@ impl Trail {
         clock: Arc<dyn Clock>,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let (recorder, recording) = queue.event_recorder(api::encode_batch);
-        tasks.spawn("record the audit trail", recording);
+        let recorder = records::event_recorder(queue, tasks);
         let (waiting, events) = mpsc::channel(MAX_WAITING);
         let trail = Arc::new(Self { keys, clock, budgets: Mutex::default(), waiting });
         let passing = Arc::clone(&trail).pass_on(events, recorder, tasks.shutdown().clone());
-        tasks.spawn("pass on the audit trail", passing);
+        tasks.keep_draining("pass on the audit trail", passing);
         trail
     }
 

@@ -39,21 +39,13 @@ pub(super) async fn agent(
 ) -> anyhow::Result<SubmissionAgent> {
     let alignment = Alignment::new(directory.clone(), &config);
     let quotas = quotas(deps, directory.clone(), tasks);
-    let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
-    tasks.spawn("record events", record_events);
+    let events = records::event_recorder(&deps.queue, tasks);
     let (backlogs, ask_backlogs) = deps.queue.backlogs();
-    let until = tasks.shutdown().clone();
-    tasks.spawn("follow the queue", async move {
-        tokio::select! {
-            () = ask_backlogs => {}
-            () = until.requested() => {}
-        }
-    });
+    tasks.keep("follow the queue", ask_backlogs);
     let blobs = deps.queue.blobs().await;
     let blobs = blobs.context("open the stores of bodies")?;
     let sweep = large_bodies::sweep(blobs.large().clone(), Arc::clone(&deps.clock));
-    let until = tasks.shutdown().token();
-    tasks.spawn("sweep large bodies", until.run_until_cancelled_owned(sweep));
+    tasks.keep("sweep large bodies", sweep);
     let contents = match deps.has_log {
         true => Some(deps.queue.open_contents().await?),
         false => None,
@@ -133,8 +125,7 @@ pub(super) fn readiness(
     let readiness = Readiness::ready();
     let (metrics, history) = (deps.metrics.clone(), deps.history.clone());
     let measuring = measure_capacity(metrics, deps.queue.clone(), history, directory);
-    let until = tasks.shutdown().token();
-    tasks.spawn("measure capacity", until.run_until_cancelled_owned(measuring));
+    tasks.keep("measure capacity", measuring);
     let watch = readiness::watch(
         deps.queue.clone(),
         readiness.clone(),
@@ -145,20 +136,15 @@ pub(super) fn readiness(
         },
         tasks.shutdown().clone(),
     );
-    tasks.spawn("watch readiness", watch);
-    let republish_overdue = readiness::republish_overdue(
-        deps.queue.publisher(),
-        readiness.clone(),
-        tasks.shutdown().clone(),
-    );
-    tasks.spawn("republish overdue schedules", republish_overdue);
+    tasks.keep_draining("watch readiness", watch);
+    let republish_overdue = readiness::republish_overdue(deps.queue.publisher(), readiness.clone());
+    tasks.keep("republish overdue schedules", republish_overdue);
     readiness
 }
 
 /// The quota meter, and the task that counts ingest processes.
 fn quotas(deps: &Deps, directory: Directory<DirectoryRecord>, tasks: &Tasks) -> QuotaMeter {
     let (ingests, count_ingests) = deps.queue.ingests();
-    let until = tasks.shutdown().token();
-    tasks.spawn("count ingest services", until.run_until_cancelled_owned(count_ingests));
+    tasks.keep("count ingest services", count_ingests);
     QuotaMeter::new(directory, deps.history.clone(), ingests, Arc::clone(&deps.clock))
 }

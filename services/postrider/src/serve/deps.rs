@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use control::{DomainDeps, SuppressionDeps};
+use futures_util::FutureExt as _;
 use message_log::MessageLog;
 use model::{Domain, SystemClock};
 use queue::{Queue, SetupError};
@@ -50,9 +51,7 @@ pub(crate) async fn queue(
     let mut shared = config.shared();
     shared.insert("nats.lanes".to_owned(), lanes.to_string());
     let process = format!("{} (pid {})", host_name(), std::process::id());
-    let comparing = queue.peers().compare(process, shared);
-    let until = tasks.shutdown().token();
-    tasks.spawn("compare settings", until.run_until_cancelled_owned(comparing));
+    tasks.keep("compare settings", queue.peers().compare(process, shared));
     Ok(queue)
 }
 
@@ -171,7 +170,8 @@ pub(crate) fn throttle(config: &Config, tasks: &Tasks) -> anyhow::Result<Throttl
     let settings = throttle::Settings::for_worker(config.redis.cell.clone(), process_name());
     let (throttle, heartbeat) =
         Throttle::connect(&config.redis.url, settings).context("use redis.url")?;
-    tasks.spawn("throttle heartbeat", heartbeat);
+    // It ends when the last clone of the throttle is dropped.
+    tasks.spawn_vital("throttle heartbeat", heartbeat.map(Ok));
     Ok(throttle)
 }
 

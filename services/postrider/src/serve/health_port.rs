@@ -91,7 +91,7 @@ pub(crate) async fn start(
                 "health port is used by another process, waiting until it is free: if both are to stay, give each its \
                  own health.listen"
             );
-            tasks.spawn("health port", serve_later(address, observed, tasks.clone()));
+            tasks.keep("health port", serve_later(address, observed, tasks.clone()));
             return Ok(None);
         }
         Err(error) => {
@@ -99,17 +99,13 @@ pub(crate) async fn start(
         }
     };
     let address = listener.local_addr().context("read the health port's address")?;
-    tasks.spawn("health port", serve(listener, address, observed, tasks.clone()));
+    tasks.keep("health port", serve(listener, address, observed, tasks.clone()));
     Ok(Some(address))
 }
 
 /// The same, once the other process has left the port.
 async fn serve_later(address: SocketAddr, observed: Observed, tasks: Tasks) {
-    let listener = tokio::select! {
-        listener = listen_when_free(address) => listener,
-        () = tasks.shutdown().requested() => return,
-    };
-    serve(listener, address, observed, tasks).await;
+    serve(listen_when_free(address).await, address, observed, tasks).await;
 }
 
 async fn listen_when_free(address: SocketAddr) -> TcpListener {

@@ -4,6 +4,8 @@ use api::v1::{BounceClass, Class, Event, EventKind};
 use model::{Cohort, Order, Selection, Timestamp};
 use reputation::guard::{Counts, Mail, Outcome, Progress, Readers, Step};
 
+use crate::follow::outcome::outcome;
+
 /// An event as the guard counts it.
 pub(super) struct Counted<'a> {
     pub(super) mail: Mail<'a>,
@@ -82,24 +84,5 @@ pub(super) fn step(event: &Event, readers: &Readers) -> Option<Step> {
         cohort: Cohort::of(&event.campaign, domain),
         at: api::timestamp_from_wire(event.occurred_at.as_ref()?)?,
         progress,
-    })
-}
-
-/// A failure without a reply says nothing. No provider learns of a domain that does not exist, and such jobs fail at
-/// once while the others wait for their turn, which would make any list look dead.
-fn outcome(event: &Event) -> Option<Outcome> {
-    let has_tls = event.hop.as_ref().is_some_and(|hop| !hop.tls.is_empty());
-    Some(match event.kind() {
-        EventKind::Delivered if has_tls => Outcome::Delivered,
-        EventKind::Delivered => Outcome::DeliveredWithoutTls,
-        EventKind::Complained => Outcome::Complaint,
-        _ if !event.report_id.is_empty() => {
-            return event.is_dead_address.then_some(Outcome::LateDeadAddress);
-        }
-        _ if event.reply.is_none() => return None,
-        EventKind::Bounced if event.is_dead_address => Outcome::DeadAddress,
-        EventKind::Bounced => Outcome::Refused,
-        EventKind::Deferred => Outcome::Deferred,
-        _ => return None,
     })
 }

@@ -1,0 +1,208 @@
+//! Chooses one of the processes of a service for the work that only one should do (ADR 71).
+//!
+//! The leader has a lease in the bucket `leaders`. It renews the lease, and releases it at shutdown.
+//!
+//! A frozen process can still believe that it leads. So the lease only saves work: every write of a leader must be
+//! conditional, or safe to repeat.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use model::{Clock, Timestamp};
+use queue::{ChangeError, Directory, Queue};
+use runtime::{Shutdown, Tasks};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use uuid::Uuid;
+
+/// If the leader dies, another process takes over after this time.
+const LEASE: Duration = Duration::from_secs(15);
+const RENEWAL: Duration = Duration::from_secs(5);
+/// How often the other processes look whether the lease is free, and the pause after a failed write.
+const TICK: Duration = Duration::from_millis(500);
+/// How long a shutdown waits for the release.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Knows whether this process leads. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Leader(watch::Receiver<bool>);
+
+impl Leader {
+    /// Competes with the other processes of `service`, until the shutdown of `tasks`.
+    pub fn start(
+        queue: &Queue,
+        service: &'static str,
+        clock: &Arc<dyn Clock>,
+        tasks: &Tasks,
+    ) -> Self {
+        let (leases, follow) = queue.leaders(Lease::decode);
+        tasks.keep("follow leases", follow);
+        let (leads, leader) = watch::channel(false);
+        let candidate =
+            Candidate { service, id: Uuid::now_v7(), leases, clock: Arc::clone(clock), leads };
+        tasks.keep_draining("keep the lease", candidate.run(tasks.shutdown().clone()));
+        Self(leader)
+    }
+
+    /// Waits until this process leads, and runs `work`. Drops it and returns `None` if the lead is lost.
+    pub async fn during<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut leads = self.0.clone();
+        if leads.wait_for(|leads| *leads).await.is_err() {
+            // The process is shutting down.
+            return std::future::pending().await;
+        }
+        tokio::select! {
+            biased;
+            _ = leads.wait_for(|leads| !*leads) => None,
+            output = work => Some(output),
+        }
+    }
+}
+
+/// The record of a service's leader. Stored as `<holder> <until>`.
+#[derive(Debug, PartialEq)]
+struct Lease {
+    holder: Uuid,
+    until: Timestamp,
+}
+
+impl Lease {
+    fn decode(_: &str, bytes: &Bytes) -> Result<Self, String> {
+        let read = || {
+            let (holder, until) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
+            Some(Self { holder: holder.parse().ok()?, until: until.parse().ok()? })
+        };
+        read().ok_or_else(|| "is not a lease".to_owned())
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        format!("{} {}", self.holder, self.until).into_bytes()
+    }
+
+    /// Whether `process` must wait. A lease that ends far in the future comes from a wrong clock, and stops nobody.
+    fn excludes(&self, process: Uuid, now: Timestamp) -> bool {
+        self.holder != process && now < self.until && self.until <= now + 2 * LEASE
+    }
+}
+
+/// This process, as it competes for the lease.
+struct Candidate {
+    service: &'static str,
+    id: Uuid,
+    leases: Directory<Lease>,
+    clock: Arc<dyn Clock>,
+    leads: watch::Sender<bool>,
+}
+
+impl Candidate {
+    async fn run(self, shutdown: Shutdown) {
+        shutdown.token().run_until_cancelled(self.compete()).await;
+        self.leads.send_replace(false);
+        if let Err(error) =
+            timeout(RELEASE_TIMEOUT, self.release()).await.context("no answer in time").flatten()
+        {
+            tracing::debug!(%error, "lease not released, it ends by itself");
+        }
+    }
+
+    /// Takes the lease when it is free, and renews it. Goes on leading after a failed renewal until the lease ends.
+    async fn compete(&self) {
+        self.leases.loaded().await;
+        let (mut ends_at, mut has_warned) = (Instant::now(), false);
+        loop {
+            let began = Instant::now();
+            let deadline = if *self.leads.borrow() { ends_at } else { began + LEASE };
+            match timeout_at(deadline, self.claim()).await.context("no answer in time").flatten() {
+                Ok(true) => {
+                    (ends_at, has_warned) = (began + LEASE, false);
+                    self.set(true);
+                    sleep_until(began + RENEWAL).await;
+                    continue;
+                }
+                Ok(false) => (ends_at, has_warned) = (began, false),
+                // The watch will soon show who has written it.
+                Err(error) if matches!(error.downcast_ref(), Some(ChangeError::Outdated)) => {}
+                Err(_) if has_warned => {}
+                Err(error) => {
+                    has_warned = true;
+                    let error = format!("{error:#}");
+                    tracing::warn!(
+                        service = self.service,
+                        error,
+                        "lease of the leader not stored, trying again"
+                    );
+                }
+            }
+            if Instant::now() + TICK >= ends_at {
+                self.set(false);
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// Stores the lease of this process. Returns `false` if another process has it.
+    async fn claim(&self) -> anyhow::Result<bool> {
+        let (now, stored) = (self.clock.now(), self.leases.get(self.service));
+        let revision = stored.as_ref().map(|record| record.revision);
+        if stored
+            .and_then(|record| record.value.ok())
+            .is_some_and(|lease| lease.excludes(self.id, now))
+        {
+            return Ok(false);
+        }
+        let lease = Lease { holder: self.id, until: now + LEASE };
+        self.leases.put(self.service, lease.encode(), revision).await?;
+        Ok(true)
+    }
+
+    async fn release(&self) -> anyhow::Result<()> {
+        if let Some(record) = self.leases.get(self.service)
+            && record.value.is_ok_and(|lease| lease.holder == self.id)
+        {
+            self.leases.remove(self.service, record.revision).await?;
+        }
+        Ok(())
+    }
+
+    fn set(&self, leads: bool) {
+        match (self.leads.send_replace(leads), leads) {
+            (false, true) => tracing::info!(service = self.service, "this process leads"),
+            (true, false) => tracing::info!(service = self.service, "this process no longer leads"),
+            (true, true) | (false, false) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_excludes_only_others_and_only_for_its_time() {
+        let (own, other, now) = (Uuid::now_v7(), Uuid::now_v7(), Timestamp::UNIX_EPOCH);
+        let lease = Lease { holder: own, until: now + LEASE };
+        assert_eq!(Lease::decode("control", &lease.encode().into()).as_ref(), Ok(&lease));
+        assert!(lease.excludes(other, now) && !lease.excludes(own, now));
+        assert!(!lease.excludes(other, now + LEASE), "it has ended");
+        assert!(
+            !lease.excludes(other, now - Duration::from_secs(3600)),
+            "the holder's clock is wrong"
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_runs_only_while_the_process_leads() {
+        let (leads, leader) = watch::channel(false);
+        let leader = Leader(leader);
+        assert!(timeout(LEASE, leader.during(async {})).await.is_err());
+        leads.send_replace(true);
+        assert_eq!(leader.during(async { 1 }).await, Some(1));
+        let losing = async {
+            leads.send_replace(false);
+            sleep(LEASE).await;
+        };
+        assert_eq!(leader.during(losing).await, None);
+    }
+}

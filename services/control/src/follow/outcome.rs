@@ -1,0 +1,40 @@
+//! Reads from an event what became of a message, for the guard and the warm-ups.
+
+use api::v1::{BounceClass, Event, EventKind};
+use reputation::guard::Outcome;
+
+/// A failure without a reply says nothing. No provider learns of a domain that does not exist, and such jobs fail at
+/// once while the others wait for their turn, which would make any list look dead.
+pub(super) fn outcome(event: &Event) -> Option<Outcome> {
+    let has_tls = event.hop.as_ref().is_some_and(|hop| !hop.tls.is_empty());
+    Some(match event.kind() {
+        EventKind::Delivered if has_tls => Outcome::Delivered,
+        EventKind::Delivered => Outcome::DeliveredWithoutTls,
+        EventKind::Complained => Outcome::Complaint,
+        _ if !event.report_id.is_empty() => {
+            return event.is_dead_address.then_some(Outcome::LateDeadAddress);
+        }
+        _ if event.reply.is_none() => return None,
+        EventKind::Bounced if event.is_dead_address => Outcome::DeadAddress,
+        EventKind::Bounced => Outcome::Refused,
+        EventKind::Deferred => Outcome::Deferred,
+        _ => return None,
+    })
+}
+
+/// The [`outcome`] as a warm-up counts it. It tells blocks from other refusals, whether they are temporary or not.
+pub(super) fn for_warm_up(event: &Event) -> Option<reputation::Outcome> {
+    use reputation::Outcome::{
+        Blocked, Complaint, DeadAddress, Delivered, LateDeadAddress, Refused,
+    };
+    Some(match outcome(event)? {
+        Outcome::Delivered | Outcome::DeliveredWithoutTls => Delivered,
+        Outcome::Deferred | Outcome::Refused if event.bounce_class() == BounceClass::Reputation => {
+            Blocked
+        }
+        Outcome::Deferred | Outcome::Refused => Refused,
+        Outcome::DeadAddress => DeadAddress,
+        Outcome::LateDeadAddress => LateDeadAddress,
+        Outcome::Complaint => Complaint,
+    })
+}
