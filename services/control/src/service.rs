@@ -25,6 +25,7 @@ use classify::Classifier;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
 use queue::{Directory, Erasures, Queue};
+use records::{Feed, Leader};
 use redis_state::History;
 use runtime::{ServiceHealth, Tasks};
 use telemetry::Metrics;
@@ -82,13 +83,21 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), tasks).await;
     let Deps { queue, history, clock, metrics, .. } = &deps;
     let Access { directory, keys, memory, health } = access;
-    let domains =
-        domains::start(deps.domains.clone(), queue, directory.clone(), Arc::clone(clock), tasks);
+    let feed = Feed::new(queue, erasures.clone(), directory.clone());
+    let leader = Leader::start(queue, "control", clock, tasks);
+    let domains = domains::start(
+        deps.domains.clone(),
+        queue,
+        directory.clone(),
+        leader.clone(),
+        Arc::clone(clock),
+        tasks,
+    );
     let tenants =
         Tenants { directory: directory.clone(), keys: Arc::clone(keys), clock: Arc::clone(clock) };
-    let (list, records) = (deps.suppressions.clone(), (directory.clone(), erasures.clone()));
+    let list = deps.suppressions.clone();
     let suppressions =
-        suppressions::start(list, queue, records, history, Arc::clone(clock), memory, tasks)
+        suppressions::start(list, queue, feed.clone(), history, Arc::clone(clock), memory, tasks)
             .await?;
     let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
@@ -102,12 +111,10 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         opt_outs: queue.opt_outs(),
     };
     let until = tasks.shutdown().clone();
-    tasks.spawn(
-        "project timelines",
-        timelines::run(queue.event_reader(), history.clone(), erasures.clone(), until),
-    );
-    guard::start(queue, directory, deps.log.clone(), clock, tasks);
-    let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
+    tasks.keep_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
+    guard::start(queue, directory, leader.clone(), deps.log.clone(), clock, tasks);
+    let warm_ups =
+        WarmUpService::start(queue, directory.clone(), leader, clock, metrics, tasks).await;
     let blocklists = BlocklistService::start(queue, clock, tasks).await;
     let features =
         Features { has_log: deps.log.is_some(), can_track: domains.tracking_url.is_some() };
@@ -123,7 +130,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         .add_service(reputation(&deps, &operations, blocklists, dmarc))
         .add_service(LimitsServer::from_arc(limits))
         .add_service(TlsServer::new(TlsService::new(directory, clock)))
-        .add_service(messages(memory, &deps, directory.clone(), &erasures, tasks).await?)
+        .add_service(messages(memory, &deps, directory.clone(), feed, &erasures, tasks).await?)
         .add_service(TrackingServer::new(TrackingService {
             tenants: tenants.clone(),
             domains: Arc::clone(&domains),
@@ -158,8 +165,7 @@ async fn operations(
         tasks: tasks.clone(),
     };
     let (snapshots, taking) = Snapshots::follow(&deps.queue, &orders, &deps.metrics);
-    let until = tasks.shutdown().token();
-    tasks.spawn("count waiting mail", until.run_until_cancelled_owned(taking));
+    tasks.keep("count waiting mail", taking);
     Ok(OperationsService {
         snapshots,
         health,
@@ -224,6 +230,7 @@ async fn messages(
     memory: &Arc<Memory>,
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
+    feed: Feed,
     erasures: &Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<MessagesServer<MessagesService>> {
@@ -232,7 +239,7 @@ async fn messages(
         history: deps.history.clone(),
         log: deps.log.clone(),
         directory,
-        reader: deps.queue.event_reader(),
+        feed,
         erasures: erasures.clone(),
         canceller: canceller.context("open the cancellations")?,
         memory: Arc::clone(memory),
