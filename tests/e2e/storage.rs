@@ -11,6 +11,7 @@ mod lanes_move_to_live_workers;
 mod large_bodies_leave_the_store;
 mod one_machine_has_one_lane;
 mod ready_jobs_are_batched;
+pub(crate) mod records_have_one_mechanism;
 mod removed_records_leave_nothing;
 mod scheduled_jobs_are_batched;
 mod the_limits_fit_the_storage;

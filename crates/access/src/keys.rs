@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use model::{ApiKey, Clock, DirectoryRecord, KeyName, Scope, Tenant, Timestamp, api_key_prefix};
 use parking_lot::Mutex;
-use queue::{Derived, Directory};
+use records::{Derived, Directory};
 use redis_state::History;
 use runtime::Shutdown;
 use tonic::{Code, Request, Status};

@@ -12,7 +12,7 @@ pub mod secret;
 use std::sync::Arc;
 
 use model::DirectoryRecord;
-use queue::Directory;
+use records::Directory;
 use runtime::ServiceHealth;
 
 /// The state that all calls on the API's port share.

@@ -1,21 +1,13 @@
 //! The records of the bucket `blocklists`, and how to look up one source or domain in them.
 
-use bytes::Bytes;
 use model::{DomainState, SendingDomain};
-use prost::Message as _;
 
-use crate::internal::BlocklistRecord;
 use crate::v1::{BlocklistResult, BlocklistState, BlocklistStatus};
 
 /// The key of the last round's results.
 pub const BLOCKLIST_RESULTS: &str = "results";
 /// The key that is written to ask for a round.
 pub const BLOCKLIST_REQUEST: &str = "request";
-
-/// Decodes a record, or says why it cannot.
-pub fn read_blocklist_record(_key: &str, bytes: &Bytes) -> Result<BlocklistRecord, String> {
-    BlocklistRecord::decode(bytes.clone()).map_err(|error| error.to_string())
-}
 
 impl BlocklistStatus {
     /// The worst result among the addresses of the source `name`. `None` if it was not checked.

@@ -28,12 +28,12 @@ mod tls;
 mod tracking;
 mod webhook;
 
-pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS, read_blocklist_record};
+pub use blocklist::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 pub use convert::{
     bounce_class_to_wire, class_from_wire, class_to_wire, reply_to_wire, timestamp_from_wire,
     timestamp_to_wire,
 };
-pub use directory::read_record;
+pub use directory::{encode_record, read_record};
 pub use erasure::{hide_erased, is_erased, is_of_removed_tenant};
 pub use event::{
     decode_batch, decode_event, encode_batch, encode_event, ends_job, event_from_wire,
@@ -59,11 +59,9 @@ pub use tenant::{
     encode_api_key, encode_removal, encode_tenant, key_scope_from_wire, key_scope_to_wire,
     quotas_from_wire, quotas_to_wire,
 };
-pub use tls::{check_tls_exemption, encode_tls_exemption, tls_exemption_to_wire};
+pub use tls::check_tls_exemption;
 pub use tracking::tracking_to_wire;
-pub use webhook::{
-    StoredWebhook, inbox_id, read_webhook, webhook_digest, webhook_key, webhook_prefix,
-};
+pub use webhook::{StoredWebhook, inbox_id, webhook_digest, webhook_key, webhook_prefix};
 
 /// The generated bindings of package `postrider.v1`.
 #[allow(missing_docs, clippy::all, reason = "generated; the .proto files are the documentation")]

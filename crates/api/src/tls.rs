@@ -1,13 +1,9 @@
-//! Converts exemptions from TLS policies between the model and the wire.
+//! Checks exemptions from TLS policies.
 
-use bytes::Bytes;
-use model::{Domain, TlsExemption};
-use prost::Message as _;
+use model::Domain;
 
-use crate::{DecodeError, FieldError, internal, timestamp_from_wire, timestamp_to_wire, v1};
+use crate::{FieldError, v1};
 
-/// The newest version of the record's schema that this build writes and reads.
-const VERSION: u32 = 1;
 const MAX_REASON_BYTES: usize = 200;
 
 /// Checks a request, and returns its domain. The error has the first invalid field, and how to correct it.
@@ -19,34 +15,4 @@ pub fn check_tls_exemption(request: &v1::SetTlsExemptionRequest) -> Result<Domai
     }
     let domain = request.domain.parse();
     domain.map_err(|error| FieldError { field: "domain", problem: format!("{error}") })
-}
-
-/// Converts an exemption to the wire.
-pub fn tls_exemption_to_wire(exemption: &TlsExemption) -> v1::TlsExemption {
-    v1::TlsExemption {
-        domain: exemption.domain.to_string(),
-        reason: exemption.reason.clone(),
-        set_at: Some(timestamp_to_wire(exemption.set_at)),
-    }
-}
-
-/// The bytes of an exemption's record in the directory.
-pub fn encode_tls_exemption(exemption: &TlsExemption) -> Vec<u8> {
-    let record = internal::TlsExemptionRecord {
-        version: VERSION,
-        exemption: Some(tls_exemption_to_wire(exemption)),
-    };
-    record.encode_to_vec()
-}
-
-pub(crate) fn decode_tls_exemption(bytes: &Bytes) -> Result<TlsExemption, DecodeError> {
-    let record = internal::TlsExemptionRecord::decode(bytes.clone())?;
-    DecodeError::check_version(record.version, VERSION)?;
-    let wire = record.exemption.ok_or(DecodeError::Field("exemption"))?;
-    let (domain, set_at) = (wire.domain.parse(), wire.set_at.as_ref());
-    Ok(TlsExemption {
-        domain: domain.map_err(|_| DecodeError::Field("domain"))?,
-        reason: wire.reason,
-        set_at: set_at.and_then(timestamp_from_wire).ok_or(DecodeError::Field("set_at"))?,
-    })
 }

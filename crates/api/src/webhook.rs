@@ -141,11 +141,6 @@ impl StoredWebhook {
     }
 }
 
-/// Decodes the record of a webhook, or says why this build cannot read it.
-pub fn read_webhook(_key: &str, bytes: &Bytes) -> Result<StoredWebhook, String> {
-    StoredWebhook::decode(bytes.clone()).map_err(|error| error.to_string())
-}
-
 fn time(wire: Option<prost_types::Timestamp>) -> Timestamp {
     wire.as_ref().and_then(timestamp_from_wire).unwrap_or_default()
 }

@@ -10,13 +10,12 @@ pub(crate) mod removal;
 pub(crate) mod sending_domain;
 pub(crate) mod source;
 pub(crate) mod tenant_record;
-pub(crate) mod tls_exemption;
 
 use std::sync::Arc;
 
 use crate::{
     ApiKey, Domain, KeyName, LimitSettings, Provider, Removal, SendingDomain, SourceOutage,
-    SourcePlan, Tenant, TenantRecord, TlsExemption,
+    SourcePlan, Tenant, TenantRecord,
 };
 
 /// A record of the directory.
@@ -26,8 +25,6 @@ pub enum DirectoryRecord {
     Domain(SendingDomain),
     /// The limits that an operator has set for a provider.
     Limits(Provider, LimitSettings),
-    /// A recipients' domain whose TLS policies are ignored.
-    TlsExemption(TlsExemption),
     /// A tenant.
     Tenant(TenantRecord),
     /// An API key of a tenant.

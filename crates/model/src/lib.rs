@@ -45,7 +45,6 @@ pub use directory::source::{
     outage_key,
 };
 pub use directory::tenant_record::{Quotas, TenantRecord, TrackingSettings};
-pub use directory::tls_exemption::{TLS_EXEMPTION_PREFIX, TlsExemption, tls_exemption_key};
 pub use directory::{
     DirectoryRecord, api_key_key, api_key_prefix, covering_domain, domain_key, domain_prefix,
     removal_key, removal_prefix, tenant_key, tenant_prefix,

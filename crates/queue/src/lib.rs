@@ -7,7 +7,7 @@
 //!
 //! - `lanes`: which lane a job waits in, and which worker pulls it.
 //! - `jobs`: publishes jobs ([`Publisher`]) and pulls them ([`Puller`]).
-//! - `stores`: the streams and buckets for events, bodies, the directory, suppressions, reports and webhooks.
+//! - `stores`: the streams and buckets for events, bodies, records, suppressions, reports and webhooks.
 //! - `inspect`: counts and finds waiting mail without pulling it.
 //! - `cluster`: lets the processes of an installation find and query each other.
 //! - `checks`: verifies that the servers store mail safely and have room for it.
@@ -55,19 +55,18 @@ pub use nats::dial::{AddressError, check_monitor, check_servers};
 pub use queue::Queue;
 pub use settings::{Settings, SyncPolicy};
 pub use stores::blobs::Blobs;
+pub use stores::bucket::{Bucket, BucketName, BucketUpdate, ChangeError, Listing};
 pub use stores::cancellations::{Cancellations, Canceller};
 pub use stores::contents::{AdmittedContent, ContentRoom, Contents, PulledContent};
 pub use stores::cursor::Cursor;
-pub use stores::derived::Derived;
-pub use stores::directory::{ChangeError, Decode, Directory, Record};
 pub use stores::dmarc::DmarcStore;
-pub use stores::erasures::{Erasures, Retention};
 pub use stores::events::compression::decompress_events;
 pub use stores::events::{Encode, EventReader, EventRecorder, RecordedBatch, Since};
 pub use stores::failures::{Failures, PulledFailure, StoredFailure};
 pub use stores::large_bodies::{LargeBodies, LargeBody, PutError};
 pub use stores::opt_outs::OptOuts;
 pub use stores::reports::{PulledReport, Reports};
+pub use stores::retention::Retention;
 pub use stores::streams::TLS_POLICIES_AGE;
 pub use stores::suppressions::{StoredShard, SuppressionStore, SuppressionUpdate};
 pub use stores::usage::{ReaderLag, StreamUsage, Usage};

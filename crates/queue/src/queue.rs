@@ -15,15 +15,12 @@ use crate::cluster::{heartbeats, ingests};
 use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
 use crate::stores::dmarc::DmarcStore;
-use crate::stores::erasures::Erasures;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{
-    BLOCKLISTS, DIRECTORY, ENDPOINTS, EVENTS, GUARD, LOGOUTS, ORDERS, PATHS, TLS_POLICIES, WARM_UPS,
-};
+use crate::stores::streams::EVENTS;
 use crate::{
-    Backlogs, Blobs, Cancellations, Canceller, Census, ClusterStatus, Decode, Directory, Encode,
+    Backlogs, Blobs, Bucket, BucketName, Cancellations, Canceller, Census, ClusterStatus, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes,
-    Peers, Publisher, Puller, QueueError, Reports, Running, Settings, SetupError, Stage,
+    Peers, Publisher, Puller, QueueError, Reports, Retention, Running, Settings, SetupError, Stage,
     SuppressionStore, SuppressionUpdate, Usage,
 };
 
@@ -124,7 +121,7 @@ impl Queue {
     /// The streams that [`set_up`](Self::set_up) creates and that do not exist, for example because
     /// a server has lost its data.
     pub async fn missing(&self) -> Result<BTreeSet<String>, SetupError> {
-        crate::stores::streams::missing(&self.jetstream, &self.lanes).await
+        crate::stores::streams::missing(&self.jetstream, &self.lanes, &self.settings).await
     }
 
     /// Whether the queue was set up with only one hashed lane. `None` if it is not set up yet.
@@ -241,14 +238,6 @@ impl Queue {
         DmarcStore { jetstream }
     }
 
-    /// The results of blocklist checks, and the task that keeps them up to date.
-    pub fn blocklists<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), BLOCKLISTS, decode)
-    }
-
     /// The failures that wait for a bounce mail.
     pub fn failures(&self) -> Failures {
         Failures::new(self.jetstream.clone(), self.publisher(), &self.settings)
@@ -275,70 +264,14 @@ impl Queue {
         Cancellations::follow(self.jetstream.clone(), self.settings.body_age)
     }
 
-    /// The directory, and the task that keeps it up to date.
-    pub fn directory<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), DIRECTORY, decode)
+    /// A bucket of records. Services use it through the crate `records`.
+    pub fn bucket(&self, name: BucketName) -> Bucket {
+        Bucket::new(self.jetstream.clone(), name)
     }
 
-    /// The warm-ups by the name of their source, and the task that keeps them up to date.
-    pub fn warm_ups<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), WARM_UPS, decode)
-    }
-
-    /// The tombstones of erased recipients, and the task that keeps them up to date.
-    pub fn erasures(&self) -> (Erasures, impl Future<Output = ()> + Send + use<>) {
-        Erasures::follow(self.jetstream.clone(), &self.settings)
-    }
-
-    /// The sessions that people have ended, and the task that keeps them up to date. Only the keys matter.
-    pub fn logouts(&self) -> (Directory<()>, impl Future<Output = ()> + Send + use<>) {
-        Directory::follow(self.jetstream.clone(), LOGOUTS, |_, _| Ok(()))
-    }
-
-    /// The guard's policies and counts, and the task that keeps them up to date.
-    pub fn guard<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), GUARD, decode)
-    }
-
-    /// The operators' orders, and the task that keeps them up to date.
-    pub fn orders<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), ORDERS, decode)
-    }
-
-    /// The copies of what workers have learned and counted about paths, and the task that keeps them up to date.
-    pub fn paths<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), PATHS, decode)
-    }
-
-    /// What workers have learned about recipients' TLS policies, and the task that keeps it up to date.
-    pub fn tls_policies<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), TLS_POLICIES, decode)
-    }
-
-    /// The webhooks of all tenants, and the task that keeps them up to date.
-    pub fn webhooks<T: Send + Sync + 'static>(
-        &self,
-        decode: Decode<T>,
-    ) -> (Directory<T>, impl Future<Output = ()> + Send + use<T>) {
-        Directory::follow(self.jetstream.clone(), ENDPOINTS, decode)
+    /// How long the queue keeps what it cannot erase.
+    pub fn retention(&self) -> Retention {
+        Retention::of(&self.settings)
     }
 
     /// The content on its way into the message log, on a dedicated connection, so that it does not delay jobs.

@@ -11,6 +11,7 @@ mod verify;
 
 use std::sync::Arc;
 
+use ::records::{Directory, Record};
 use access::caller::Caller;
 use access::refusal::violations::status;
 use api::v1;
@@ -18,7 +19,7 @@ use model::{
     Clock, DirectoryRecord, Domain, KeyStage, ReturnPathLabel, SendingDomain, Tenant, domain_key,
     domain_prefix,
 };
-use queue::{ChangeError, Directory, EventRecorder, Record};
+use queue::{ChangeError, EventRecorder};
 use routing::Records;
 use runtime::Tasks;
 use signing::Sealer;
@@ -201,8 +202,8 @@ impl Domains {
         based_on: Option<u64>,
     ) -> Result<Found, ChangeError> {
         let key = domain_key(&domain.tenant, &domain.name);
-        let bytes = api::encode_domain(domain);
-        let revision = self.directory.put(&key, bytes, based_on).await?;
+        let record = DirectoryRecord::Domain(domain.clone());
+        let revision = self.directory.put(&key, &record, based_on).await?;
         let domain = domain.clone();
         Ok(Found { domain, revision })
     }

@@ -8,7 +8,8 @@ use api::v1::{self, CreateKeyRequest, CreateKeyResponse};
 use model::{
     ApiKey, DirectoryRecord, KeyName, Tenant, Timestamp, api_key_key, api_key_prefix, parse_network,
 };
-use queue::{ChangeError, Record};
+use queue::ChangeError;
+use records::Record;
 use tonic::{Code, Status};
 
 use crate::answer::change::{check_revision, not_changed, unreadable};
@@ -51,10 +52,13 @@ impl Tenants {
         }
         self.check_new(&key, creator)?;
         let path = api_key_key(tenant, &key.name);
-        let stored = self.directory.put(&path, api::encode_api_key(&key), None).await;
+        let record = DirectoryRecord::Key(Arc::new(key.clone()));
+        let stored = self.directory.put(&path, &record, None).await;
         let revision = stored.map_err(|error| match error {
             ChangeError::Outdated => taken(&key.tenant, &key.name),
-            ChangeError::Queue(_) => not_changed(&key.name, &error),
+            ChangeError::Unreadable { .. } | ChangeError::Queue(_) => {
+                not_changed(&key.name, &error)
+            }
         })?;
         tracing::info!(%tenant, key = %key.name, by = by(creator), "API key created");
         let key = Some(show(&key, revision));
@@ -84,8 +88,8 @@ impl Tenants {
             self.check_free(&key)?;
         }
         check_exceeds(&key, creator)?;
-        let bytes = api::encode_api_key(&key);
-        let stored = self.directory.put(&found.path, bytes, Some(found.revision)).await;
+        let record = DirectoryRecord::Key(Arc::new(key.clone()));
+        let stored = self.directory.put(&found.path, &record, Some(found.revision)).await;
         let revision = stored.map_err(|error| not_changed(&name, &error))?;
         tracing::info!(%tenant, key = %name, by = by(creator), "API key changed");
         Ok(show(&key, revision))

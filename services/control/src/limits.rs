@@ -17,12 +17,13 @@ use model::{
     ALL_PROVIDERS, DirectoryRecord, Domain, LIMITS_PREFIX, LimitSettings, Provider, Way, limits_key,
 };
 use prost::Message as _;
-use queue::{Directory, Queue, Record};
+use queue::Queue;
+use records::Directory;
 use routing::Providers;
 use throttle::Defaults;
 use tonic::{Code, Request, Response, Status};
 
-use crate::answer::change::{update, value};
+use crate::answer::change::{not_changed, unreadable};
 
 /// Validates and authorises requests.
 pub(crate) struct LimitsService {
@@ -71,19 +72,23 @@ impl Limits for LimitsService {
         let given =
             api::limits_from_wire(&wire).map_err(|(field, problem)| invalid(field, &problem))?;
         let (key, published) = (limits_key(&provider), self.defaults.published(&provider));
-        let edit = |stored: Option<&Record<DirectoryRecord>>| {
-            let settings = match value(&key, stored.filter(|_| merge))? {
-                Some(DirectoryRecord::Limits(_, stored)) => merged(&given, stored),
+        let mut settings = given;
+        let mut edit = |stored: Option<&DirectoryRecord>| {
+            settings = match stored {
+                Some(DirectoryRecord::Limits(_, stored)) if merge => merged(&given, stored),
                 Some(_) | None => given,
             };
-            check_keepable(&settings, &published)?;
-            Ok((api::encode_limits(&provider, &settings), settings))
+            check_keepable(&settings, &published)
+                .map(|()| DirectoryRecord::Limits(provider.clone(), settings))
         };
-        let settings = match validate_only {
-            true => edit(self.directory.get(&key).as_ref())?.1,
-            false => update(&self.directory, &key, edit).await?,
-        };
-        if !validate_only {
+        if validate_only {
+            let stored = self.directory.get(&key).map(|record| record.value).transpose();
+            edit(stored.map_err(|problem| unreadable(&key, &problem))?.as_deref())?;
+        } else {
+            self.directory
+                .update(&key, edit)
+                .await
+                .map_err(|error| not_changed(&key, &error))??;
             tracing::info!(%provider, ?settings, "limits set");
         }
         Ok(Response::new(api::limits_to_wire(&provider, &settings)))

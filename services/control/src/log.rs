@@ -15,7 +15,7 @@ use api::v1::{
 use message_log::{LogError, MessageLog};
 use model::day_number;
 use model::{JobDetails, Tenant, TenantRecord, Timestamp};
-use queue::Erasures;
+use records::Erasures;
 use redis_state::History;
 use tonic::{Code, Request, Response, Status};
 

@@ -24,7 +24,8 @@ use api::v1::webhooks_server::WebhooksServer;
 use classify::Classifier;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
-use queue::{Directory, Erasures, Queue};
+use queue::Queue;
+use records::{Directory, Erasures};
 use redis_state::History;
 use runtime::{ServiceHealth, Tasks};
 use telemetry::Metrics;
@@ -53,6 +54,8 @@ use crate::{domains, suppressions, webhooks};
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
+    /// The records that the process follows.
+    pub records: records::Records,
     /// The timelines.
     pub history: History,
     /// The message log, if there is a database.
@@ -78,20 +81,19 @@ pub struct Deps {
 /// The services trust the caller that ingest's admission has put into each request. So serve them only behind it.
 pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Result<Routes> {
     let erasures;
-    (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), tasks).await;
-    let Deps { queue, history, clock, metrics, .. } = &deps;
+    (erasures, deps.history) = follow_erasures(&deps.records, deps.history.clone()).await;
+    let Deps { queue, records, history, clock, metrics, .. } = &deps;
     let Access { directory, keys, memory, health } = access;
     let domains =
         domains::start(deps.domains.clone(), queue, directory.clone(), Arc::clone(clock), tasks);
     let tenants =
         Tenants { directory: directory.clone(), keys: Arc::clone(keys), clock: Arc::clone(clock) };
-    let (list, records) = (deps.suppressions.clone(), (directory.clone(), erasures.clone()));
+    let (list, known) = (deps.suppressions.clone(), (directory.clone(), erasures.clone()));
     let suppressions =
-        suppressions::start(list, queue, records, history, Arc::clone(clock), memory, tasks)
-            .await?;
+        suppressions::start(list, queue, known, history, Arc::clone(clock), memory, tasks).await?;
     let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
-    let webhooks = webhooks::start(queue, tenants.clone(), sealer, dialable, tasks).await;
+    let webhooks = webhooks::start(queue, records, tenants.clone(), sealer, dialable).await;
     let remover = Remover {
         webhooks: webhooks.clone(),
         tenants: tenants.clone(),
@@ -105,13 +107,19 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         "project timelines",
         timelines::run(queue.event_reader(), history.clone(), erasures.clone(), until),
     );
-    guard::start(queue, directory, deps.log.clone(), clock, tasks);
-    let warm_ups = WarmUpService::start(queue, directory.clone(), clock, metrics, tasks).await;
-    let blocklists = BlocklistService::start(queue, clock, tasks).await;
+    guard::start(queue, records, directory, deps.log.clone(), clock, tasks).await;
+    let warm_ups = WarmUpService::start(
+        queue,
+        records.follow().await,
+        directory.clone(),
+        clock,
+        metrics,
+        tasks,
+    );
+    let blocklists = BlocklistService::new(records.follow().await, clock);
     let dmarc = DmarcService { domains: Arc::clone(&domains), store: queue.dmarc() };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
-    let services =
-        kept::services(&deps, &tenants, &erasures, &suppressions.writer, memory, tasks).await;
+    let services = kept::services(&deps, &tenants, &erasures, &suppressions.writer, memory).await;
     Ok(services
         .add_service(sources(&deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
@@ -119,7 +127,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         .add_service(DmarcReportsServer::new(dmarc.clone()))
         .add_service(reputation(&deps, &operations, blocklists, dmarc))
         .add_service(LimitsServer::from_arc(limits))
-        .add_service(TlsServer::new(TlsService::new(directory, clock)))
+        .add_service(TlsServer::new(TlsService::new(records.follow().await, clock)))
         .add_service(messages(memory, &deps, directory.clone(), &erasures, tasks).await?)
         .add_service(TrackingServer::new(TrackingService {
             tenants: tenants.clone(),
@@ -139,16 +147,9 @@ async fn operations(
     health: ServiceHealth,
     tasks: &Tasks,
 ) -> anyhow::Result<OperationsService> {
-    let (known, follow) = deps.queue.orders(api::read_order);
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow orders", until.run_until_cancelled_owned(follow));
-    tokio::select! {
-        () = known.loaded() => {}
-        () = tasks.shutdown().requested() => {}
-    }
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
     let orders = Orders {
-        known,
+        known: deps.records.follow().await,
         publisher: deps.queue.publisher(),
         clock: Arc::clone(&deps.clock),
         longest_stay: deps.longest_stay,
@@ -168,7 +169,7 @@ async fn operations(
             clock: Arc::clone(&deps.clock),
             classifier,
             tenants,
-            guard: GuardRecords::follow(&deps.queue, &deps.metrics, tasks).await,
+            guard: GuardRecords::new(deps.records.follow().await, &deps.metrics),
         },
     })
 }

@@ -21,7 +21,7 @@ use api::v1::{
 use model::{
     Clock, DirectoryRecord, PoolName, PoolRule, Source, SourcePlan, SourceRecord, Way, outage_key,
 };
-use queue::Directory;
+use records::Directory;
 use signing::Sealer;
 use tonic::{Code, Request, Response, Status};
 

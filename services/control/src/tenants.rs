@@ -15,7 +15,7 @@ use model::{
     Clock, DirectoryRecord, Quotas, Tenant, TenantRecord, api_key_prefix, domain_prefix,
     tenant_key, tenant_prefix,
 };
-use queue::{Directory, Record};
+use records::{Directory, Record};
 use tonic::{Code, Status};
 
 pub(crate) use self::removal::Remover;
@@ -167,8 +167,8 @@ impl Tenants {
             },
         };
         change(&mut record);
-        let bytes = api::encode_tenant(&record);
-        let stored = self.directory.put(&key, bytes, based_on).await;
+        let stored =
+            self.directory.put(&key, &DirectoryRecord::Tenant(record.clone()), based_on).await;
         stored.map_err(|error| not_changed(name, &error))?;
         Ok(record)
     }

@@ -1,6 +1,6 @@
 //! The gRPC service `Tls`: exempts recipients' domains from their own TLS policies.
 //!
-//! An exemption is a record in the directory, which the workers follow.
+//! An exemption is a [`Setting`](records::Setting), which the workers follow.
 
 use std::sync::Arc;
 
@@ -8,29 +8,29 @@ use access::caller::Caller;
 use access::refusal::violations::status;
 use api::v1::tls_server::Tls;
 use api::v1::{
-    self, ListTlsExemptionsRequest, ListTlsExemptionsResponse, RemoveTlsExemptionRequest,
-    RemoveTlsExemptionResponse, SetTlsExemptionRequest,
+    ListTlsExemptionsRequest, ListTlsExemptionsResponse, RemoveTlsExemptionRequest,
+    RemoveTlsExemptionResponse, SetTlsExemptionRequest, TlsExemption,
 };
-use model::{
-    Clock, DirectoryRecord, Domain, TLS_EXEMPTION_PREFIX, TlsExemption, tls_exemption_key,
-};
-use queue::{ChangeError, Directory};
+use model::{Clock, Domain};
+use records::Directory;
 use tonic::{Code, Request, Response, Status};
 
 use super::limits::invalid;
+use crate::answer::change::not_changed;
 
 /// So few that one answer lists them all.
 const MAX_EXEMPTIONS: usize = 1000;
 
 /// Validates and authorises requests.
 pub(crate) struct TlsService {
-    directory: Directory<DirectoryRecord>,
+    /// By the domain.
+    exemptions: Directory<TlsExemption>,
     clock: Arc<dyn Clock>,
 }
 
 impl TlsService {
-    pub(crate) fn new(directory: &Directory<DirectoryRecord>, clock: &Arc<dyn Clock>) -> Self {
-        Self { directory: directory.clone(), clock: Arc::clone(clock) }
+    pub(crate) fn new(exemptions: Directory<TlsExemption>, clock: &Arc<dyn Clock>) -> Self {
+        Self { exemptions, clock: Arc::clone(clock) }
     }
 }
 
@@ -41,36 +41,35 @@ impl Tls for TlsService {
         request: Request<ListTlsExemptionsRequest>,
     ) -> Result<Response<ListTlsExemptionsResponse>, Status> {
         Caller::of(&request).check_admin()?;
-        let records = self.directory.list(TLS_EXEMPTION_PREFIX).into_iter();
-        let exemptions = records.filter_map(|(_, record)| match &*record.value.ok()? {
-            DirectoryRecord::TlsExemption(exemption) => Some(api::tls_exemption_to_wire(exemption)),
-            _ => None,
-        });
-        let exemptions = exemptions.collect();
+        let records = self.exemptions.list("").into_iter();
+        let exemptions =
+            records.filter_map(|(_, record)| record.value.ok()).map(Arc::unwrap_or_clone).collect();
         Ok(Response::new(ListTlsExemptionsResponse { exemptions }))
     }
 
     async fn set_tls_exemption(
         &self,
         request: Request<SetTlsExemptionRequest>,
-    ) -> Result<Response<v1::TlsExemption>, Status> {
+    ) -> Result<Response<TlsExemption>, Status> {
         Caller::of(&request).check_admin()?;
         let request = request.into_inner();
         let domain = api::check_tls_exemption(&request);
         let domain = domain.map_err(|error| invalid(error.field, &error.problem))?;
-        let key = tls_exemption_key(&domain);
-        let is_full = self.directory.list(TLS_EXEMPTION_PREFIX).len() >= MAX_EXEMPTIONS;
-        if is_full && self.directory.get(&key).is_none() {
+        let is_full = self.exemptions.list("").len() >= MAX_EXEMPTIONS;
+        if is_full && self.exemptions.get(domain.as_str()).is_none() {
             let problem = format!(
                 "there are {MAX_EXEMPTIONS} exemptions; remove one with `postrider tls enforce`"
             );
             return Err(status(Code::ResourceExhausted, "TOO_MANY_TLS_EXEMPTIONS", &problem));
         }
-        let exemption = TlsExemption { domain, reason: request.reason, set_at: self.clock.now() };
-        let record = api::encode_tls_exemption(&exemption);
-        self.directory.force_put(&key, record).await.map_err(unavailable)?;
+        let set_at = Some(api::timestamp_to_wire(self.clock.now()));
+        let exemption = TlsExemption { domain: domain.to_string(), reason: request.reason, set_at };
+        self.exemptions
+            .set(domain.as_str(), &exemption)
+            .await
+            .map_err(|error| not_changed(&domain, &error))?;
         tracing::info!(domain = %exemption.domain, reason = exemption.reason, "domain exempted from its TLS policies");
-        Ok(Response::new(api::tls_exemption_to_wire(&exemption)))
+        Ok(Response::new(exemption))
     }
 
     async fn remove_tls_exemption(
@@ -80,22 +79,15 @@ impl Tls for TlsService {
         Caller::of(&request).check_admin()?;
         let domain = request.get_ref().domain.parse::<Domain>();
         let domain = domain.map_err(|error| invalid("domain", &error.to_string()))?;
-        let key = tls_exemption_key(&domain);
-        let Some(record) = self.directory.get(&key) else {
+        let Some(record) = self.exemptions.get(domain.as_str()) else {
             let problem = format!(
                 "domain: {domain} is not exempt; `postrider tls list` shows those that are"
             );
             return Err(status(Code::NotFound, "TLS_EXEMPTION_NOT_FOUND", &problem));
         };
-        let removed = self.directory.force_remove(&key, record.revision).await;
-        removed.map_err(unavailable)?;
+        let removed = self.exemptions.force_remove(domain.as_str(), record.revision).await;
+        removed.map_err(|error| not_changed(&domain, &error))?;
         tracing::info!(%domain, "exemption from TLS policies removed");
         Ok(Response::new(RemoveTlsExemptionResponse {}))
     }
-}
-
-fn unavailable(error: ChangeError) -> Status {
-    tracing::warn!(%error, "exemption from TLS policies not changed");
-    let problem = "the queue cannot be reached; try again";
-    status(Code::Unavailable, "QUEUE_UNAVAILABLE", problem)
 }

@@ -19,8 +19,8 @@ use api::v1::{
 use model::{KeyName, Tenant};
 use prost::Message as _;
 use queue::{Queue, QueueError};
+use records::Records;
 use routing::Dialable;
-use runtime::Tasks;
 use signing::Sealer;
 use tonic::{Code, Request, Response, Status};
 
@@ -29,18 +29,15 @@ use self::endpoints::{Found, outbox};
 use crate::answer::page::Page;
 use crate::tenants::Tenants;
 
-/// Loads the webhooks, and follows their changes.
+/// Loads the webhooks.
 pub(crate) async fn start(
     queue: &Queue,
+    records: &Records,
     tenants: Tenants,
     sealer: Option<Arc<Sealer>>,
     dialable: Dialable,
-    tasks: &Tasks,
 ) -> Endpoints {
-    let (directory, follow) = queue.webhooks(api::read_webhook);
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow webhooks", until.clone().run_until_cancelled_owned(follow));
-    until.run_until_cancelled(directory.loaded()).await;
+    let directory = records.follow().await;
     Endpoints { queue: queue.clone(), directory, tenants, sealer, dialable }
 }
 

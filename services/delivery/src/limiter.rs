@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use futures_util::{StreamExt as _, stream};
 use model::{ALL_PROVIDERS, Clock, DirectoryRecord, LIMITS_PREFIX, LimitSettings, Path, Provider};
 use parking_lot::Mutex;
-use queue::{Derived, Directory};
+use records::{Derived, Directory};
 use reputation::{WarmUp, provider_group};
 use throttle::{Defaults, Limits, Origin, ProviderLimits, Scope, State, Throttle, Value};
 use tokio::sync::Notify;
@@ -177,7 +177,7 @@ impl Limiter {
             state.outdates(copy.as_deref()) && (copy.is_some() || worth(state))
         });
         let store = |(key, state): (String, State)| async move {
-            if let Err(error) = self.saved.force_put(&key, state.to_bytes()).await {
+            if let Err(error) = self.saved.set(&key, &state).await {
                 tracing::debug!(%error, "learned limits not stored, trying again");
                 self.unsaved.lock().insert(key, state);
             }

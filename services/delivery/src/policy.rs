@@ -12,8 +12,9 @@ mod tlsa_domains;
 
 use std::sync::Arc;
 
-use model::{BounceClass, DirectoryRecord, Domain, Job, Permanence, tls_exemption_key};
-use queue::Directory;
+use api::v1::TlsExemption;
+use model::{BounceClass, Domain, Job, Permanence};
+use records::Directory;
 use routing::{Route, RouteError, StsMode};
 use runtime::Tasks;
 use telemetry::Metrics;
@@ -31,7 +32,7 @@ use crate::sources::pools::Placement;
 /// The TLS policies of all recipients' domains.
 pub(crate) struct Policies {
     hosts: Hosts,
-    directory: Directory<DirectoryRecord>,
+    exemptions: Directory<TlsExemption>,
     dane: Arc<Dane>,
     /// `None` if MTA-STS is switched off.
     mta_sts: Option<Arc<MtaSts>>,
@@ -48,11 +49,11 @@ pub(crate) enum Stop {
 }
 
 impl Policies {
-    /// Starts the probe of DNSSEC and the refresh of policies. Both directories must be loaded.
+    /// Starts the probe of DNSSEC and the refresh of policies.
     pub(crate) fn start(
         config: &Config,
         connector: &Connector,
-        (directory, stored): (Directory<DirectoryRecord>, Directory<Stored>),
+        (exemptions, stored): (Directory<TlsExemption>, Directory<Stored>),
         (metrics, clock): (&Metrics, &Arc<dyn model::Clock>),
         tasks: &Tasks,
     ) -> anyhow::Result<Self> {
@@ -65,7 +66,7 @@ impl Policies {
         Ok(Self {
             mta_sts: config.tls.mta_sts.then(start).transpose()?,
             hosts: connector.hosts.clone(),
-            directory,
+            exemptions,
             dane,
         })
     }
@@ -116,7 +117,7 @@ impl Policies {
         if job.require_tls {
             return None;
         }
-        let exemption = self.directory.get(&tls_exemption_key(job.destination()));
+        let exemption = self.exemptions.get(job.destination().as_str());
         match exemption.is_some_and(|record| record.value.is_ok()) {
             true => Some(Published::Exempt),
             false => job.tls_optional.then_some(Published::Optional),

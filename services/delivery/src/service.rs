@@ -51,6 +51,8 @@ use crate::sources::Sources;
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
+    /// The records that the process follows.
+    pub records: records::Records,
     /// Completion records, send locks and poison-message guards.
     pub history: History,
     /// Limits that apply to all workers together.
@@ -96,9 +98,9 @@ impl Delivery {
         let (queue, history) = (deps.queue.clone(), deps.history.clone());
         let (health, measured) = (deps.health.clone(), deps.metrics.clone());
         let tasks = Tasks::new(shutdown.child());
-        let (background, queue_state) = Background::start(&queue, tasks.shutdown());
+        let (background, queue_state) =
+            Background::start(&queue, &deps.records, tasks.shutdown()).await;
         let (leases, members) = (&background.leases, &background.members);
-        queue_state.loaded(tasks.shutdown()).await;
         leases.record_start(members.queue_started_by().await);
 
         let intake = assemble(&config, deps, connector, queue_state, &tasks).await?;
@@ -285,7 +287,7 @@ fn policies(
     connector: &Connector,
     tasks: &Tasks,
 ) -> anyhow::Result<Policies> {
-    let records = (queue_state.directory.clone(), queue_state.tls_policies.clone());
+    let records = (queue_state.tls_exemptions.clone(), queue_state.tls_policies.clone());
     Policies::start(config, connector, records, (&deps.metrics, &deps.clock), tasks)
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use model::{Clock, DirectoryRecord};
 use parking_lot::Mutex;
-use queue::Directory;
+use records::Directory;
 use signing::Sealer;
 
 use self::pools::Pools;

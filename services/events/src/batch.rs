@@ -2,7 +2,7 @@
 
 use api::v1::Event;
 use bytes::Bytes;
-use queue::Erasures;
+use records::Erasures;
 
 /// Decodes the events of a batch, and hides erased recipients. An unreadable batch is logged and skipped.
 pub(crate) fn decode(batch: Bytes, erasures: &Erasures) -> Vec<Event> {

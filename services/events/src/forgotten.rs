@@ -5,9 +5,8 @@
 use std::collections::HashSet;
 
 use message_log::{Content, LogError, Writer};
-use model::{DirectoryRecord, Erasure, Tenant};
-use queue::{Directory, Erasures, Queue};
-use runtime::Tasks;
+use model::{DirectoryRecord, Erasure, Removal, Tenant};
+use records::{Directory, Erasures};
 
 /// The recipients that are erased from the database at once.
 const RECIPIENTS_PER_STEP: usize = 100;
@@ -26,18 +25,20 @@ pub(crate) struct Applied {
     /// The numbers of the last changes of the tombstones and of the directory.
     changes: (u64, u64),
     erasures: HashSet<Erasure>,
+    removals: HashSet<Removal>,
+}
+
+impl Applied {
+    /// The removals in `directory` that are not applied yet. From now on they count as applied: after an error, the
+    /// writer connects anew.
+    fn take_removals(&mut self, directory: &Directory<DirectoryRecord>) -> Vec<Removal> {
+        let mut removals = directory.removals();
+        removals.retain(|removal| self.removals.insert(removal.clone()));
+        removals
+    }
 }
 
 impl Forgotten {
-    /// Follows the directory, and waits until it is loaded.
-    pub(crate) async fn follow(queue: &Queue, erasures: Erasures, tasks: &Tasks) -> Self {
-        let (directory, follow) = queue.directory(api::read_record);
-        let until = tasks.shutdown().token();
-        tasks.spawn("follow directory", until.clone().run_until_cancelled_owned(follow));
-        until.run_until_cancelled(directory.loaded()).await;
-        Self { erasures, directory }
-    }
-
     /// Whether `content` of `tenant` must not be kept.
     pub(crate) fn covers(&self, tenant: &Tenant, content: &Content) -> bool {
         let (at, mut recipients) = (content.accepted_at, content.recipients.iter());
@@ -54,7 +55,7 @@ impl Forgotten {
         let erasures = *self.erasures.changes().borrow();
         let directory = *self.directory.changes().borrow();
         if directory != applied.changes.1 {
-            for removal in self.directory.removals() {
+            for removal in applied.take_removals(&self.directory) {
                 writer.remove_tenant(&removal).await?;
             }
         }
@@ -71,5 +72,31 @@ impl Forgotten {
         }
         applied.changes = (erasures, directory);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Timestamp, removal_key};
+
+    use super::*;
+
+    /// A directory with the removals of the tenants `t0`, `t1` and so on, at these seconds.
+    fn removed_at(seconds: &[i64]) -> Directory<DirectoryRecord> {
+        Directory::fixed(seconds.iter().enumerate().map(|(number, second)| {
+            let tenant: Tenant = format!("t{number}").parse().unwrap();
+            let at = Timestamp::from_second(*second).unwrap();
+            (removal_key(&tenant), DirectoryRecord::Removal(Removal { tenant, at }))
+        }))
+    }
+
+    #[test]
+    fn the_database_is_asked_once_about_each_removal() {
+        let mut applied = Applied::default();
+        let mut asked = |seconds: &[i64]| applied.take_removals(&removed_at(seconds)).len();
+        assert_eq!(asked(&[1, 2, 3]), 3);
+        assert_eq!(asked(&[1, 2, 3]), 0, "another record has changed");
+        assert_eq!(asked(&[1, 2, 3, 4]), 1, "one more tenant is removed");
+        assert_eq!(asked(&[5, 2, 3, 4]), 1, "a name is removed again");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use message_log::MessageLog;
 use model::Clock;
-use queue::{Erasures, Queue};
+use queue::Queue;
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks};
 use signing::Sealer;
 use telemetry::Metrics;
@@ -22,6 +22,8 @@ const DRAIN_GRACE: Duration = Duration::from_secs(3);
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
+    /// The records that the process follows.
+    pub records: records::Records,
     /// Decrypts the secrets of webhooks. Without it, no request can be signed.
     pub sealer: Option<Arc<Sealer>>,
     /// The message log, if there is a database.
@@ -38,10 +40,15 @@ pub struct Deps {
 pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Result<()> {
     let tasks = Tasks::new(shutdown.child());
     let drain_deadline = config.webhooks.timeout + DRAIN_GRACE;
-    let erasures = follow_erasures(&deps.queue, &tasks).await;
-    webhooks::start(config.webhooks, &deps, erasures.clone(), &tasks).await?;
+    let erasures = deps.records.erasures().await;
+    let (directory, webhooks) = (deps.records.follow().await, deps.records.follow().await);
+    // No event may be passed on before the records are loaded.
+    if shutdown.is_requested() {
+        return Ok(());
+    }
+    webhooks::start(config.webhooks, &deps, webhooks, erasures.clone(), &tasks).await?;
     if let Some(message_log) = deps.log.clone() {
-        let forgotten = Forgotten::follow(&deps.queue, erasures, &tasks).await;
+        let forgotten = Forgotten { erasures, directory };
         let tally = Arc::new(LogTally::new(&deps.metrics, Arc::clone(&deps.clock)));
         content::start(message_log.clone(), forgotten.clone(), Arc::clone(&tally), &deps, &tasks)
             .await?;
@@ -60,13 +67,4 @@ pub async fn run(config: Config, deps: Deps, shutdown: Shutdown) -> anyhow::Resu
         tracing::warn!(%busy, "events service stopped at its deadline, some webhooks will be sent again");
     }
     tasks.failure().map_or(Ok(()), Err)
-}
-
-/// The tombstones, once they are loaded. No event may be passed on before that.
-async fn follow_erasures(queue: &Queue, tasks: &Tasks) -> Erasures {
-    let (erasures, follow) = queue.erasures();
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow erasures", until.clone().run_until_cancelled_owned(follow));
-    until.run_until_cancelled(erasures.loaded()).await;
-    erasures
 }

@@ -32,7 +32,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::StoredWebhook;
 use model::Clock;
-use queue::{Directory, Erasures, EventReader, EventRecorder, Outbox, Outboxes};
+use queue::{EventReader, EventRecorder, Outbox, Outboxes};
+use records::{Directory, Erasures};
 use runtime::Tasks;
 
 use self::client::ClientSettings;
@@ -75,6 +76,7 @@ impl Shared {
 pub(crate) async fn start(
     config: WebhooksConfig,
     deps: &Deps,
+    directory: Directory<StoredWebhook>,
     erasures: Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<()> {
@@ -83,8 +85,6 @@ pub(crate) async fn start(
     let outboxes = queue.open_outboxes().await.context("open the outboxes")?;
     let notices = outboxes.notices().await.context("follow the outboxes")?;
     let tests = queue.webhook_tests().await.context("wait for tests")?;
-    let (directory, follow) = queue.webhooks(api::read_webhook);
-    tasks.spawn("follow webhooks", until().run_until_cancelled_owned(follow));
     let (running, heartbeats) = queue.webhook_senders();
     tasks.spawn("find other senders", until().run_until_cancelled_owned(heartbeats));
     let (recorder, record) = queue.event_recorder(api::encode_batch);

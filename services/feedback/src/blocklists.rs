@@ -24,8 +24,8 @@ use api::internal::BlocklistRecord;
 use api::v1::BlocklistStatus;
 use api::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 use model::{Clock, DirectoryRecord, Timestamp};
-use prost::Message as _;
-use queue::{Directory, EventReader, EventRecorder};
+use queue::{EventReader, EventRecorder};
+use records::Directory;
 use routing::Records;
 
 use self::claim::Claim;
@@ -66,7 +66,6 @@ struct Round {
 impl Checker {
     /// Runs forever.
     pub(crate) async fn run(self) {
-        self.records.loaded().await;
         loop {
             // Read the claim first: whoever has released it has stored its results before.
             if let Some(claim) = Claim::if_free(&self.records, &*self.clock)
@@ -128,7 +127,7 @@ impl Checker {
             request: round.request,
             claimed_until: None,
         };
-        let stored = self.records.put(BLOCKLIST_RESULTS, record.encode_to_vec(), round.based_on);
+        let stored = self.records.put(BLOCKLIST_RESULTS, &record, round.based_on);
         stored.await.map(drop).context("store the results")
     }
 }

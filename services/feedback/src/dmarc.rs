@@ -19,7 +19,8 @@ use bytes::Bytes;
 use model::{
     Address, Clock, DirectoryRecord, RecipientKey, SendingDomain, domain_key, domain_prefix,
 };
-use queue::{ChangeError, Derived, Directory, DmarcStore};
+use queue::{ChangeError, DmarcStore};
+use records::{Derived, Directory};
 use reputation::dmarc::{self, Added, History, MAILBOX_PREFIX, Own, Report, ReportError};
 use routing::Answer;
 use runtime::Tasks;

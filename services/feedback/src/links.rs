@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use model::DirectoryRecord;
-use queue::Directory;
+use records::Directory;
 use runtime::{Tasks, serve_http};
 use telemetry::{Counter, Metrics};
 use tracking::{BaseUrl, CHECK_ANSWER, CHECK_PATH, LINK_ROUTE, Link, LinkKeys, Mail};

@@ -4,11 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use api::internal::BlocklistRecord;
 use axum::Router;
 use classify::Classifier;
 use message_log::MessageLog;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
+use records::Directory;
 use redis_state::History;
 use routing::{Providers, Records};
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks, serve_http};
@@ -50,6 +52,8 @@ pub(crate) const MAX_WEB_CONNECTIONS: usize = 200;
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
+    /// The records that the process follows.
+    pub records: records::Records,
     /// The timelines and completion records of jobs.
     pub history: History,
     /// The message log, which knows jobs for longer.
@@ -111,9 +115,11 @@ impl Feedback {
         let keep_time = until.run_until_cancelled_owned(deps.queue.keep_time());
         tasks.spawn("keep time", keep_time);
         // Load the sending domains first, or mail to their addresses would be refused permanently.
-        let Some(tenants) = load_tenants(&deps.queue, &background).await else {
+        let tenants = Arc::new(Tenants::new(deps.records.follow().await));
+        let blocklists = deps.records.follow().await;
+        if shutdown.is_requested() {
             return Ok(());
-        };
+        }
         let addressees = Arc::new(addressees(&config, &deps, Arc::clone(&tenants)));
         let inbox = Arc::new(Inbox {
             addressees: Arc::clone(&addressees),
@@ -122,7 +128,7 @@ impl Feedback {
         });
         let reader = reader(&deps, addressees, Arc::clone(&tenants), &background)?;
         let sources = Arc::new(sources(&config, &deps, &tenants)?);
-        check_blocklists(&config, &deps, Arc::clone(&sources), &background)?;
+        check_blocklists(&config, &deps, Arc::clone(&sources), blocklists, &background)?;
         let smtp = Listener {
             settings: settings(&deps.host)?,
             inbox: Arc::clone(&inbox),
@@ -182,15 +188,6 @@ pub(crate) async fn bind_web(address: SocketAddr) -> anyhow::Result<TcpListener>
     listener.with_context(|| format!("listen on feedback.unsubscribe_listen {address}"))
 }
 
-/// Reads the directory, and follows it in `background`. `None` if the shutdown comes first.
-async fn load_tenants(queue: &Queue, background: &Tasks) -> Option<Arc<Tenants>> {
-    let (directory, follow) = queue.directory(api::read_record);
-    let end = background.shutdown().token();
-    background.spawn("follow directory", end.clone().run_until_cancelled_owned(follow));
-    end.run_until_cancelled(directory.loaded()).await?;
-    Some(Arc::new(Tenants::new(directory)))
-}
-
 fn addressees(config: &Config, deps: &Deps, tenants: Arc<Tenants>) -> Addressees {
     Addressees {
         keys: deps.keys.clone(),
@@ -216,6 +213,7 @@ fn check_blocklists(
     config: &Config,
     deps: &Deps,
     sources: Arc<Sources>,
+    records: Directory<BlocklistRecord>,
     background: &Tasks,
 ) -> anyhow::Result<()> {
     let lists = config.blocklists.lists.iter().map(List::open).collect::<anyhow::Result<_>>()?;
@@ -223,7 +221,6 @@ fn check_blocklists(
         [] => deps.dns_servers.clone(),
         servers => servers.to_vec(),
     };
-    let (records, follow) = deps.queue.blocklists(api::read_blocklist_record);
     blocklists::gauges::observe(&deps.metrics, &records);
     let (events, record_events) = deps.queue.event_recorder(api::encode_batch);
     let checker = Checker {
@@ -238,7 +235,6 @@ fn check_blocklists(
         clock: Arc::clone(&deps.clock),
     };
     let until = || background.shutdown().token();
-    background.spawn("follow blocklists", until().run_until_cancelled_owned(follow));
     background.spawn("check blocklists", until().run_until_cancelled_owned(checker.run()));
     // Ends by itself, once the checker has.
     background.spawn("record events of blocklists", record_events);

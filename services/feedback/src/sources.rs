@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use futures_util::{StreamExt as _, stream};
 use model::{DEFAULT_NAME, DirectoryRecord, Pool, PoolName, Way};
-use queue::Directory;
+use records::Directory;
 use routing::{Records, is_private};
 
 use crate::blocklists::config::SourceAddress;

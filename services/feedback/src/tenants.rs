@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{DirectoryRecord, Domain, Tenant, domain_prefix, tenant_prefix};
 use parking_lot::RwLock;
-use queue::Directory;
+use records::Directory;
 use tokens::{TenantTag, Token};
 use tokio::sync::watch;
 

@@ -91,7 +91,7 @@ pub(crate) struct Acceptor {
     pub(crate) traces: Traces,
     /// `None`: the installation has no address for tracked links.
     pub(crate) links: Option<Links>,
-    pub(crate) directory: queue::Directory<model::DirectoryRecord>,
+    pub(crate) directory: records::Directory<model::DirectoryRecord>,
 }
 
 impl Acceptor {

@@ -36,6 +36,8 @@ const REDIS_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
+    /// The records that the process follows.
+    pub records: records::Records,
     /// The timelines.
     pub history: History,
     /// Whether there is a message log, which can keep the content of messages.
@@ -87,9 +89,7 @@ impl Ingest {
     /// Loads the keys and the other state that all calls share. `tasks` keep it up to date.
     pub async fn access(&self, tasks: &Tasks) -> Access {
         let Self { config, deps, .. } = self;
-        let (directory, follow) = deps.queue.directory(api::read_record);
-        tasks.keep("follow directory", follow);
-        tasks.shutdown().token().run_until_cancelled(directory.loaded()).await;
+        let directory = deps.records.follow().await;
         let (history, clock) = (deps.history.clone(), Arc::clone(&deps.clock));
         let keys = Arc::new(Keys::new(config.keys(), directory.clone(), history, clock));
         let flush_uses = Arc::clone(&keys).flush_uses(tasks.shutdown().clone());
@@ -161,7 +161,7 @@ async fn start_services(
     let readiness = readiness(deps, reporter, directory.clone(), tasks);
     let largest_call = Memory::largest_call(config.memory);
     let agent = agent(config, memory, deps, readiness, directory.clone(), tasks).await?;
-    let bouncer = bouncer(deps, directory.clone(), agent.clone(), tasks).await?;
+    let bouncer = bouncer(deps, directory.clone(), agent.clone()).await?;
     tasks.spawn("send bounce mail", bouncer.run(tasks.shutdown().clone()));
     let routes = routes
         .add_service(health)

@@ -19,6 +19,7 @@ use ingest::Ingest;
 use mailsim::Mailsim;
 use model::{Provider, SystemClock};
 use queue::Queue;
+use records::Records;
 use runtime::{Shutdown, Tasks};
 
 use self::health_port::Observed;
@@ -79,12 +80,12 @@ pub(crate) async fn ingest(
 ) -> anyhow::Result<()> {
     let background = Tasks::new(Shutdown::default());
     let queue = deps::queue(&config, &background, &shutdown).await?;
+    let records = Records::new(&queue, &background, &shutdown);
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
-    let (deps, control) = deps::api(&config, &queue, &suppressions, &observed, &shutdown).await?;
+    let (deps, control) = deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest, deps).await?;
     let ended = serve_api(ingest, control, shutdown).await;
-    close(&queue, &background).await;
-    ended
+    ended.and(close(&queue, &background).await)
 }
 
 /// Runs ingest, with the calls of control on its port.
@@ -108,12 +109,13 @@ pub(crate) async fn delivery(
 ) -> anyhow::Result<()> {
     let background = Tasks::new(Shutdown::default());
     let queue = deps::queue(&config, &background, &shutdown).await?;
+    let records = Records::new(&queue, &background, &shutdown);
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let hook = additions.hook;
-    let deps = deps::delivery(&config, &queue, suppressions, &observed, &background, hook).await?;
+    let deps =
+        deps::delivery(&config, &records, suppressions, &observed, &background, hook).await?;
     let ended = Delivery::prepare(config.delivery, deps, &deps::host_name())?.run(shutdown).await;
-    close(&queue, &background).await;
-    ended
+    ended.and(close(&queue, &background).await)
 }
 
 /// Runs the feedback service.
@@ -125,11 +127,11 @@ pub(crate) async fn feedback(
     config.domains.check_returns()?;
     let background = Tasks::new(Shutdown::default());
     let queue = deps::queue_of_feedback(&config, &observed, &background, &shutdown).await?;
-    let deps = deps::feedback(&config, &queue, &observed).await?;
+    let records = Records::new(&queue, &background, &shutdown);
+    let deps = deps::feedback(&config, &records, &observed).await?;
     let deps = deps.context("use domains.return_path_host")?;
     let ended = Feedback::bind(config.feedback, deps).await?.run(shutdown).await;
-    close(&queue, &background).await;
-    ended
+    ended.and(close(&queue, &background).await)
 }
 
 /// Runs the proxy.
@@ -150,10 +152,10 @@ pub(crate) async fn events(
 ) -> anyhow::Result<()> {
     let background = Tasks::new(Shutdown::default());
     let queue = deps::queue(&config, &background, &shutdown).await?;
-    let deps = deps::events(&config, &queue, &observed)?;
+    let records = Records::new(&queue, &background, &shutdown);
+    let deps = deps::events(&config, &records, &observed)?;
     let ended = events::run(config.events, deps, shutdown).await;
-    close(&queue, &background).await;
-    ended
+    ended.and(close(&queue, &background).await)
 }
 
 /// Runs the web console.
@@ -239,7 +241,8 @@ async fn services(
     let background = Tasks::new(Shutdown::default());
     let services = Tasks::new(shutdown.clone());
     let queue = deps::queue(&config, &background, &shutdown).await?;
-    let feedback = match deps::feedback(&config, &queue, &observed).await? {
+    let records = Records::new(&queue, &background, &shutdown);
+    let feedback = match deps::feedback(&config, &records, &observed).await? {
         Some(deps) => Some(Feedback::bind(config.feedback.clone(), deps).await?),
         None => None,
     };
@@ -269,7 +272,7 @@ async fn services(
     }
     let suppressions = suppressions::follow(&queue, &background, &shutdown).await;
     let (ingest_deps, control) =
-        deps::api(&config, &queue, &suppressions, &observed, &shutdown).await?;
+        deps::api(&config, &records, &suppressions, &observed, &shutdown).await?;
     let ingest = Ingest::bind(config.ingest.clone(), ingest_deps).await?;
     let address = ingest.local_addr()?;
     if config.console.listen.is_some() {
@@ -281,9 +284,9 @@ async fn services(
     }
     let hook = additions.hook;
     let delivery_deps =
-        deps::delivery(&config, &queue, suppressions, &observed, &background, hook).await?;
+        deps::delivery(&config, &records, suppressions, &observed, &background, hook).await?;
     let delivery = Delivery::prepare(config.delivery.clone(), delivery_deps, &deps::host_name())?;
-    let events_deps = deps::events(&config, &queue, &observed)?;
+    let events_deps = deps::events(&config, &records, &observed)?;
     let events = events::run(config.events.clone(), events_deps, shutdown.clone());
     services.spawn_vital("events", events);
     services.spawn_vital("ingest", serve_api(ingest, control, shutdown.clone()));
@@ -298,15 +301,16 @@ async fn services(
     if let Err(busy) = services.finish(config.delivery.drain_deadline + SHUTDOWN_GRACE).await {
         tracing::warn!(%busy, "services stopped at their deadline");
     }
-    close(&queue, &background).await;
-    services.failure().map_or(Ok(()), Err)
+    let closed = close(&queue, &background).await;
+    services.failure().map_or(closed, Err)
 }
 
-/// Stops the background tasks, and then the queue that they use.
-async fn close(queue: &Queue, background: &Tasks) {
+/// Stops the background tasks, and then the queue that they use. Returns the error of a task that has failed.
+async fn close(queue: &Queue, background: &Tasks) -> anyhow::Result<()> {
     background.shutdown().request();
     if let Err(busy) = background.finish(SHUTDOWN_GRACE).await {
         tracing::debug!(%busy, "background tasks ended with the process");
     }
     queue.close().await;
+    background.failure().map_or(Ok(()), Err)
 }

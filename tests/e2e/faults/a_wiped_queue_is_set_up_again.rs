@@ -1,15 +1,17 @@
 //! A nats-server restarts without its data. The running services set the queue up again, and need
 //! no restart.
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use api::v1::WatchRequest;
-use bytes::Bytes;
 use futures_util::StreamExt as _;
-use queue::{Decode, Directory, Queue};
+use queue::{Bucket, Queue};
+use records::{Directory, Kind as _};
+use runtime::{Shutdown, Tasks};
 use tests::{Books, Cluster, PATIENCE, Setup, eventually, letter};
 use tonic::Code;
 
 use crate::PROGRAM;
+use crate::storage::records_have_one_mechanism::{Count, records_in};
 use crate::submit::cursors_detect_expired_events::refusal;
 use crate::support::broker;
 
@@ -57,33 +59,30 @@ async fn the_directory_follows_a_recreated_bucket() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).saying_anything();
     let mut cluster = setup.start_with(0).await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
-    let read: Decode<Bytes> = |_, bytes| Ok(bytes.clone());
-    let (reader, follow) = queue.directory(read);
-    let (writer, _) = queue.directory(read);
-    tokio::select! {
-        heard = store_again(&mut cluster, &reader, &writer) => heard?,
-        () = follow => bail!("the directory is no longer followed"),
-    }
+    let tasks = Tasks::new(Shutdown::default());
+    let (reader, writer) = (records_in(&queue, &tasks).follow().await, queue.bucket(Count::BUCKET));
+    store_again(&mut cluster, &reader, &writer).await?;
+    tasks.shutdown().request();
     cluster.finish().await
 }
 
 /// Stores a record before and after the queue loses its disk, and waits until `reader` sees each.
 async fn store_again(
     cluster: &mut Cluster,
-    reader: &Directory<Bytes>,
-    writer: &Directory<Bytes>,
+    reader: &Directory<Count>,
+    writer: &Bucket,
 ) -> anyhow::Result<()> {
-    for value in ["before", "after"] {
+    for value in [1, 2] {
         eventually("the record is stored", PATIENCE, async || {
-            Ok(writer.put(KEY, value.into(), None).await.ok())
+            Ok(writer.put(KEY, Count(value).to_stored().into(), None).await.ok())
         })
         .await?;
         eventually("the record is heard of", PATIENCE, async || {
             let known = reader.get(KEY).and_then(|record| record.value.ok());
-            Ok(known.filter(|known| **known == value))
+            Ok(known.filter(|known| known.0 == value))
         })
         .await?;
-        if value == "before" {
+        if value == 1 {
             lose_disk(cluster).await?;
         }
     }

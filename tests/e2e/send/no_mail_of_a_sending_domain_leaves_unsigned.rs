@@ -4,14 +4,15 @@
 
 use std::io::Write as _;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use api::v1::EventKind;
 use mailsim::config::RawProvider;
 use mailsim::ledger::Entry;
 use model::{DirectoryRecord, domain_prefix};
-use queue::{Directory, Queue};
+use queue::Queue;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use records::{Directory, Records};
 use tests::{
     Api, Cluster, PATIENCE, Setup, deliver_all, eventually, letter, odd_message, provider, raw,
 };
@@ -99,11 +100,7 @@ async fn mail_waits_while_its_keys_are_unusable() -> anyhow::Result<()> {
     let mut cluster = Setup::new(PROGRAM).allowing(WHEN_DUE).start_with(1).await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
-    let (directory, follow) = queue.directory(api::read_record);
-    tokio::select! {
-        damaged = damage_keys(&cluster, &directory) => damaged?,
-        () = follow => bail!("the directory is no longer followed"),
-    }
+    damage_keys(&cluster, &Records::read_once(&queue).await).await?;
     cluster.finish().await
 }
 
@@ -112,7 +109,6 @@ async fn damage_keys(
     cluster: &Cluster,
     directory: &Directory<DirectoryRecord>,
 ) -> anyhow::Result<()> {
-    directory.loaded().await;
     let (key, record) = directory.list(&domain_prefix(None)).remove(0);
     let intact = record.value.map_err(anyhow::Error::msg)?;
     let intact = intact.domain().context("it is a domain's")?;
@@ -129,8 +125,7 @@ async fn damage_keys(
     for (domain, recipient) in
         [(damaged, "damaged@gmail.example"), (missing, "missing@gmail.example")]
     {
-        let bytes = api::encode_domain(&domain);
-        revision = directory.put(&key, bytes, Some(revision)).await?;
+        revision = directory.put(&key, &DirectoryRecord::Domain(domain), Some(revision)).await?;
         // The worker may see the change a moment later.
         eventually("its mail waits with a reason", PATIENCE, async || {
             let submitted = api.submit(letter(recipient)).await?;

@@ -7,6 +7,7 @@ use queue::Queue;
 use runtime::{Shutdown, Tasks};
 use tests::{PATIENCE, Setup};
 
+use super::records_have_one_mechanism::{Count, records_in};
 use crate::PROGRAM;
 use crate::support::broker;
 
@@ -15,19 +16,16 @@ async fn removed_records_leave_nothing() -> anyhow::Result<()> {
     let cluster = Setup::new(PROGRAM).saying_anything().start().await?;
     let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
     queue.set_up().await?;
-    let (directory, follow) = queue.webhooks(|_, bytes| Ok(bytes.len()));
     let tasks = Tasks::new(Shutdown::default());
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow", until.run_until_cancelled_owned(follow));
-    directory.loaded().await;
+    let directory = records_in(&queue, &tasks).follow::<Count>().await;
     for key in ["removed", "back", "missed"] {
-        let revision = directory.put(key, vec![1], None).await?;
+        let revision = directory.put(key, &Count(1), None).await?;
         if key != "missed" {
             directory.remove(key, revision).await?;
         }
     }
-    directory.put("back", vec![1], None).await?;
-    directory.put("last", vec![1], None).await?;
+    directory.put("back", &Count(1), None).await?;
+    directory.put("last", &Count(1), None).await?;
 
     // To this process, a purged record looks like one whose marker was purged while it was away.
     let jetstream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);

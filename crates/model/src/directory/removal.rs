@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use crate::{MessageId, Tenant};
 
 /// The last removal of a tenant with this name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Removal {
     /// The name of the removed tenant.
     pub tenant: Tenant,

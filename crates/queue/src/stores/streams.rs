@@ -10,9 +10,9 @@ use async_nats::jetstream::{self, ErrorCode, kv, object_store};
 use futures_util::StreamExt as _;
 use model::Class;
 
-use super::{contents, dmarc, erasures, failures, large_bodies, opt_outs, reports, webhooks};
+use super::{contents, dmarc, failures, large_bodies, opt_outs, reports, webhooks};
 use crate::jobs::pull::consumer::{self, WORKERS};
-use crate::{Lane, LaneMap, Settings, SetupError, Stage};
+use crate::{BucketName, Lane, LaneMap, Retention, Settings, SetupError, Stage};
 
 /// The stream of events.
 pub(crate) const EVENTS: &str = "EVENTS";
@@ -24,33 +24,13 @@ pub(crate) const BODIES: &str = "bodies";
 pub(crate) const WAITING_BODIES: &str = "BODIES";
 /// The bucket of cancelled jobs.
 pub(crate) const CANCELLED: &str = "cancelled";
-/// The bucket with the results of blocklist checks.
-pub(crate) const BLOCKLISTS: &str = "blocklists";
-/// The bucket of the directory.
-pub(crate) const DIRECTORY: &str = "directory";
-/// The bucket with the tombstones of erased recipients.
-pub(crate) const ERASURES: &str = "erasures";
-/// The bucket of the sessions that people have ended.
-pub(crate) const LOGOUTS: &str = "logouts";
 /// The longest lifetime of a session.
 const LOGOUTS_AGE: Duration = Duration::from_secs(30 * 86_400);
 /// The stream of the suppression list.
 pub(crate) const SUPPRESSIONS: &str = "SUPPRESSIONS";
-/// The bucket with the warm-up of each source.
-pub(crate) const WARM_UPS: &str = "warm-ups";
-/// The bucket of the MTA-STS policies that workers have fetched.
-pub(crate) const TLS_POLICIES: &str = "tls-policies";
 /// How long the bucket of TLS policies keeps a record after its last change.
 pub const TLS_POLICIES_AGE: Duration = Duration::from_secs(35 * 86_400);
-/// The bucket of the guard: its policies, and what it has counted.
-pub(crate) const GUARD: &str = "guard";
-/// The bucket of operators' orders.
-pub(crate) const ORDERS: &str = "orders";
-/// The bucket of webhooks.
-pub(crate) const ENDPOINTS: &str = "webhooks";
-/// The bucket with copies of what workers have learned and counted about paths.
-pub(crate) const PATHS: &str = "paths";
-/// A copy outlives the daily cap that it counts for.
+/// The copy of a path outlives the daily cap that it counts for.
 const PATHS_AGE: Duration = Duration::from_secs(26 * 3600);
 
 /// A job that is published again with the same id within this time is stored once.
@@ -59,6 +39,75 @@ const DUPLICATE_WINDOW: Duration = Duration::from_secs(5 * 60);
 pub(super) const BODY_GRACE: Duration = Duration::from_secs(3600);
 /// JetStream treats a `max_age` of zero as unlimited.
 const NO_MAX_AGE: Duration = Duration::ZERO;
+
+/// A stream or bucket outside the lanes.
+enum Asset {
+    Stream(Box<Config>, Age),
+    /// A bucket that keeps the last value of each key for this time.
+    Bucket(&'static str, Duration, Age),
+    /// The object store of large bodies.
+    Bodies,
+}
+
+/// How a configured `max_age` changes that of an existing stream.
+#[derive(Clone, Copy)]
+enum Age {
+    Exact,
+    /// It never decreases, because another process may be configured with a longer message lifetime.
+    AtLeast,
+}
+
+impl Asset {
+    fn stream_name(&self) -> String {
+        match self {
+            Self::Stream(config, _) => config.name.clone(),
+            Self::Bucket(bucket, ..) => format!("KV_{bucket}"),
+            Self::Bodies => format!("OBJ_{BODIES}"),
+        }
+    }
+}
+
+impl Age {
+    fn of(self, wanted: Duration, existing: Duration) -> Duration {
+        match self {
+            Self::Exact => wanted,
+            Self::AtLeast => wanted.max(existing),
+        }
+    }
+}
+
+/// Everything outside the lanes, in the order of creation.
+fn assets(settings: &Settings) -> Vec<Asset> {
+    let retention = Retention::of(settings);
+    let stream = |config: Config| Asset::Stream(Box::new(config), Age::Exact);
+    let of_jobs = |config: Config| Asset::Stream(Box::new(config), Age::AtLeast);
+    let records = |name: BucketName, max_age| Asset::Bucket(name.as_str(), max_age, Age::Exact);
+    let mut assets = vec![stream(event_stream(settings))];
+    assets.extend(reports::streams(settings).into_iter().map(stream));
+    assets.extend([
+        stream(failures::stream(settings)),
+        stream(contents::stream(settings)),
+        stream(webhooks::stream(settings)),
+        stream(dmarc::stream(settings)),
+        stream(suppressions(settings)),
+        stream(opt_outs::stream(settings)),
+        of_jobs(waiting_bodies(retention.mail, settings)),
+        of_jobs(large_bodies::stream(retention.mail, settings)),
+        Asset::Bucket(CANCELLED, retention.mail, Age::AtLeast),
+        Asset::Bucket(BucketName::Erasures.as_str(), retention.tombstones(), Age::AtLeast),
+        records(BucketName::Blocklists, NO_MAX_AGE),
+        records(BucketName::Directory, NO_MAX_AGE),
+        records(BucketName::Guard, NO_MAX_AGE),
+        records(BucketName::Orders, NO_MAX_AGE),
+        records(BucketName::Webhooks, NO_MAX_AGE),
+        records(BucketName::WarmUps, NO_MAX_AGE),
+        records(BucketName::Logouts, LOGOUTS_AGE),
+        records(BucketName::Paths, PATHS_AGE),
+        records(BucketName::TlsPolicies, TLS_POLICIES_AGE),
+        Asset::Bodies,
+    ]);
+    assets
+}
 
 /// Creates or updates all streams, consumers and buckets.
 pub(crate) async fn set_up(
@@ -80,31 +129,16 @@ pub(crate) async fn set_up(
             }
         }
     }
-    ensure_stream(jetstream, event_stream(settings)).await?;
-    for config in reports::streams(settings) {
-        ensure_stream(jetstream, config).await?;
+    for asset in assets(settings) {
+        match asset {
+            Asset::Stream(config, age) => ensure_stream(jetstream, *config, age).await?,
+            Asset::Bucket(bucket, max_age, age) => {
+                ensure_bucket(jetstream, bucket, max_age, age, settings).await?
+            }
+            Asset::Bodies => ensure_object_store(jetstream, settings).await?,
+        }
     }
-    ensure_stream(jetstream, failures::stream(settings)).await?;
-    ensure_stream(jetstream, contents::stream(settings)).await?;
-    ensure_stream(jetstream, webhooks::stream(settings)).await?;
-    ensure_stream(jetstream, dmarc::stream(settings)).await?;
-    ensure_bucket(jetstream, BLOCKLISTS, NO_MAX_AGE, settings).await?;
-    let max_age = max_age_for(jetstream, WAITING_BODIES, settings).await?;
-    ensure_stream(jetstream, waiting_bodies(max_age, settings)).await?;
-    let max_age = max_age_for(jetstream, large_bodies::LARGE_BODIES, settings).await?;
-    ensure_stream(jetstream, large_bodies::stream(max_age, settings)).await?;
-    let max_age = max_age_for(jetstream, &format!("KV_{CANCELLED}"), settings).await?;
-    ensure_bucket(jetstream, CANCELLED, max_age, settings).await?;
-    ensure_bucket(jetstream, ERASURES, erasures::age(max_age, settings), settings).await?;
-    ensure_stream(jetstream, suppressions(settings)).await?;
-    ensure_stream(jetstream, opt_outs::stream(settings)).await?;
-    for bucket in [DIRECTORY, GUARD, ORDERS, ENDPOINTS, WARM_UPS] {
-        ensure_bucket(jetstream, bucket, NO_MAX_AGE, settings).await?;
-    }
-    ensure_bucket(jetstream, LOGOUTS, LOGOUTS_AGE, settings).await?;
-    ensure_bucket(jetstream, PATHS, PATHS_AGE, settings).await?;
-    ensure_bucket(jetstream, TLS_POLICIES, TLS_POLICIES_AGE, settings).await?;
-    ensure_object_store(jetstream, settings).await
+    Ok(())
 }
 
 fn ready_stream(lane: &Lane, class: Class, max_bytes: u64, settings: &Settings) -> Config {
@@ -198,7 +232,7 @@ async fn ensure_lane_stream(
     consumer: &pull::Config,
 ) -> Result<(), SetupError> {
     let name = config.name.clone();
-    ensure_stream(jetstream, config).await?;
+    ensure_stream(jetstream, config, Age::Exact).await?;
     let result = consumer::create_or_update(jetstream, consumer, &name).await;
     result.map_err(|error| SetupError::Asset {
         what: format!("consumer {WORKERS} of {name}"),
@@ -206,25 +240,18 @@ async fn ensure_lane_stream(
     })
 }
 
-async fn ensure_stream(jetstream: &jetstream::Context, config: Config) -> Result<(), SetupError> {
+async fn ensure_stream(
+    jetstream: &jetstream::Context,
+    mut config: Config,
+    age: Age,
+) -> Result<(), SetupError> {
     let what = format!("stream {}", config.name);
     if let Some(existing) = config_of(jetstream, &config.name).await? {
         check_replicas(&what, existing.num_replicas, config.num_replicas)?;
+        config.max_age = age.of(config.max_age, existing.max_age);
     }
     let result = jetstream.create_or_update_stream(config).await;
     result.map(drop).map_err(|error| SetupError::Asset { what, problem: error.to_string() })
-}
-
-/// The `max_age` of a stream with data of waiting jobs. It never decreases, because another process
-/// may be configured with a longer message lifetime.
-async fn max_age_for(
-    jetstream: &jetstream::Context,
-    stream: &str,
-    settings: &Settings,
-) -> Result<Duration, SetupError> {
-    let wanted = settings.body_age + BODY_GRACE;
-    let existing = config_of(jetstream, stream).await?;
-    Ok(existing.map_or(wanted, |existing| existing.max_age.max(wanted)))
 }
 
 /// The configuration of a stream, or `None` if it does not exist. An unavailable stream is an
@@ -282,32 +309,9 @@ async fn check_orphans(
 pub(crate) async fn missing(
     jetstream: &jetstream::Context,
     lanes: &LaneMap,
+    settings: &Settings,
 ) -> Result<BTreeSet<String>, SetupError> {
-    let others = [
-        EVENTS.to_owned(),
-        reports::REPORTS.to_owned(),
-        reports::UNREAD.to_owned(),
-        failures::FAILURES.to_owned(),
-        contents::CONTENT.to_owned(),
-        dmarc::DMARC.to_owned(),
-        format!("KV_{BLOCKLISTS}"),
-        WAITING_BODIES.to_owned(),
-        large_bodies::LARGE_BODIES.to_owned(),
-        format!("KV_{CANCELLED}"),
-        format!("KV_{ERASURES}"),
-        format!("KV_{DIRECTORY}"),
-        format!("KV_{GUARD}"),
-        format!("KV_{LOGOUTS}"),
-        format!("KV_{WARM_UPS}"),
-        SUPPRESSIONS.to_owned(),
-        opt_outs::OPT_OUTS.to_owned(),
-        format!("KV_{ORDERS}"),
-        format!("KV_{ENDPOINTS}"),
-        webhooks::WEBHOOKS.to_owned(),
-        format!("KV_{PATHS}"),
-        format!("KV_{TLS_POLICIES}"),
-        format!("OBJ_{BODIES}"),
-    ];
+    let others = assets(settings).into_iter().map(|asset| asset.stream_name());
     let lanes = lanes.lanes().flat_map(lane_streams);
     let mut missing: BTreeSet<String> = lanes.chain(others).collect();
     let mut names = jetstream.stream_names();
@@ -343,12 +347,14 @@ fn lane_streams(lane: &Lane) -> Vec<String> {
 async fn ensure_bucket(
     jetstream: &jetstream::Context,
     bucket: &str,
-    max_age: Duration,
+    mut max_age: Duration,
+    age: Age,
     settings: &Settings,
 ) -> Result<(), SetupError> {
     let what = format!("bucket {bucket}");
     if let Some(existing) = config_of(jetstream, &format!("KV_{bucket}")).await? {
         check_replicas(&what, existing.num_replicas, settings.replicas)?;
+        max_age = age.of(max_age, existing.max_age);
     }
     let config = kv::Config {
         bucket: bucket.to_owned(),

@@ -1,44 +1,10 @@
-//! Changes to the directory that lose no concurrent change, and their errors.
+//! The errors of changes to records.
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use access::refusal::violations::status;
-use queue::{ChangeError, Directory, Record};
+use queue::ChangeError;
 use tonic::{Code, Status};
-
-/// How often a change is repeated after a concurrent one, and how long this process gets to learn of it.
-const RETRIES: u32 = 20;
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// Replaces the record of `key` with the bytes that `edit` makes of it, and returns the result of `edit`. Begins again
-/// if another writer was first.
-pub(crate) async fn update<T: Send + Sync + 'static, R>(
-    directory: &Directory<T>,
-    key: &str,
-    edit: impl Fn(Option<&Record<T>>) -> Result<(Vec<u8>, R), Status>,
-) -> Result<R, Status> {
-    for _ in 0..RETRIES {
-        let stored = directory.get(key);
-        let (bytes, result) = edit(stored.as_ref())?;
-        let revision = stored.map(|record| record.revision);
-        match directory.put(key, bytes, revision).await {
-            Ok(_) => return Ok(result),
-            Err(ChangeError::Outdated) => tokio::time::sleep(RETRY_DELAY).await,
-            Err(error) => return Err(not_changed(key, &error)),
-        }
-    }
-    Err(outdated(key))
-}
-
-/// The value of the record of `key`, if there is one.
-pub(crate) fn value<'a, T>(
-    key: &str,
-    record: Option<&'a Record<T>>,
-) -> Result<Option<&'a T>, Status> {
-    let value = record.map(|record| record.value.as_deref()).transpose();
-    value.map_err(|problem| unreadable(key, problem))
-}
 
 /// Refuses a change if the record is no longer at the revision that was `read`. 0 skips the check.
 pub(crate) fn check_revision(name: impl Display, read: u64, now: u64) -> Result<(), Status> {
@@ -50,12 +16,15 @@ pub(crate) fn check_revision(name: impl Display, read: u64, now: u64) -> Result<
 
 /// The status for a change that the directory did not store.
 pub(crate) fn not_changed(name: impl Display, error: &ChangeError) -> Status {
-    if matches!(error, ChangeError::Outdated) {
-        return outdated(name);
+    match error {
+        ChangeError::Outdated => outdated(name),
+        ChangeError::Unreadable { key, problem } => unreadable(key, problem),
+        ChangeError::Queue(_) => {
+            tracing::warn!(%error, "directory not changed");
+            let problem = "the change could not be stored; try again";
+            status(Code::Unavailable, "QUEUE_NOT_WRITABLE", problem)
+        }
     }
-    tracing::warn!(%error, "directory not changed");
-    let problem = "the change could not be stored; try again";
-    status(Code::Unavailable, "QUEUE_NOT_WRITABLE", problem)
 }
 
 /// The status for a record that a newer build has written.

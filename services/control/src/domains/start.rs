@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Clock, DirectoryRecord};
-use queue::{Directory, Queue};
+use queue::Queue;
+use records::Directory;
 use routing::Records;
 use runtime::Tasks;
 use signing::Sealer;

@@ -21,7 +21,8 @@ use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use message_log::MessageLog;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant, Timestamp};
-use queue::{ChangeError, Cursor, Directory, EventReader, Queue, RecordedBatch, Since};
+use queue::{ChangeError, Cursor, EventReader, Queue, RecordedBatch, Since};
+use records::{Directory, Records};
 use reputation::guard::{
     Backlogs, GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX,
     Readers, Repeats,
@@ -45,18 +46,16 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 const CONCURRENCY: usize = 16;
 
 /// Starts the guard in `tasks`, until their shutdown.
-pub(crate) fn start(
+pub(crate) async fn start(
     queue: &Queue,
+    records: &Records,
     directory: &Directory<DirectoryRecord>,
     log: Option<MessageLog>,
     clock: &Arc<dyn Clock>,
     tasks: &Tasks,
 ) {
     let until = || tasks.shutdown().token();
-    let (records, follow) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
-    tasks.spawn("follow the guard", until().run_until_cancelled_owned(follow));
-    let (orders, follow) = queue.orders(api::read_order);
-    tasks.spawn("follow orders", until().run_until_cancelled_owned(follow));
+    let (records, orders) = (records.follow().await, records.follow().await);
     let (events, record_events) = queue.event_recorder(api::encode_batch);
     tasks.spawn("record events of the guard", record_events);
     let guard = Guard {
@@ -96,7 +95,6 @@ struct Lead {
 
 impl Guard {
     async fn run(mut self) {
-        tokio::join!(self.records.loaded(), self.pauses.orders.loaded());
         loop {
             if let Err(error) = self.lead().await {
                 match error.downcast_ref::<ChangeError>() {
@@ -274,8 +272,8 @@ impl Guard {
         lead.tallies.retain(|_, tally| tally.has_findings());
         lead.position.cursor = lead.reached.to_string();
         lead.position.stored_at = self.clock.now();
-        let bytes = GuardRecord::Position(lead.position.clone()).encode();
-        self.own_revision = Some(self.records.put(POSITION_KEY, bytes, self.own_revision).await?);
+        let record = GuardRecord::Position(lead.position.clone());
+        self.own_revision = Some(self.records.put(POSITION_KEY, &record, self.own_revision).await?);
         Ok(())
     }
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use model::{DirectoryRecord, RecipientEvent, RecipientKey, Tenant};
-use queue::{Directory, Erasures, EventReader, QueueError};
+use queue::{EventReader, QueueError};
+use records::{Directory, Erasures};
 use runtime::Shutdown;
 use suppression::shard;
 

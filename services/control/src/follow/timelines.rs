@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use model::{DirectoryRecord, JobId};
 use prost::Message as _;
-use queue::{Directory, Erasures, EventReader};
+use queue::EventReader;
+use records::{Directory, Erasures};
 use redis_state::{History, TimelineEntry};
 use runtime::Shutdown;
 use std::time::Duration;

@@ -13,7 +13,8 @@ use api::v1::{self, BounceClass, EventKind};
 use futures_util::TryStreamExt as _;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Provider, SourcePlan, Timestamp};
 use prost::Message as _;
-use queue::{ChangeError, Cursor, Directory, EventReader, EventRecorder, RecordedBatch, Since};
+use queue::{ChangeError, Cursor, EventReader, EventRecorder, RecordedBatch, Since};
+use records::Directory;
 use reputation::{Change, Day, Outcome, WarmUp};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -140,8 +141,7 @@ impl Counter {
             let recorded = self.events.record(event.encode_to_vec()).await?;
             recorded.await.context("record an event")?;
         }
-        let bytes = tally.warm_up.encode();
-        match self.warm_ups.put(source, bytes, Some(tally.revision)).await {
+        match self.warm_ups.put(source, &tally.warm_up, Some(tally.revision)).await {
             Ok(_) => {}
             Err(ChangeError::Outdated) => return Ok(()),
             Err(error) => return Err(error.into()),

@@ -10,7 +10,7 @@ use api::v1::contents_server::Contents;
 use mail_parser::{MessageParser, MessagePart, MimeHeaders as _, PartType};
 use message_log::{Content, MessageLog};
 use model::{MessageId, TenantRecord};
-use queue::Erasures;
+use records::Erasures;
 use tonic::{Code, Request, Response, Status};
 
 use crate::log;

@@ -3,7 +3,7 @@
 use access::refusal::violations::status;
 use model::{DirectoryRecord, JobId, MessageId, Tenant};
 use prost::Message as _;
-use queue::Directory;
+use records::Directory;
 use redis_state::{History, HistoryError};
 use tonic::{Code, Status};
 

@@ -4,7 +4,8 @@ use access::refusal::violations::{Violations, read_time};
 use api::v1::watch_request::Start;
 use api::v1::{self, WatchRequest, WatchResponse};
 use model::{DirectoryRecord, MessageId, Tenant};
-use queue::{Cursor, Directory, Erasures, QueueError, RecordedBatch, Since};
+use queue::{Cursor, QueueError, RecordedBatch, Since};
+use records::{Directory, Erasures};
 use tonic::Status;
 
 use super::interrupted;

@@ -15,7 +15,8 @@ use model::{
     Action, Class, Clock, Domain, Issuer, Order, Provider, Removal, Selectable, Selection,
     SourcePlan, Timestamp, Way, order_key,
 };
-use queue::{ChangeError, Directory, Publisher, QueueError, Record};
+use queue::{ChangeError, Publisher, QueueError};
+use records::{Directory, Record};
 use runtime::Tasks;
 use tonic::{Code, Status};
 
@@ -200,7 +201,7 @@ impl Orders {
         self.remove_expired().await;
         let key = order.key();
         if order.issuer == Issuer::Administrator {
-            let put = self.known.force_put(&key, api::encode_order(order)).await;
+            let put = self.known.set(&key, order).await;
             return put.map(drop).map_err(|error| not_changed(&error));
         }
         let earlier = self.known.get(&key);
@@ -209,15 +210,10 @@ impl Orders {
             Some(Ok(earlier)) => {
                 order.replacing(earlier).ok_or_else(|| suspended_by_administrator(earlier))?
             }
-            Some(Err(problem)) => {
-                let problem = format!(
-                    "the order that exists for this mail cannot be read: {problem}; upgrade ingest"
-                );
-                return Err(status(Code::FailedPrecondition, "RECORD_UNREADABLE", &problem));
-            }
+            Some(Err(problem)) => return Err(unreadable(&key, problem)),
         };
         let based_on = earlier.map(|record| record.revision);
-        let put = self.known.put(&key, api::encode_order(&stored), based_on);
+        let put = self.known.put(&key, &stored, based_on);
         put.await.map(drop).map_err(|error| not_changed(&error))
     }
 
@@ -316,6 +312,7 @@ pub(super) fn not_changed(error: &ChangeError) -> Status {
             "CHANGED_MEANWHILE",
             "another call has changed the same order at the same time; check it, and try again",
         ),
+        ChangeError::Unreadable { key, problem } => unreadable(key, problem),
         ChangeError::Queue(error) => not_reached(error),
     }
 }
@@ -332,6 +329,7 @@ pub(super) fn not_reached(error: &QueueError) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::answer::change::unreadable;
 
     #[test]
     fn a_tenant_uses_up_only_its_own_orders() {

@@ -7,7 +7,7 @@ use api::v1::{Event, ListAuditEntriesRequest, ListAuditEntriesResponse};
 use message_log::{AuditSearch, MessageLog};
 use model::{DirectoryRecord, Tenant, Timestamp};
 use prost::Message as _;
-use queue::Directory;
+use records::Directory;
 use tonic::{Request, Response, Status};
 
 use crate::log;

@@ -18,9 +18,9 @@ use futures_util::future::try_join_all;
 use message_log::MessageLog;
 use model::{Address, Erasure, JobId, RecipientKey, Suppression, Tenant};
 use prost::Message as _;
-use queue::{Erasures, Publisher, Queue};
+use queue::Publisher;
+use records::{Erasures, Records};
 use redis_state::History;
-use runtime::Tasks;
 use tokio::sync::Mutex;
 use tonic::{Code, Request, Response, Status};
 
@@ -81,16 +81,9 @@ impl SharedScans {
     }
 }
 
-/// Loads the tombstones, and keeps them up to date. Also returns `history` without the timelines that they cover.
-pub(crate) async fn follow_erasures(
-    queue: &Queue,
-    history: History,
-    tasks: &Tasks,
-) -> (Erasures, History) {
-    let (erasures, follow) = queue.erasures();
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow erasures", until.clone().run_until_cancelled_owned(follow));
-    until.run_until_cancelled(erasures.loaded()).await;
+/// Returns the tombstones, and `history` without the timelines that they cover.
+pub(crate) async fn follow_erasures(records: &Records, history: History) -> (Erasures, History) {
+    let erasures = records.erasures().await;
     let known = erasures.clone();
     let history = history.hiding(move |event| {
         let event = api::v1::Event::decode(event.clone());

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use access::keys::KnownKey;
 use access::refusal::violations::Violations;
+use bytes::Bytes;
 use model::{Timestamp, api_key_key, api_key_prefix};
-use queue::{ChangeError, Directory, Queue};
-use runtime::Tasks;
+use queue::{BucketName, ChangeError};
+use records::{Directory, Kind, Records};
 use tonic::Status;
 
 use crate::tenants::Tenants;
@@ -44,17 +45,27 @@ impl Session {
     }
 }
 
+/// An ended session. Only its key matters.
+struct Logout;
+
+impl Kind for Logout {
+    const BUCKET: BucketName = BucketName::Logouts;
+
+    fn from_stored(_: &str, _: &Bytes) -> Result<Self, String> {
+        Ok(Self)
+    }
+
+    fn to_stored(&self) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
 /// The ended sessions of all keys.
-pub(crate) struct Logouts(Directory<()>);
+pub(crate) struct Logouts(Directory<Logout>);
 
 impl Logouts {
-    /// Loads them, and keeps them up to date.
-    pub(crate) async fn follow(queue: &Queue, tasks: &Tasks) -> Self {
-        let (known, follow) = queue.logouts();
-        let until = || tasks.shutdown().token();
-        tasks.spawn("follow logouts", until().run_until_cancelled_owned(follow));
-        until().run_until_cancelled(known.loaded()).await;
-        Self(known)
+    pub(crate) async fn follow(records: &Records) -> Self {
+        Self(records.follow().await)
     }
 
     pub(super) fn has_ended(&self, key: &KnownKey, session: &Session) -> bool {
@@ -73,7 +84,7 @@ impl Logouts {
     ) -> Result<(), ChangeError> {
         let prefix = prefix(key);
         let name = format!("{prefix}{}", session.0);
-        self.0.force_put(&name, Vec::new()).await?;
+        self.0.set(&name, &Logout).await?;
         let mut obsolete = self.0.list(&prefix);
         obsolete.truncate(obsolete.len().saturating_sub(MAX_LOGOUTS));
         if let KnownKey::Tenant(key) = key {

@@ -9,8 +9,7 @@ use api::v1::blocklists_server::Blocklists;
 use api::v1::{BlocklistStatus, CheckBlocklistsRequest, GetBlocklistStatusRequest};
 use api::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 use model::Clock;
-use queue::{Directory, Queue};
-use runtime::Tasks;
+use records::Directory;
 use tonic::{Code, Request, Response, Status};
 
 use crate::answer::change::not_changed;
@@ -45,7 +44,7 @@ impl Blocklists for BlocklistService {
             let problem = "no blocklist has been checked yet; name lists in feedback.blocklists.lists, and restart the feedback service";
             return Err(status(Code::FailedPrecondition, "NO_BLOCKLISTS", problem));
         }
-        let asked = self.records.force_put(BLOCKLIST_REQUEST, Vec::new()).await;
+        let asked = self.records.set(BLOCKLIST_REQUEST, &BlocklistRecord::default()).await;
         let asked = asked.map_err(|error| not_changed("the request", &error))?;
         let mut changes = self.records.changes();
         let is_answered =
@@ -57,14 +56,8 @@ impl Blocklists for BlocklistService {
 }
 
 impl BlocklistService {
-    /// Loads the results, and follows them.
-    pub(crate) async fn start(queue: &Queue, clock: &Arc<dyn Clock>, tasks: &Tasks) -> Self {
-        let (records, follow) = queue.blocklists(api::read_blocklist_record);
-        let until = || tasks.shutdown().token();
-        tasks.spawn("follow blocklists", until().run_until_cancelled_owned(follow));
-        until().run_until_cancelled(records.loaded()).await;
-        let clock = Arc::clone(clock);
-        Self { records, clock }
+    pub(crate) fn new(records: Directory<BlocklistRecord>, clock: &Arc<dyn Clock>) -> Self {
+        Self { records, clock: Arc::clone(clock) }
     }
 
     /// The results of the last round, from memory. Empty if no list is configured.

@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Class, Event, Selection, Tenant, Timestamp};
-use queue::{Directory, Queue};
+use records::Directory;
 use reputation::guard::{
     GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Settings,
     policy_key, results_key,
 };
-use runtime::Tasks;
 use telemetry::Metrics;
 use tonic::Status;
 
-use crate::answer::change::{not_changed, update, value};
+use crate::answer::change::not_changed;
 use crate::metrics::GUARD_WARNINGS;
 
 /// Schedules are rounded up to the second.
@@ -24,12 +23,8 @@ const SCHEDULE_PRECISION: Duration = Duration::from_secs(1);
 pub(crate) struct GuardRecords(Directory<GuardRecord>);
 
 impl GuardRecords {
-    /// Loads the records, follows them, and reports the guard's warnings as a metric.
-    pub(crate) async fn follow(queue: &Queue, metrics: &Metrics, tasks: &Tasks) -> Self {
-        let (records, follow) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
-        let until = || tasks.shutdown().token();
-        tasks.spawn("follow the guard", until().run_until_cancelled_owned(follow));
-        until().run_until_cancelled(records.loaded()).await;
+    /// Also reports the guard's warnings as a metric.
+    pub(crate) fn new(records: Directory<GuardRecord>, metrics: &Metrics) -> Self {
         let observed = Self(records.clone());
         metrics.observe(&GUARD_WARNINGS, move |gauge| {
             for (key, record) in observed.list(RESULTS_PREFIX) {
@@ -93,14 +88,16 @@ impl GuardRecords {
         edit: impl Fn(Settings) -> Settings,
     ) -> Result<Settings, Status> {
         let key = policy_key(tenant);
-        update(&self.0, &key, |stored| {
-            let settings = match value(&key, stored)? {
+        let mut settings = Settings::default();
+        let updating = self.0.update(&key, |stored| {
+            settings = match stored {
                 Some(GuardRecord::Policy(stored)) => edit(*stored),
                 Some(_) | None => edit(Settings::default()),
             };
-            Ok((GuardRecord::Policy(settings).encode(), settings))
-        })
-        .await
+            Ok::<_, Status>(GuardRecord::Policy(settings))
+        });
+        updating.await.map_err(|error| not_changed(&key, &error))??;
+        Ok(settings)
     }
 
     pub(super) async fn remove_policy(&self, tenant: Option<&Tenant>) -> Result<(), Status> {

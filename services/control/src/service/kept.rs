@@ -8,8 +8,7 @@ use api::v1::contents_server::ContentsServer;
 use api::v1::erasure_server::ErasureServer;
 use api::v1::identity_server::IdentityServer;
 use api::v1::log_server::LogServer;
-use queue::Erasures;
-use runtime::Tasks;
+use records::Erasures;
 use tokio::sync::Mutex;
 use tonic::service::Routes;
 
@@ -26,12 +25,9 @@ pub(super) async fn services(
     erasures: &Erasures,
     suppressions: &Arc<Writer>,
     memory: &Arc<Memory>,
-    tasks: &Tasks,
 ) -> Routes {
-    let identity = IdentityService {
-        tenants: tenants.clone(),
-        logouts: Logouts::follow(&deps.queue, tasks).await,
-    };
+    let identity =
+        IdentityService { tenants: tenants.clone(), logouts: Logouts::follow(&deps.records).await };
     Routes::new(IdentityServer::new(identity))
         .add_service(LogServer::new(LogService {
             log: deps.log.clone(),

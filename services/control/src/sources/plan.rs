@@ -3,23 +3,19 @@
 //! Invariant: in a stored record, every name refers to something that exists, and every rule can match.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use access::refusal::violations::status;
 use model::{DirectoryRecord, SOURCES_KEY, SourcePlan, Tenant};
-use queue::{ChangeError, Directory};
+use records::Directory;
 use tonic::{Code, Status};
 
-use crate::answer::change::{check_revision, not_changed, unreadable};
+use crate::answer::change::{not_changed, unreadable};
 
 const MAX_SOURCES: usize = 1000;
 const MAX_POOLS: usize = 1000;
 const MAX_RULES: usize = 2000;
 /// Below the megabyte that a NATS message may have.
 const MAX_BYTES: usize = 900 << 10;
-/// How often a change is repeated after a concurrent one, and how long this process gets to learn of it.
-const RETRIES: u32 = 20;
-const RETRY_DELAY: Duration = Duration::from_millis(50);
 const SUBJECT: &str = "the sources and pools";
 
 /// The record and its revision.
@@ -37,26 +33,26 @@ pub(super) async fn change<T>(
     based_on: u64,
     edit: impl Fn(&mut SourcePlan) -> Result<T, Status>,
 ) -> Result<T, Status> {
-    for _ in 0..RETRIES {
-        let (stored, revision) = read(directory)?;
-        // The caller may have read from an ingest that is ahead of this one.
-        if revision >= based_on {
-            check_revision(SUBJECT, based_on, revision)?;
+    let mut result = None;
+    // The error `None` ends the update without a write.
+    let updating =
+        directory.update_at(SOURCES_KEY, based_on, |stored| -> Result<_, Option<Status>> {
+            let stored = match stored {
+                Some(DirectoryRecord::Sources(plan)) => Arc::clone(plan),
+                Some(_) | None => Arc::default(),
+            };
             let mut plan = SourcePlan::clone(&stored);
-            let result = edit(&mut plan)?;
+            result = Some(edit(&mut plan)?);
             if plan == *stored {
-                return Ok(result);
+                return Err(None);
             }
-            let (bytes, revision) = (encode(&plan)?, (revision > 0).then_some(revision));
-            match directory.put(SOURCES_KEY, bytes, revision).await {
-                Ok(_) => return Ok(result),
-                Err(ChangeError::Outdated) => {}
-                Err(error) => return Err(not_changed(SUBJECT, &error)),
-            }
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
+            check(&plan)?;
+            Ok(DirectoryRecord::Sources(Arc::new(plan)))
+        });
+    if let Err(Some(refusal)) = updating.await.map_err(|error| not_changed(SUBJECT, &error))? {
+        return Err(refusal);
     }
-    Err(not_changed(SUBJECT, &ChangeError::Outdated))
+    result.ok_or_else(|| Status::internal("the sources were not edited"))
 }
 
 /// Removes a tenant's rules and its right to name pools, so that a later tenant with its name gets neither.
@@ -74,8 +70,8 @@ pub(crate) async fn forget_tenant(
     change(directory, 0, forget).await
 }
 
-/// Encodes `plan` if it may be stored.
-fn encode(plan: &SourcePlan) -> Result<Vec<u8>, Status> {
+/// Refuses a `plan` that must not be stored.
+fn check(plan: &SourcePlan) -> Result<(), Status> {
     let bytes = api::encode_source_plan(plan);
     let limits = [
         (plan.sources.len(), MAX_SOURCES, "sources"),
@@ -89,7 +85,7 @@ fn encode(plan: &SourcePlan) -> Result<Vec<u8>, Status> {
     }
     match conflict(plan) {
         Some(problem) => Err(status(Code::FailedPrecondition, "SOURCES_CONFLICT", &problem)),
-        None => Ok(bytes),
+        None => Ok(()),
     }
 }
 

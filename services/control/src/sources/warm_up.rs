@@ -13,13 +13,14 @@ use api::v1::{
     StopWarmUpResponse,
 };
 use model::{Clock, DirectoryRecord, Source, Way};
-use queue::{ChangeError, Directory, EventReader, Queue};
+use queue::{ChangeError, EventReader, Queue};
+use records::Directory;
 use reputation::{Progress, Schedule, WarmUp};
 use runtime::Tasks;
 use telemetry::Metrics;
 use tonic::{Code, Request, Response, Status};
 
-use crate::answer::change::{not_changed, unreadable, update, value};
+use crate::answer::change::{not_changed, unreadable};
 use crate::follow::warm_ups::Counter;
 use crate::sources::{from_admin, plan};
 
@@ -58,15 +59,14 @@ impl WarmUps for WarmUpService {
         self.check_source(&source)?;
         let end = self.reader.end().await.map_err(ChangeError::Queue);
         let end = end.map_err(|error| not_changed(&source, &error))?;
-        let warm_up = update(&self.warm_ups, source.as_str(), |stored| {
-            let stored = value(source.as_str(), stored)?;
+        let updating = self.warm_ups.update(source.as_str(), |stored| {
             let (schedule, first_stage) = plan_of(&request, stored.filter(|_| request.merge))?;
             let new = || WarmUp::new(schedule.clone(), first_stage, end.to_string());
             let mut warm_up = stored.cloned().unwrap_or_else(new);
             warm_up.replan(schedule, first_stage);
-            Ok((warm_up.encode(), warm_up))
-        })
-        .await?;
+            Ok::<_, Status>(warm_up)
+        });
+        let warm_up = updating.await.map_err(|error| not_changed(&source, &error))??;
         tracing::info!(%source, first_stage = warm_up.first_stage, "warm-up set");
         Ok(Response::new(show(source.as_str(), &warm_up)))
     }
@@ -87,18 +87,16 @@ impl WarmUps for WarmUpService {
 }
 
 impl WarmUpService {
-    /// Loads the warm-ups, and starts to count their results.
-    pub(crate) async fn start(
+    /// Starts to count the results of the warm-ups.
+    pub(crate) fn start(
         queue: &Queue,
+        warm_ups: Directory<WarmUp>,
         directory: Directory<DirectoryRecord>,
         clock: &Arc<dyn Clock>,
         metrics: &Metrics,
         tasks: &Tasks,
     ) -> Self {
-        let (warm_ups, follow) = queue.warm_ups(|_, bytes| WarmUp::decode(bytes));
         let until = || tasks.shutdown().token();
-        tasks.spawn("follow warm-ups", until().run_until_cancelled_owned(follow));
-        until().run_until_cancelled(warm_ups.loaded()).await;
         gauges::observe(metrics, &warm_ups);
         let (events, record_events) = queue.event_recorder(api::encode_batch);
         tasks.spawn("record events of warm-ups", record_events);

@@ -124,7 +124,9 @@ impl Writer {
                     self.known.learn(number, revision + 1, &now);
                     return Ok(changed);
                 }
-                Err(ChangeError::Outdated) => tokio::time::sleep(PAUSE * tries).await,
+                Err(ChangeError::Outdated | ChangeError::Unreadable { .. }) => {
+                    tokio::time::sleep(PAUSE * tries).await
+                }
                 Err(ChangeError::Queue(error)) => return Err(error.into()),
             }
         }

@@ -11,7 +11,8 @@ use std::time::Duration;
 use model::{
     DirectoryRecord, Removal, Tenant, api_key_prefix, domain_prefix, removal_key, tenant_key,
 };
-use queue::{OptOuts, Record};
+use queue::OptOuts;
+use records::Record;
 use tonic::Status;
 
 use super::Tenants;
@@ -81,8 +82,7 @@ impl Remover {
     async fn record_removal(&self, name: &Tenant, ahead: Duration) -> Result<Removal, Status> {
         let removal = Removal { tenant: name.clone(), at: self.tenants.clock.now() + ahead };
         let (directory, key) = (&self.tenants.directory, removal_key(name));
-        let based_on = directory.get(&key).map(|record| record.revision);
-        let stored = directory.put(&key, api::encode_removal(&removal), based_on).await;
+        let stored = directory.set(&key, &DirectoryRecord::Removal(removal.clone())).await;
         stored.map_err(|error| not_changed(name, &error))?;
         Ok(removal)
     }

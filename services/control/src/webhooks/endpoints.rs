@@ -13,7 +13,8 @@ use api::{StoredWebhook, timestamp_to_wire};
 use bytes::Bytes;
 use model::{KeyName, Tenant, Timestamp, WebhookId};
 use prost::Message as _;
-use queue::{Directory, Outbox, Queue};
+use queue::{Outbox, Queue};
+use records::Directory;
 use routing::Dialable;
 use signing::Sealer;
 use tonic::{Code, Status};
@@ -242,7 +243,7 @@ impl Endpoints {
         based_on: Option<u64>,
         change: &str,
     ) -> Result<Webhook, Status> {
-        let stored = self.directory.put(&webhook.key(), webhook.encode(), based_on).await;
+        let stored = self.directory.put(&webhook.key(), &webhook, based_on).await;
         stored.map_err(|error| not_changed(&webhook.name, &error))?;
         tracing::info!(tenant = %webhook.tenant, webhook = %webhook.name, change, "webhook stored");
         Ok(webhook.shown)

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use model::{Class, Job, Tenant, Timestamp};
 use parking_lot::Mutex;
-use queue::{Derived, Directory};
+use records::{Derived, Directory};
 use reputation::guard::{GuardRecord, POLICY_PREFIX, Policies, results_key};
 use tokio::sync::watch;
 

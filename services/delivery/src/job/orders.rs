@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Action, Clock, Job, Order, Provider, Selectable, Selection, Timestamp};
-use queue::{Derived, Directory};
+use records::{Derived, Directory};
 
 /// This worker's view of all orders. Cheap to clone.
 #[derive(Clone)]

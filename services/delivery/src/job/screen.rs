@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use model::{Clock, Job, Sabotage};
-use queue::{Cancellations, Erasures};
+use queue::Cancellations;
+use records::Erasures;
 use suppression::{Mail, Suppressions};
 
 use super::orders::Orders;

@@ -1,7 +1,7 @@
 //! The daily caps of sources that are warming up (ADR 52). Ingest decides them, and the throttle enforces them.
 
 use model::{DEFAULT_NAME, Path, Source};
-use queue::Directory;
+use records::Directory;
 use reputation::{OTHER_PROVIDERS, Schedule, WarmUp, provider_group};
 use throttle::Limits;
 

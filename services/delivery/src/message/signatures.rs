@@ -11,7 +11,7 @@ use model::{
     Class, DirectoryRecord, Sabotage, SendingDomain, Tenant, covering_domain, domain_prefix,
 };
 use moka::sync::Cache;
-use queue::{Directory, Record};
+use records::{Directory, Record};
 use runtime::Tasks;
 use signing::{AuthorReader, KeyError, Plan, Sealer, Signer};
 use tokio::sync::Notify;

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use model::{Domain, Timestamp};
 use moka::sync::Cache;
 use prost::Message as _;
-use queue::{Directory, Record, TLS_POLICIES_AGE};
+use queue::{BucketName, TLS_POLICIES_AGE};
+use records::{Directory, Kind, Record};
 use routing::{StsPolicy, registered_domain};
 
 /// The room for all policies, which is about 150,000 ordinary ones, and for those below one registered domain.
@@ -75,9 +76,17 @@ impl Cached {
     }
 }
 
-impl Stored {
-    /// Decodes the record of `key`.
-    pub(crate) fn read(key: &str, bytes: &Bytes) -> Result<Self, String> {
+impl Kind for Stored {
+    const BUCKET: BucketName = BucketName::TlsPolicies;
+
+    fn to_stored(&self) -> Vec<u8> {
+        match self {
+            Self::Policy(cached) => cached.encode(),
+            Self::TlsaSeen(at) => at.to_string().into_bytes(),
+        }
+    }
+
+    fn from_stored(key: &str, bytes: &Bytes) -> Result<Self, String> {
         if key.starts_with(TLSA_PREFIX) {
             let seen_at = String::from_utf8_lossy(bytes).parse::<Timestamp>();
             return seen_at.map(Self::TlsaSeen).map_err(|error| error.to_string());
@@ -129,7 +138,7 @@ impl Store {
             tracing::warn!(%domain, "no room for an MTA-STS policy, keeping it only in this worker");
             return;
         }
-        match self.bucket.force_put(&key, cached.encode()).await {
+        match self.bucket.set(&key, &Stored::Policy(cached)).await {
             Ok(_) => self.unstored.invalidate(domain),
             Err(error) => {
                 tracing::warn!(%domain, %error, "MTA-STS policy not stored, keeping it only in this worker");
@@ -149,8 +158,8 @@ impl Store {
         let Some(record) = self.bucket.get(&key).filter(is_seen) else {
             return false;
         };
-        let written = self.bucket.put(&key, claimed.encode(), Some(record.revision));
-        written.await.is_ok()
+        let claimed = Stored::Policy(Arc::new(claimed));
+        self.bucket.put(&key, &claimed, Some(record.revision)).await.is_ok()
     }
 
     /// Forgets what the bucket has dropped. Returns the number of records, and the policies that are `wanted`.

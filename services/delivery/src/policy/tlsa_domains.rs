@@ -11,7 +11,8 @@ use std::time::Duration;
 use model::{Clock, Domain, Timestamp};
 use moka::sync::Cache;
 use parking_lot::Mutex;
-use queue::{Directory, TLS_POLICIES_AGE};
+use queue::TLS_POLICIES_AGE;
+use records::Directory;
 use routing::{Route, Routing, registered_domain};
 use runtime::Tasks;
 use tokio::sync::{Semaphore, watch};
@@ -146,8 +147,7 @@ impl TlsaDomains {
         let is_new = !self.unstored.contains_key(domain);
         self.unstored.insert(domain.clone(), now);
         if stored.is_some() || self.reserve(domain) {
-            let seen_at = now.to_string().into_bytes();
-            match self.bucket.force_put(&key(domain), seen_at).await {
+            match self.bucket.set(&key(domain), &Stored::TlsaSeen(now)).await {
                 Ok(_) => self.unstored.invalidate(domain),
                 Err(error) => {
                     tracing::warn!(%domain, %error, "DANE domain not stored, trying again")

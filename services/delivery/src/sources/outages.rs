@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use model::{SourceOutage, outage_key};
-use prost::Message as _;
+use model::{DirectoryRecord, SourceOutage, outage_key};
 use tokio::time::sleep;
 
 use super::Sources;
@@ -88,13 +87,13 @@ impl Sources {
         let Some((fault, since)) = outage else {
             return;
         };
-        let outage = api::outage_to_wire(&SourceOutage {
+        let outage = DirectoryRecord::Outage(SourceOutage {
             problem: fault.to_string(),
             since: reported.map_or(since, |report| report.since),
             checked_at: now,
         });
         let key = outage_key(outlet.name());
-        if let Err(error) = self.directory.force_put(&key, outage.encode_to_vec()).await {
+        if let Err(error) = self.directory.set(&key, &outage).await {
             tracing::debug!(source = %outlet.name(), %error, "outage not reported");
         }
     }

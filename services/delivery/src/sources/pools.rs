@@ -9,7 +9,7 @@ use model::{
     DirectoryRecord, Domain, Job, Pool, PoolName, Provider, Source, SourcePlan, Timestamp,
 };
 use moka::sync::Cache;
-use queue::Directory;
+use records::Directory;
 use routing::{Route, RouteError, Routing};
 use signing::Sealer;
 

@@ -10,7 +10,8 @@ use api::v1::Event;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use model::Timestamp;
-use queue::{Derived, Directory, Outbox, QueueError};
+use queue::{Outbox, QueueError};
+use records::{Derived, Directory};
 
 use super::request::{self, Group};
 use super::{RETRY_DELAY, Shared, body, gaps, inbox, outbox, readable, time};
@@ -78,7 +79,6 @@ fn first_enabled_at(enabled: &Enabled) -> Option<Timestamp> {
 
 /// Calls `probe` after each change of the directory, until it returns a value.
 async fn wait_for<T>(shared: &Shared, probe: impl Fn() -> Option<T>) -> T {
-    shared.directory.loaded().await;
     let mut changes = shared.directory.changes();
     loop {
         if let Some(found) = probe() {

@@ -70,7 +70,6 @@ pub(super) async fn watch(
 
 /// Checks once, however many attempts that takes.
 pub(super) async fn check_until_done(shared: &Shared) {
-    shared.directory.loaded().await;
     while let Err(error) = check(shared).await {
         tracing::warn!(%error, "webhooks not checked for gaps, trying again");
         sleep(RETRY_DELAY).await;

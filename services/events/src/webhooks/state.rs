@@ -48,7 +48,7 @@ impl Shared {
         if changed == *current {
             return false;
         }
-        let stored = self.directory.put(&key, changed.encode(), Some(record.revision)).await;
+        let stored = self.directory.put(&key, &changed, Some(record.revision)).await;
         let stored = stored
             .inspect_err(|error| tracing::debug!(%error, key, "state of a webhook not stored"));
         stored.is_ok()

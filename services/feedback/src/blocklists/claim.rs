@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::internal::BlocklistRecord;
 use model::Clock;
-use prost::Message as _;
-use queue::{ChangeError, Directory};
+use queue::ChangeError;
+use records::Directory;
 
 const KEY: &str = "claim";
 /// If the process dies, another repeats its round after this time.
@@ -47,7 +47,7 @@ impl<'a> Claim<'a> {
             ended = round => ended?,
             lost = self.keep() => return Err(lost).context("renew the claim"),
         }
-        let released = self.records.force_put(KEY, Vec::new()).await;
+        let released = self.records.set(KEY, &BlocklistRecord::default()).await;
         released.map(drop).context("release the claim")
     }
 
@@ -65,7 +65,7 @@ impl<'a> Claim<'a> {
             claimed_until: Some(api::timestamp_to_wire(self.clock.now() + LEASE)),
             ..BlocklistRecord::default()
         };
-        self.revision = Some(self.records.put(KEY, record.encode_to_vec(), self.revision).await?);
+        self.revision = Some(self.records.put(KEY, &record, self.revision).await?);
         Ok(())
     }
 }

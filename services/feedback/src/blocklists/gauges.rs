@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::BLOCKLIST_RESULTS;
 use api::internal::BlocklistRecord;
 use api::v1::{BlocklistKind, BlocklistResult, BlocklistStatus};
-use queue::Directory;
+use records::Directory;
 use telemetry::{Metric, Metrics};
 
 use crate::metrics::{BLOCKLIST_UP, LISTED_DOMAINS, LISTED_SOURCES};

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use api::v1::{Blocklist, BlocklistResult, BlocklistState, BlocklistStatus, Listing};
 use model::{DirectoryRecord, Timestamp, domain_prefix};
 use prost::Message as _;
-use queue::Directory;
+use records::Directory;
 use reputation::blocklist::{Standing, address_entry, domain_entries};
 
 use super::config::SourceAddress;

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use access::refusal::{Reason, Refusal};
 use model::{DirectoryRecord, Domain, SendingDomain, Tenant, covering_domain, domain_prefix};
-use queue::{Derived, Directory, Record};
+use records::{Derived, Directory, Record};
 
 use crate::config::{Config, UnverifiedDomains};
 

@@ -3,7 +3,7 @@
 use access::refusal::Refusal;
 use access::refusal::violations::Violations;
 use model::DirectoryRecord;
-use queue::Directory;
+use records::Directory;
 
 use super::draft::Draft;
 

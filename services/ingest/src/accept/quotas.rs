@@ -14,7 +14,7 @@ use api::v1::SubmittedRecipient;
 use model::day_number;
 use model::{Clock, DirectoryRecord, MessageId, Quotas, Sabotage, Tenant, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
-use queue::Directory;
+use records::Directory;
 use redis_state::{History, Spending, Spent};
 use tokio::sync::watch;
 use tokio::time::Instant;

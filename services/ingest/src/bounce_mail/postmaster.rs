@@ -1,7 +1,7 @@
 //! The From address of bounce mail.
 
 use model::{Address, DirectoryRecord, Domain, Failure, covering_domain};
-use queue::Record;
+use records::Record;
 
 use super::Bouncer;
 

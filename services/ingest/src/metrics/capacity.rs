@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join3;
 use model::{DirectoryRecord, DomainState, domain_prefix};
-use queue::{Directory, Queue, Usage};
+use queue::{Queue, Usage};
+use records::Directory;
 use redis_state::History;
 use telemetry::{Kind, Metric, Metrics, Names, Unit};
 use tokio::time::sleep;

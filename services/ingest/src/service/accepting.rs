@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use api::v1::submission_server::SubmissionServer;
 use classify::Classifier;
 use model::DirectoryRecord;
-use queue::Directory;
+use records::Directory;
 use runtime::Tasks;
 use tonic::codec::CompressionEncoding;
 use tonic_health::server::HealthReporter;
@@ -108,16 +108,12 @@ pub(super) async fn bouncer(
     deps: &Deps,
     directory: Directory<DirectoryRecord>,
     agent: SubmissionAgent,
-    tasks: &Tasks,
 ) -> anyhow::Result<Bouncer> {
-    let (webhooks, follow) = deps.queue.webhooks(api::read_webhook);
-    tasks.keep("follow webhooks", follow);
-    tasks.shutdown().token().run_until_cancelled(webhooks.loaded()).await;
     Ok(Bouncer {
         failures: deps.queue.failures(),
         history: deps.history.clone(),
         directory,
-        webhooks,
+        webhooks: deps.records.follow().await,
         classifier: Classifier::builtin().context("read the built-in classification rules")?,
         agent,
     })

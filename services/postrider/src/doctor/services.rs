@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use queue::{Queue, QueueError};
+use records::Records;
 use tokio::time::{sleep, timeout};
 
 use super::{CHECK_TIMEOUT, Finding, Grade};
@@ -101,14 +102,10 @@ async fn feedback(config: &Config, queue: &Queue) -> Result<Finding, QueueError>
 
 /// Finds nothing without a message log and a webhook that is switched on, because the service is not needed then.
 async fn events(config: &Config, queue: &Queue) -> Option<Finding> {
-    let (directory, follow) = queue.webhooks(api::read_webhook);
-    tokio::select! {
-        () = directory.loaded() => {}
-        () = follow => {}
-        () = sleep(READ_TIMEOUT) => {}
-    }
-    let is_needed = directory
-        .list(&api::webhook_prefix(None))
+    let webhooks = timeout(READ_TIMEOUT, Records::read_once::<api::StoredWebhook>(queue)).await;
+    let webhooks =
+        webhooks.map(|webhooks| webhooks.list(&api::webhook_prefix(None))).unwrap_or_default();
+    let is_needed = webhooks
         .into_iter()
         .any(|(_, record)| record.value.is_ok_and(|webhook| webhook.is_enabled()));
     let (grade, problem) = match (is_needed, &config.message_log) {

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use delivery::Probe;
 use futures_util::future::join_all;
-use model::{Clock, DEFAULT_NAME, PoolName, SourcePlan, SourceRecord, SystemClock, Way};
+use model::{
+    Clock, DEFAULT_NAME, DirectoryRecord, PoolName, SourcePlan, SourceRecord, SystemClock, Way,
+};
 use queue::Queue;
+use records::Records;
 
 use super::{CHECK_TIMEOUT, Finding, Grade};
 use crate::config::Config;
@@ -20,11 +23,7 @@ pub(super) async fn plan(config: &Config) -> Arc<SourcePlan> {
     let reading = async {
         let settings = config.nats.settings(config.ingest.longest_stay());
         let queue = Queue::connect(settings).await.ok()?;
-        let (directory, follow) = queue.directory(api::read_record);
-        tokio::select! {
-            () = directory.loaded() => {}
-            () = follow => {}
-        }
+        let directory = Records::read_once::<DirectoryRecord>(&queue).await;
         queue.close().await;
         Some(directory.source_plan().ok()?.0)
     };

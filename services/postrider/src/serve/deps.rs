@@ -9,8 +9,8 @@ use control::{DomainDeps, SuppressionDeps};
 use message_log::MessageLog;
 use model::{Domain, SystemClock};
 use queue::{Queue, SetupError};
+use records::Records;
 use redis_state::{History, Persistence};
-use routing::Records;
 use runtime::{Shutdown, Tasks};
 use signing::Sealer;
 use suppression::Suppressions;
@@ -178,7 +178,7 @@ pub(crate) fn throttle(config: &Config, tasks: &Tasks) -> anyhow::Result<Throttl
 /// The dependencies of ingest and control, which share a process.
 pub(crate) async fn api(
     config: &Config,
-    queue: &Queue,
+    records: &Records,
     suppressions: &Suppressions,
     observed: &Observed,
     shutdown: &Shutdown,
@@ -186,7 +186,8 @@ pub(crate) async fn api(
     let history = history(config).await?;
     await_keys(&history, shutdown).await;
     let ingest = ingest::Deps {
-        queue: queue.clone(),
+        queue: records.queue().clone(),
+        records: records.clone(),
         history: history.clone(),
         has_log: config.message_log.is_some(),
         clock: Arc::new(SystemClock),
@@ -197,7 +198,8 @@ pub(crate) async fn api(
         traces: observed.traces.clone(),
     };
     let control = control::Deps {
-        queue: queue.clone(),
+        queue: records.queue().clone(),
+        records: records.clone(),
         history,
         log: message_log(config),
         clock: Arc::new(SystemClock),
@@ -213,7 +215,7 @@ pub(crate) async fn api(
 
 /// The dependencies for sending domains. Their records are checked with delivery's DNS servers.
 fn domains(config: &Config) -> anyhow::Result<DomainDeps> {
-    let dns = Records::new(config.delivery.dns_servers.clone());
+    let dns = routing::Records::new(config.delivery.dns_servers.clone());
     Ok(DomainDeps {
         sealer: config.domains.sealer()?,
         publishing: config.domains.publishing.clone(),
@@ -226,14 +228,15 @@ fn domains(config: &Config) -> anyhow::Result<DomainDeps> {
 /// The dependencies of a delivery worker.
 pub(crate) async fn delivery(
     config: &Config,
-    queue: &Queue,
+    records: &Records,
     suppressions: Suppressions,
     observed: &Observed,
     tasks: &Tasks,
     hook: Option<Arc<dyn delivery::Hook>>,
 ) -> anyhow::Result<delivery::Deps> {
     Ok(delivery::Deps {
-        queue: queue.clone(),
+        queue: records.queue().clone(),
+        records: records.clone(),
         history: history(config).await?,
         throttle: throttle(config, tasks)?,
         clock: Arc::new(SystemClock),
@@ -297,7 +300,7 @@ fn derived_keys(
 /// The dependencies of feedback. `None` if return paths are not configured.
 pub(crate) async fn feedback(
     config: &Config,
-    queue: &Queue,
+    records: &Records,
     observed: &Observed,
 ) -> anyhow::Result<Option<feedback::Deps>> {
     let return_path = return_path(config, &config.feedback.former_secret_files)?;
@@ -305,7 +308,8 @@ pub(crate) async fn feedback(
         return Ok(None);
     };
     Ok(Some(feedback::Deps {
-        queue: queue.clone(),
+        queue: records.queue().clone(),
+        records: records.clone(),
         history: history(config).await?,
         log: message_log(config),
         clock: Arc::new(SystemClock),
@@ -327,11 +331,12 @@ pub(crate) async fn feedback(
 /// The dependencies of the events service.
 pub(crate) fn events(
     config: &Config,
-    queue: &Queue,
+    records: &Records,
     observed: &Observed,
 ) -> anyhow::Result<events::Deps> {
     Ok(events::Deps {
-        queue: queue.clone(),
+        queue: records.queue().clone(),
+        records: records.clone(),
         sealer: config.domains.sealer()?,
         log: message_log(config),
         clock: Arc::new(SystemClock),

@@ -16,8 +16,7 @@ pub(crate) async fn follow(queue: &Queue, tasks: &Tasks, shutdown: &Shutdown) ->
             is_loaded.send_replace(true);
         }
     });
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow suppression list", until.run_until_cancelled_owned(following));
+    tasks.keep("suppression list", following);
     let mut loading = loaded.subscribe();
     tokio::select! {
         // Fails only if the sender were gone, and this function holds it.

@@ -49,7 +49,7 @@ impl Pauses {
                 self.orders.remove(&key, stored.revision).await
             }
             (_, Some(stored)) => {
-                let put = self.orders.put(&key, api::encode_order(&order), Some(stored.revision));
+                let put = self.orders.put(&key, &order, Some(stored.revision));
                 put.await.map(drop)
             }
         };
@@ -57,8 +57,8 @@ impl Pauses {
             Ok(()) if stage == Stage::Confirmed && !is_for_readers => {
                 self.announce(&mail, &finding).await
             }
-            // An operator has resumed it meanwhile.
-            Err(ChangeError::Outdated) => Ok(()),
+            // An operator has resumed it meanwhile, or a newer build has stored it.
+            Err(ChangeError::Outdated | ChangeError::Unreadable { .. }) => Ok(()),
             changed => changed.context("hold a backlog"),
         }
     }
@@ -70,8 +70,7 @@ impl Pauses {
         if earlier.filter(|it| it.is_in_force(order.at)).count() >= MAX_HOLDS {
             return Ok(());
         }
-        let bytes = api::encode_order(order);
-        self.orders.force_put(&order.key(), bytes).await?;
+        self.orders.set(&order.key(), order).await?;
         let tenant = order.selection.tenant.as_ref().map(Tenant::as_str);
         tracing::info!(tenant, detail = order.reason, "backlog held on trial");
         Ok(())

@@ -8,7 +8,8 @@ use api::v1::{Event, EventKind};
 use message_log::MessageLog;
 use model::{Action, Issuer, Order, Selection, Timestamp, order_key};
 use prost::Message as _;
-use queue::{Directory, EventRecorder};
+use queue::{ChangeError, EventRecorder};
+use records::Directory;
 use reputation::guard::Finding;
 
 /// A pause is as long as a suspension can be. It is for a person to end it.
@@ -42,8 +43,14 @@ impl Pauses {
     ) -> anyhow::Result<()> {
         if finding.is_pause {
             let order = order(mail, finding);
-            let stored = self.orders.force_put(&order.key(), api::encode_order(&order)).await;
-            stored.context("suspend mail")?;
+            match self.orders.set(&order.key(), &order).await {
+                // One such record must not stop the guard for all tenants.
+                Err(error @ ChangeError::Unreadable { .. }) => {
+                    tracing::error!(%error, "mail not paused; upgrade ingest");
+                    return Ok(());
+                }
+                stored => stored.context("suspend mail")?,
+            };
         }
         self.announce(mail, finding).await
     }

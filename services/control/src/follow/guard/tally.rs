@@ -1,7 +1,8 @@
 //! The results of one tenant in the leader's memory, and their record.
 
 use model::{DirectoryRecord, Removal, Selection, Tenant, Timestamp};
-use queue::{ChangeError, Cursor, Directory};
+use queue::{ChangeError, Cursor};
+use records::Directory;
 use reputation::guard::{Finding, GuardRecord, Policy, TenantResults, results_key};
 
 use super::outcome::Counted;
@@ -86,9 +87,12 @@ impl Tally {
             return Ok(());
         }
         self.results.cursor = self.read_at.unwrap_or(reached).max(reached).to_string();
-        let bytes = GuardRecord::Results(Box::new(self.results.clone())).encode();
-        let key = results_key(&self.tenant);
-        self.revision = Some(records.put(&key, bytes, self.revision).await?);
+        let record = GuardRecord::Results(Box::new(self.results.clone()));
+        match records.put(&results_key(&self.tenant), &record, self.revision).await {
+            // A newer build's counts stay. One such record must not stop the guard for all tenants.
+            Err(ChangeError::Unreadable { .. }) => {}
+            stored => self.revision = Some(stored?),
+        }
         self.has_changed = false;
         Ok(())
     }

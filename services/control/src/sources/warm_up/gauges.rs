@@ -1,6 +1,6 @@
 //! Exports the progress of warm-ups as metrics.
 
-use queue::Directory;
+use records::Directory;
 use reputation::{Progress, WarmUp};
 use telemetry::{Metric, Metrics};
 

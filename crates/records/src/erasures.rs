@@ -7,32 +7,16 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream;
 use bytes::Bytes;
 use model::{Clock as _, Erasure, Job, RecipientKey, SystemClock, Tenant, Timestamp};
+use queue::{BucketName, ChangeError, Queue, Retention};
+use runtime::Tasks;
 use tokio::sync::watch;
 
-use super::streams::{BODY_GRACE, ERASURES};
-use super::{reports, webhooks};
-use crate::{ChangeError, Directory, Settings};
+use crate::{Directory, Kind};
 
-/// How long after its delivery a message may still cause an event that names its recipient, such as a complaint.
-const LATE_EVENTS: Duration = Duration::from_secs(90 * 86_400);
 /// How often expired tombstones are dropped from memory.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
-
-/// How long the queue keeps what it cannot erase.
-#[derive(Debug, Clone, Copy)]
-pub struct Retention {
-    /// A job or a body, from its acceptance.
-    pub mail: Duration,
-    /// An event.
-    pub events: Duration,
-    /// A request of a webhook.
-    pub webhooks: Duration,
-    /// A report that a person should read.
-    pub reports: Duration,
-}
 
 /// All tombstones. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -42,28 +26,11 @@ pub struct Erasures {
 }
 
 impl Erasures {
-    /// No tombstones, and the task that follows the bucket.
-    pub(crate) fn follow(
-        jetstream: jetstream::Context,
-        settings: &Settings,
-    ) -> (Self, impl Future<Output = ()> + Send + use<>) {
-        let (known, watching) = Directory::follow(jetstream, ERASURES, decode);
-        let retention = Retention {
-            mail: settings.body_age + BODY_GRACE,
-            events: settings.event_age,
-            webhooks: webhooks::MAX_AGE,
-            reports: reports::UNREAD_AGE,
-        };
-        let sweeping = sweep(known.clone(), age(retention.mail, settings));
-        let following = async {
-            tokio::join!(watching, sweeping);
-        };
-        (Self { known, retention }, following)
-    }
-
-    /// Resolves when the bucket has been read once.
-    pub async fn loaded(&self) {
-        self.known.loaded().await;
+    /// Uses the tombstones in `known`, and drops the expired ones in `tasks`.
+    pub(crate) fn start(known: Directory<Erasure>, queue: &Queue, tasks: &Tasks) -> Self {
+        let retention = queue.retention();
+        tasks.keep("drop expired tombstones", sweep(known.clone(), retention.tombstones()));
+        Self { known, retention }
     }
 
     /// Notifies of every change, with a growing number.
@@ -113,14 +80,8 @@ impl Erasures {
         if self.erased_at(tenant, recipient) >= Some(erasure.at) {
             return Ok(());
         }
-        let (key, value) = (key(tenant, recipient), erasure.at.to_string().into_bytes());
-        self.known.force_put(&key, value).await.map(drop)
+        self.known.set(&key(tenant, recipient), erasure).await.map(drop)
     }
-}
-
-/// How long a tombstone is kept: until the mail that it covers has left, and its last event has expired.
-pub(super) fn age(longest_stay: Duration, settings: &Settings) -> Duration {
-    longest_stay + LATE_EVENTS + settings.event_age
 }
 
 /// Drops expired tombstones from memory, for ever.
@@ -136,15 +97,23 @@ fn key(tenant: &str, recipient: RecipientKey) -> String {
     format!("{tenant}.{recipient}")
 }
 
-fn decode(key: &str, value: &Bytes) -> Result<Erasure, String> {
-    let read = || {
-        let (tenant, recipient) = key.split_once('.')?;
-        let recipient = u64::from_str_radix(recipient, 16).ok()?;
-        Some(Erasure {
-            tenant: tenant.parse().ok()?,
-            recipient: RecipientKey::from_bytes(recipient.to_be_bytes()),
-            at: std::str::from_utf8(value).ok()?.parse().ok()?,
-        })
-    };
-    read().ok_or_else(|| "is not a tombstone".to_owned())
+impl Kind for Erasure {
+    const BUCKET: BucketName = BucketName::Erasures;
+
+    fn from_stored(key: &str, value: &Bytes) -> Result<Self, String> {
+        let read = || {
+            let (tenant, recipient) = key.split_once('.')?;
+            let recipient = u64::from_str_radix(recipient, 16).ok()?;
+            Some(Self {
+                tenant: tenant.parse().ok()?,
+                recipient: RecipientKey::from_bytes(recipient.to_be_bytes()),
+                at: std::str::from_utf8(value).ok()?.parse().ok()?,
+            })
+        };
+        read().ok_or_else(|| "is not a tombstone".to_owned())
+    }
+
+    fn to_stored(&self) -> Vec<u8> {
+        self.at.to_string().into_bytes()
+    }
 }
