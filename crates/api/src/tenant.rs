@@ -15,14 +15,19 @@ use crate::{DecodeError, v1};
 const VERSION: u32 = 1;
 
 /// The bytes of a tenant for the directory. `settings` is an encoded [`v1::Tenant`].
-pub fn encode_tenant(settings: Vec<u8>) -> Vec<u8> {
-    internal::TenantRecord { version: VERSION, settings: settings.into() }.encode_to_vec()
+pub(crate) fn encode_tenant(record: &TenantRecord) -> Vec<u8> {
+    internal::TenantRecord { version: VERSION, settings: record.settings.clone() }.encode_to_vec()
 }
 
 /// The tenant in `bytes`.
 pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
     let internal::TenantRecord { version, settings } = internal::TenantRecord::decode(bytes)?;
     DecodeError::check_version(version, VERSION)?;
+    tenant_record(settings)
+}
+
+/// The record of a tenant with these `settings`, which are an encoded `Tenant`.
+pub fn tenant_record(settings: bytes::Bytes) -> Result<TenantRecord, DecodeError> {
     let wire = v1::Tenant::decode(&settings[..])?;
     Ok(TenantRecord {
         quotas: quotas_from_wire(wire.quotas.unwrap_or_default()),
@@ -33,7 +38,7 @@ pub(crate) fn decode_tenant(bytes: &[u8]) -> Result<TenantRecord, DecodeError> {
 
 /// The settings of a tenant, and when it was added.
 pub fn tenant_settings(record: &TenantRecord) -> v1::Tenant {
-    // `decode_tenant` has decoded the same bytes.
+    // `tenant_record` has decoded the same bytes.
     v1::Tenant::decode(&record.settings[..]).unwrap_or_default()
 }
 
@@ -197,7 +202,8 @@ mod tests {
             keep_content: true,
             ..v1::Tenant::default()
         };
-        let record = decode_tenant(&encode_tenant(tenant.encode_to_vec())).unwrap();
+        let record = tenant_record(tenant.encode_to_vec().into()).unwrap();
+        let record = decode_tenant(&encode_tenant(&record)).unwrap();
         assert_eq!(
             (tenant_settings(&record), record.quotas, record.tracking),
             (tenant, quotas, tracking)

@@ -13,8 +13,10 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use model::{DirectoryRecord, Timestamp};
-use queue::{Cursor, Directory, Erasures, EventReader, Queue, QueueError, RecordedBatch, Since};
+use queue::{Cursor, EventReader, Queue, QueueError, RecordedBatch, Since};
 use tokio::time::{sleep, timeout};
+
+use crate::{Directory, Erasures};
 
 /// The pause before a shared reader resumes after an error.
 const PAUSE: Duration = Duration::from_secs(1);

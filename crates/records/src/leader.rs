@@ -11,11 +11,13 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use model::{Clock, Timestamp};
-use queue::{ChangeError, Directory, Queue};
+use queue::{BucketName, ChangeError};
 use runtime::{Shutdown, Tasks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use uuid::Uuid;
+
+use crate::{Directory, Kind, Records};
 
 /// If the leader dies, another process takes over after this time.
 const LEASE: Duration = Duration::from_secs(15);
@@ -31,14 +33,13 @@ pub struct Leader(watch::Receiver<bool>);
 
 impl Leader {
     /// Competes with the other processes of `service`, until the shutdown of `tasks`.
-    pub fn start(
-        queue: &Queue,
+    pub async fn start(
+        records: &Records,
         service: &'static str,
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
     ) -> Self {
-        let (leases, follow) = queue.leaders(Lease::decode);
-        tasks.keep("follow leases", follow);
+        let leases = records.follow().await;
         let (leads, leader) = watch::channel(false);
         let candidate =
             Candidate { service, id: Uuid::now_v7(), leases, clock: Arc::clone(clock), leads };
@@ -68,8 +69,10 @@ struct Lease {
     until: Timestamp,
 }
 
-impl Lease {
-    fn decode(_: &str, bytes: &Bytes) -> Result<Self, String> {
+impl Kind for Lease {
+    const BUCKET: BucketName = BucketName::Leaders;
+
+    fn from_stored(_: &str, bytes: &Bytes) -> Result<Self, String> {
         let read = || {
             let (holder, until) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
             Some(Self { holder: holder.parse().ok()?, until: until.parse().ok()? })
@@ -77,10 +80,12 @@ impl Lease {
         read().ok_or_else(|| "is not a lease".to_owned())
     }
 
-    fn encode(&self) -> Vec<u8> {
+    fn to_stored(&self) -> Vec<u8> {
         format!("{} {}", self.holder, self.until).into_bytes()
     }
+}
 
+impl Lease {
     /// Whether `process` must wait. A lease that ends far in the future comes from a wrong clock, and stops nobody.
     fn excludes(&self, process: Uuid, now: Timestamp) -> bool {
         self.holder != process && now < self.until && self.until <= now + 2 * LEASE
@@ -109,7 +114,6 @@ impl Candidate {
 
     /// Takes the lease when it is free, and renews it. Goes on leading after a failed renewal until the lease ends.
     async fn compete(&self) {
-        self.leases.loaded().await;
         let (mut ends_at, mut has_warned) = (Instant::now(), false);
         loop {
             let began = Instant::now();
@@ -153,7 +157,7 @@ impl Candidate {
             return Ok(false);
         }
         let lease = Lease { holder: self.id, until: now + LEASE };
-        self.leases.put(self.service, lease.encode(), revision).await?;
+        self.leases.put(self.service, &lease, revision).await?;
         Ok(true)
     }
 
@@ -183,7 +187,7 @@ mod tests {
     fn a_lease_excludes_only_others_and_only_for_its_time() {
         let (own, other, now) = (Uuid::now_v7(), Uuid::now_v7(), Timestamp::UNIX_EPOCH);
         let lease = Lease { holder: own, until: now + LEASE };
-        assert_eq!(Lease::decode("control", &lease.encode().into()).as_ref(), Ok(&lease));
+        assert_eq!(Lease::from_stored("control", &lease.to_stored().into()).as_ref(), Ok(&lease));
         assert!(lease.excludes(other, now) && !lease.excludes(own, now));
         assert!(!lease.excludes(other, now + LEASE), "it has ended");
         assert!(

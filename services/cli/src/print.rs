@@ -1,6 +1,6 @@
 //! Prints the output of commands. `println!` would panic when the reader exits, as in `postrider status ID | head -1`.
 //!
-//! Output quotes tenants, receivers and DNS. It is escaped here, so that it cannot control the terminal. [`print`] keeps
+//! Output quotes tenants, receivers and DNS. It is escaped here, so that it cannot control the terminal. [`print()`] keeps
 //! line feeds: build lines from such text with [`Page`] or [`model::escape_line`], so that it cannot forge another line.
 
 mod error;
@@ -24,7 +24,7 @@ pub fn print(text: impl Display) -> anyhow::Result<()> {
     print_unescaped(escape_lines(&text.to_string()))
 }
 
-/// Like [`print`], without escaping: for our own control sequences, and for data that goes into a file.
+/// Like [`print()`], without escaping: for our own control sequences, and for data that goes into a file.
 pub fn print_unescaped(text: impl Display) -> anyhow::Result<()> {
     write_line(std::io::stdout().lock(), text)
 }

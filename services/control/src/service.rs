@@ -24,8 +24,8 @@ use api::v1::webhooks_server::WebhooksServer;
 use classify::Classifier;
 use message_log::MessageLog;
 use model::{Clock, DirectoryRecord};
-use queue::{Directory, Erasures, Queue};
-use records::{Feed, Leader};
+use queue::Queue;
+use records::{Directory, Erasures, Feed, Leader};
 use redis_state::History;
 use runtime::{ServiceHealth, Tasks};
 use telemetry::Metrics;
@@ -55,6 +55,8 @@ use crate::{domains, suppressions, webhooks};
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
+    /// The records that the process follows.
+    pub records: records::Records,
     /// The timelines.
     pub history: History,
     /// The message log, if there is a database.
@@ -80,11 +82,11 @@ pub struct Deps {
 /// The services trust the caller that ingest's admission has put into each request. So serve them only behind it.
 pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Result<Routes> {
     let erasures;
-    (erasures, deps.history) = follow_erasures(&deps.queue, deps.history.clone(), tasks).await;
-    let Deps { queue, history, clock, metrics, .. } = &deps;
+    (erasures, deps.history) = follow_erasures(&deps.records, deps.history.clone()).await;
+    let Deps { queue, records, history, clock, metrics, .. } = &deps;
     let Access { directory, keys, memory, health } = access;
     let feed = Feed::new(queue, erasures.clone(), directory.clone());
-    let leader = Leader::start(queue, "control", clock, tasks);
+    let leader = Leader::start(records, "control", clock, tasks).await;
     let domains = domains::start(
         deps.domains.clone(),
         queue,
@@ -101,7 +103,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
             .await?;
     let operations = operations(&deps, tenants.clone(), health.clone(), tasks).await?;
     let (sealer, dialable) = (deps.domains.sealer.clone(), deps.webhook_addresses.clone());
-    let webhooks = webhooks::start(queue, tenants.clone(), sealer, dialable, tasks).await;
+    let webhooks = webhooks::start(queue, records, tenants.clone(), sealer, dialable).await;
     let remover = Remover {
         webhooks: webhooks.clone(),
         tenants: tenants.clone(),
@@ -112,16 +114,16 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
     };
     let until = tasks.shutdown().clone();
     tasks.keep_draining("project timelines", timelines::run(feed.clone(), history.clone(), until));
-    guard::start(queue, directory, leader.clone(), deps.log.clone(), clock, tasks);
+    guard::start(records, directory, leader.clone(), deps.log.clone(), clock, tasks).await;
+    let warm_ups = records.follow().await;
     let warm_ups =
-        WarmUpService::start(queue, directory.clone(), leader, clock, metrics, tasks).await;
-    let blocklists = BlocklistService::start(queue, clock, tasks).await;
+        WarmUpService::start(queue, warm_ups, directory.clone(), leader, clock, metrics, tasks);
+    let blocklists = BlocklistService::new(records.follow().await, clock);
     let features =
         Features { has_log: deps.log.is_some(), can_track: domains.tracking_url.is_some() };
     let dmarc = DmarcService { domains: Arc::clone(&domains), store: queue.dmarc() };
     let limits = Arc::new(LimitsService::new(queue.clone(), directory.clone())?);
-    let services =
-        kept::services(&deps, &tenants, &erasures, &suppressions.writer, memory, tasks).await;
+    let services = kept::services(&deps, &tenants, &erasures, &suppressions.writer, memory).await;
     Ok(services
         .add_service(sources(&deps, directory.clone(), warm_ups.clone(), &limits))
         .add_service(WarmUpsServer::new(warm_ups))
@@ -129,7 +131,7 @@ pub async fn start(mut deps: Deps, access: &Access, tasks: &Tasks) -> anyhow::Re
         .add_service(DmarcReportsServer::new(dmarc.clone()))
         .add_service(reputation(&deps, &operations, blocklists, dmarc))
         .add_service(LimitsServer::from_arc(limits))
-        .add_service(TlsServer::new(TlsService::new(directory, clock)))
+        .add_service(TlsServer::new(TlsService::new(records.follow().await, clock)))
         .add_service(messages(memory, &deps, directory.clone(), feed, &erasures, tasks).await?)
         .add_service(TrackingServer::new(TrackingService {
             tenants: tenants.clone(),
@@ -149,16 +151,9 @@ async fn operations(
     health: ServiceHealth,
     tasks: &Tasks,
 ) -> anyhow::Result<OperationsService> {
-    let (known, follow) = deps.queue.orders(api::read_order);
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow orders", until.run_until_cancelled_owned(follow));
-    tokio::select! {
-        () = known.loaded() => {}
-        () = tasks.shutdown().requested() => {}
-    }
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
     let orders = Orders {
-        known,
+        known: deps.records.follow().await,
         publisher: deps.queue.publisher(),
         clock: Arc::clone(&deps.clock),
         longest_stay: deps.longest_stay,
@@ -177,7 +172,7 @@ async fn operations(
             clock: Arc::clone(&deps.clock),
             classifier,
             tenants,
-            guard: GuardRecords::follow(&deps.queue, &deps.metrics, tasks).await,
+            guard: GuardRecords::new(deps.records.follow().await, &deps.metrics),
         },
     })
 }

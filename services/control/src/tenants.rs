@@ -17,11 +17,11 @@ use model::{
     Clock, DirectoryRecord, Tenant, api_key_prefix, domain_prefix, tenant_key, tenant_prefix,
 };
 use prost::Message as _;
-use queue::{Directory, Record};
+use records::{Directory, Record};
 use tonic::{Code, Status};
 
 pub(crate) use self::removal::Remover;
-use crate::answer::change::{check_revision, not_changed, unreadable, update, value};
+use crate::answer::change::{check_revision, not_changed, unreadable};
 use crate::answer::page::Page;
 
 /// Changes tenants and their API keys in the directory.
@@ -41,8 +41,8 @@ impl Tenants {
     ) -> Result<v1::Tenant, Status> {
         let key = tenant_key(name);
         if self.directory.get(&key).is_none() {
-            let stored =
-                self.directory.put(&key, api::encode_tenant(self.added_now(settings)), None).await;
+            let record = record(&key, self.added_now(settings))?;
+            let stored = self.directory.put(&key, &record, None).await;
             stored.map_err(|error| not_changed(name, &error))?;
             tracing::info!(tenant = %name, "tenant added");
         }
@@ -58,16 +58,15 @@ impl Tenants {
         read: u64,
     ) -> Result<v1::Tenant, Status> {
         let key = tenant_key(name);
-        update(&self.directory, &key, |stored| {
+        let changed = self.directory.update_at(&key, read, |stored| {
             self.check_exists(name)?;
-            check_revision(name, read, stored.map_or(0, |stored| stored.revision))?;
-            let changed = match value(&key, stored)?.and_then(DirectoryRecord::tenant) {
+            let changed = match stored.and_then(DirectoryRecord::tenant) {
                 Some(known) => changes.apply(&known.settings),
                 None => changes.apply(&self.added_now(v1::Tenant::default())),
             };
-            Ok((api::encode_tenant(changed.map_err(|problem| unreadable(&key, &problem))?), ()))
-        })
-        .await?;
+            record(&key, changed.map_err(|problem| unreadable(&key, &problem))?)
+        });
+        changed.await.map_err(|error| not_changed(name, &error))??;
         let fields = Vec::from_iter(
             changes.changes().iter().map(|change| format!("{}: {}", change.path, change.value)),
         );
@@ -195,6 +194,12 @@ impl Tenants {
         );
         status(Code::FailedPrecondition, "TENANT_NOT_EMPTY", &problem)
     }
+}
+
+/// The record of a tenant with these encoded `settings`.
+fn record(key: &str, settings: Vec<u8>) -> Result<DirectoryRecord, Status> {
+    let record = api::tenant_record(settings.into()).map(DirectoryRecord::Tenant);
+    record.map_err(|error| unreadable(key, &error.to_string()))
 }
 
 /// Lists what a removal would delete: "2 domains (a.example, b.example) and 1 API key (website)".

@@ -20,8 +20,8 @@ use api::v1::{
 use model::{KeyName, Tenant};
 use prost::Message as _;
 use queue::Queue;
+use records::Records;
 use routing::Dialable;
-use runtime::Tasks;
 use signing::Sealer;
 use tonic::{Code, Request, Response, Status};
 
@@ -33,18 +33,15 @@ use crate::tenants::Tenants;
 /// Longer than the longest timeout of a request to an endpoint.
 const TEST_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// Loads the webhooks, and follows their changes.
+/// Loads the webhooks.
 pub(crate) async fn start(
     queue: &Queue,
+    records: &Records,
     tenants: Tenants,
     sealer: Option<Arc<Sealer>>,
     dialable: Dialable,
-    tasks: &Tasks,
 ) -> Endpoints {
-    let (directory, follow) = queue.webhooks(api::read_webhook);
-    let until = tasks.shutdown().token();
-    tasks.spawn("follow webhooks", until.clone().run_until_cancelled_owned(follow));
-    until.run_until_cancelled(directory.loaded()).await;
+    let directory = records.follow().await;
     Endpoints { queue: queue.clone(), directory, tenants, sealer, dialable }
 }
 

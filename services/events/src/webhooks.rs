@@ -32,8 +32,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::StoredWebhook;
 use model::Clock;
-use queue::{Directory, Erasures, EventRecorder, Outbox, Outboxes, Topic};
-use records::Feed;
+use queue::{EventRecorder, Outbox, Outboxes, Topic};
+use records::{Directory, Erasures, Feed};
 use runtime::Tasks;
 
 use self::client::ClientSettings;
@@ -76,17 +76,16 @@ impl Shared {
 pub(crate) async fn start(
     config: WebhooksConfig,
     deps: &Deps,
+    directory: Directory<StoredWebhook>,
     feed: Feed,
     erasures: Erasures,
     tasks: &Tasks,
 ) -> anyhow::Result<()> {
-    let (queue, until) = (&deps.queue, || tasks.shutdown().token());
+    let queue = &deps.queue;
     let client = Arc::new(ClientSettings::new(&config, deps)?);
     let outboxes = queue.open_outboxes().await.context("open the outboxes")?;
     let notices = outboxes.notices().await.context("follow the outboxes")?;
     let tests = queue.requests(Topic::WebhookTest).await.context("wait for tests")?;
-    let (directory, follow) = queue.webhooks(api::read_webhook);
-    tasks.spawn("follow webhooks", until().run_until_cancelled_owned(follow));
     let (running, heartbeats) = queue.webhook_senders();
     tasks.keep("find other senders", heartbeats);
     let (recorder, record) = queue.event_recorder(api::encode_batch);

@@ -23,9 +23,8 @@ use api::internal::BlocklistRecord;
 use api::v1::BlocklistStatus;
 use api::{BLOCKLIST_REQUEST, BLOCKLIST_RESULTS};
 use model::{Clock, DirectoryRecord, Timestamp};
-use prost::Message as _;
-use queue::{Directory, EventRecorder};
-use records::{Feed, Leader};
+use queue::EventRecorder;
+use records::{Directory, Feed, Leader};
 use routing::Records;
 
 pub(crate) use self::list::List;
@@ -65,7 +64,6 @@ struct Round {
 impl Checker {
     /// Runs forever.
     pub(crate) async fn run(self, leader: Leader) {
-        self.records.loaded().await;
         loop {
             if let Some(Err(error)) = leader.during(self.check_if_due()).await {
                 let error = format!("{error:#}");
@@ -129,7 +127,7 @@ impl Checker {
             inputs: round.inputs,
             request: round.request,
         };
-        let stored = self.records.put(BLOCKLIST_RESULTS, record.encode_to_vec(), round.based_on);
+        let stored = self.records.put(BLOCKLIST_RESULTS, &record, round.based_on);
         stored.await.map(drop).context("store the results")
     }
 }

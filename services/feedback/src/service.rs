@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use api::internal::BlocklistRecord;
 use axum::Router;
 use classify::Classifier;
 use message_log::MessageLog;
 use model::{ByteSize, Clock, Domain, RecipientKey};
 use queue::Queue;
-use records::{Feed, Leader};
+use records::{Directory, Feed, Leader};
 use redis_state::History;
 use routing::{Providers, Records};
 use runtime::{Readiness, ServiceHealth, Shutdown, Tasks, serve_http};
@@ -51,6 +52,8 @@ pub(crate) const MAX_WEB_CONNECTIONS: usize = 200;
 pub struct Deps {
     /// The queue, set up and checked.
     pub queue: Queue,
+    /// The records that the process follows.
+    pub records: records::Records,
     /// The timelines and completion records of jobs.
     pub history: History,
     /// The message log, which knows jobs for longer.
@@ -110,9 +113,11 @@ impl Feedback {
         let background = Tasks::new(tasks.shutdown().clone());
         tasks.keep("keep time", deps.queue.keep_time());
         // Load the sending domains first, or mail to their addresses would be refused permanently.
-        let Some(tenants) = load_tenants(&deps.queue, &background).await else {
-            return tasks.failure().or(background.failure()).map_or(Ok(()), Err);
-        };
+        let tenants = Arc::new(Tenants::new(deps.records.follow().await));
+        let blocklists = deps.records.follow().await;
+        if shutdown.is_requested() {
+            return Ok(());
+        }
         let addressees = Arc::new(addressees(&config, &deps, Arc::clone(&tenants)));
         let inbox = Arc::new(Inbox {
             addressees: Arc::clone(&addressees),
@@ -121,7 +126,7 @@ impl Feedback {
         });
         let reader = reader(&deps, addressees, Arc::clone(&tenants), &background)?;
         let sources = Arc::new(sources(&config, &deps, &tenants)?);
-        check_blocklists(&config, &deps, Arc::clone(&sources), &background)?;
+        check_blocklists(&config, &deps, Arc::clone(&sources), blocklists, &background).await?;
         let smtp = Listener {
             settings: settings(&deps.host)?,
             inbox: Arc::clone(&inbox),
@@ -184,15 +189,6 @@ pub(crate) async fn bind_web(address: SocketAddr) -> anyhow::Result<TcpListener>
     listener.with_context(|| format!("listen on feedback.unsubscribe_listen {address}"))
 }
 
-/// Reads the directory, and follows it in `background`. `None` if the shutdown comes first.
-async fn load_tenants(queue: &Queue, background: &Tasks) -> Option<Arc<Tenants>> {
-    let (directory, follow) = queue.directory(api::read_record);
-    let end = background.shutdown().token();
-    background.spawn("follow directory", end.clone().run_until_cancelled_owned(follow));
-    end.run_until_cancelled(directory.loaded()).await?;
-    Some(Arc::new(Tenants::new(directory)))
-}
-
 fn addressees(config: &Config, deps: &Deps, tenants: Arc<Tenants>) -> Addressees {
     Addressees {
         keys: deps.keys.clone(),
@@ -214,10 +210,11 @@ fn sources(config: &Config, deps: &Deps, tenants: &Tenants) -> anyhow::Result<So
 }
 
 /// Starts the checks against blocklists in `background`.
-fn check_blocklists(
+async fn check_blocklists(
     config: &Config,
     deps: &Deps,
     sources: Arc<Sources>,
+    records: Directory<BlocklistRecord>,
     background: &Tasks,
 ) -> anyhow::Result<()> {
     let lists = config.blocklists.lists.iter().map(List::open).collect::<anyhow::Result<_>>()?;
@@ -225,7 +222,6 @@ fn check_blocklists(
         [] => deps.dns_servers.clone(),
         servers => servers.to_vec(),
     };
-    let (records, follow) = deps.queue.blocklists(api::read_blocklist_record);
     blocklists::gauges::observe(&deps.metrics, &records);
     let checker = Checker {
         lists,
@@ -238,9 +234,7 @@ fn check_blocklists(
         events: records::event_recorder(&deps.queue, background),
         clock: Arc::clone(&deps.clock),
     };
-    let until = || background.shutdown().token();
-    background.spawn("follow blocklists", until().run_until_cancelled_owned(follow));
-    let leader = Leader::start(&deps.queue, "feedback", &deps.clock, background);
+    let leader = Leader::start(&deps.records, "feedback", &deps.clock, background).await;
     background.keep("check blocklists", checker.run(leader));
     Ok(())
 }

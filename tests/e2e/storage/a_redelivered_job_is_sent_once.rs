@@ -78,7 +78,8 @@ impl Worker {
 
 #[tokio::test]
 async fn a_killed_server_puts_leases_in_doubt() -> anyhow::Result<()> {
-    let setup = Setup::new(PROGRAM).with_cluster_lanes()
+    let setup = Setup::new(PROGRAM)
+        .with_cluster_lanes()
         .allowing("guard interrupted, trying again")
         .allowing("lease of the leader not stored, trying again");
     let mut cluster = setup.start_with(0).await?;

@@ -20,8 +20,8 @@ use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use message_log::MessageLog;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant};
-use queue::{ChangeError, Cursor, Directory, Queue};
-use records::{Batch, Feed, Leader};
+use queue::{ChangeError, Cursor, Queue};
+use records::{Batch, Directory, Feed, Leader, Records};
 use reputation::guard::{
     GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Readers, Repeats,
     TenantBacklogs,
@@ -43,19 +43,16 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 const CONCURRENCY: usize = 16;
 
 /// Starts the guard in `tasks`, until their shutdown.
-pub(crate) fn start(
-    queue: &Queue,
+pub(crate) async fn start(
+    records: &Records,
     directory: &Directory<DirectoryRecord>,
     leader: Leader,
     log: Option<MessageLog>,
     clock: &Arc<dyn Clock>,
     tasks: &Tasks,
 ) {
-    let until = || tasks.shutdown().token();
-    let (records, follow) = queue.guard(|_, bytes| GuardRecord::decode(bytes));
-    tasks.spawn("follow the guard", until().run_until_cancelled_owned(follow));
-    let (orders, follow) = queue.orders(api::read_order);
-    tasks.spawn("follow orders", until().run_until_cancelled_owned(follow));
+    let queue = records.queue();
+    let (records, orders) = (records.follow().await, records.follow().await);
     let events = records::event_recorder(queue, tasks);
     let guard = Guard {
         records,
@@ -93,7 +90,6 @@ struct Lead {
 
 impl Guard {
     async fn run(mut self, leader: Leader) {
-        tokio::join!(self.records.loaded(), self.pauses.orders.loaded());
         loop {
             if let Some(Err(error)) = leader.during(self.lead()).await {
                 match error.downcast_ref::<ChangeError>() {
@@ -245,8 +241,8 @@ impl Guard {
         lead.tallies.retain(|_, tally| tally.has_findings());
         lead.position.cursor = lead.reached.to_string();
         lead.position.stored_at = self.clock.now();
-        let bytes = GuardRecord::Position(lead.position.clone()).encode();
-        lead.revision = Some(self.records.put(POSITION_KEY, bytes, lead.revision).await?);
+        let record = GuardRecord::Position(lead.position.clone());
+        lead.revision = Some(self.records.put(POSITION_KEY, &record, lead.revision).await?);
         Ok(())
     }
 

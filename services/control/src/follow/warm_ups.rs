@@ -13,8 +13,8 @@ use api::v1::{self, EventKind};
 use futures_util::TryStreamExt as _;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Provider, SourcePlan, Timestamp};
 use prost::Message as _;
-use queue::{ChangeError, Cursor, Directory, EventRecorder};
-use records::{Batch, Feed, Leader};
+use queue::{ChangeError, Cursor, EventRecorder};
+use records::{Batch, Directory, Feed, Leader};
 use reputation::{Change, Day, WarmUp};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -135,8 +135,7 @@ impl Counter {
             let recorded = self.events.record(event.encode_to_vec()).await?;
             recorded.await.context("record an event")?;
         }
-        let bytes = tally.warm_up.encode();
-        match self.warm_ups.put(source, bytes, Some(tally.revision)).await {
+        match self.warm_ups.put(source, &tally.warm_up, Some(tally.revision)).await {
             Ok(_) => {}
             Err(ChangeError::Outdated) => return Ok(()),
             Err(error) => return Err(error.into()),
