@@ -14,7 +14,7 @@ use crate::{DecodeError, v1};
 /// The newest version of these records' schemas that this build writes and reads.
 const VERSION: u32 = 1;
 
-/// The bytes of a tenant for the directory. `settings` is an encoded [`v1::Tenant`].
+/// The bytes of a tenant for the directory.
 pub(crate) fn encode_tenant(record: &TenantRecord) -> Vec<u8> {
     internal::TenantRecord { version: VERSION, settings: record.settings.clone() }.encode_to_vec()
 }

@@ -16,7 +16,7 @@ use crate::nats::dial::{dedicated_connection, dial, jetstream_over, options};
 use crate::nats::time;
 use crate::stores::dmarc::DmarcStore;
 use crate::stores::large_bodies::Shares;
-use crate::stores::streams::{EVENTS, LEADERS};
+use crate::stores::streams::EVENTS;
 use crate::{
     Backlogs, Blobs, Bucket, BucketName, Cancellations, Canceller, Census, ClusterStatus, Encode,
     EventReader, EventRecorder, Failures, JobLeases, Lane, LaneMap, Members, OptOuts, Outboxes,

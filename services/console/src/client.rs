@@ -56,6 +56,7 @@ impl Client {
 
 macro_rules! services {
     ($($name:ident: $module:ident::$client:ident,)*) => {
+        #[allow(dead_code, reason = "not every service has a page")]
         impl Client {
             $(pub(crate) fn $name(&self) -> v1::$module::$client<InterceptedService<Channel, Credentials>> {
                 v1::$module::$client::with_interceptor(self.channel.clone(), self.credentials.clone())

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use access::caller::Caller;
-use access::refusal::violations::{invalid, status, unavailable};
+use access::refusal::violations::{invalid, status};
 use api::v1::tls_server::Tls;
 use api::v1::{
     ListTlsExemptionsRequest, ListTlsExemptionsResponse, RemoveTlsExemptionRequest,
@@ -77,7 +77,7 @@ impl Tls for TlsService {
     ) -> Result<Response<RemoveTlsExemptionResponse>, Status> {
         Caller::of(&request).check_admin()?;
         let domain = request.get_ref().domain.parse::<Domain>();
-        let domain = domain.map_err(|error| invalid("domain", &error.to_string()))?;
+        let domain = domain.map_err(|error| invalid("domain", error.to_string()))?;
         let Some(record) = self.exemptions.get(domain.as_str()) else {
             let problem = format!(
                 "domain: {domain} is not exempt; `postrider tls list` shows those that are"

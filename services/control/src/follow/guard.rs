@@ -20,7 +20,7 @@ use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use message_log::MessageLog;
 use model::{Clock, DEFAULT_NAME, DirectoryRecord, Tenant};
-use queue::{ChangeError, Cursor, Queue};
+use queue::{ChangeError, Cursor};
 use records::{Batch, Directory, Feed, Leader, Records};
 use reputation::guard::{
     GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Readers, Repeats,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, stream};
 use model::{RecipientEvent, RecipientKey, Tenant};
 use queue::QueueError;
-use records::{Directory, Erasures, Events, Feed};
+use records::{Events, Feed};
 use runtime::Shutdown;
 use suppression::shard;
 

@@ -2,7 +2,7 @@
 
 use model::JobId;
 use prost::Message as _;
-use records::{Directory, Erasures, Events, Feed};
+use records::{Events, Feed};
 use redis_state::{History, TimelineEntry};
 use runtime::Shutdown;
 use std::time::Duration;

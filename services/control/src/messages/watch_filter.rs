@@ -5,7 +5,7 @@ use api::v1::watch_request::Start;
 use api::v1::{self, WatchRequest, WatchResponse};
 use model::{MessageId, Tenant};
 use queue::{Cursor, QueueError, Since};
-use records::{Batch, Directory, Erasures};
+use records::Batch;
 use tonic::Status;
 
 use super::interrupted;

@@ -20,6 +20,8 @@ use records::{Directory, Record};
 use runtime::Tasks;
 use tonic::{Code, Status};
 
+use crate::answer::change::unreadable;
+
 /// The time until every worker knows of a change. A job that is due earlier would still see the old orders.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
 
@@ -329,7 +331,6 @@ pub(super) fn not_reached(error: &QueueError) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::answer::change::unreadable;
 
     #[test]
     fn a_tenant_uses_up_only_its_own_orders() {

@@ -6,7 +6,7 @@ use access::memory::Memory;
 use anyhow::Context as _;
 use model::Clock;
 use queue::Queue;
-use records::{Directory, Erasures, Feed};
+use records::Feed;
 use redis_state::History;
 use runtime::Tasks;
 use suppression::{Rules, Suppressions};

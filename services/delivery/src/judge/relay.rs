@@ -52,7 +52,7 @@ pub(crate) struct RelayAnswers {
 #[derive(PartialEq, Eq, Hash)]
 enum Group {
     All,
-    FromDomain(Tenant, Option<Domain>),
+    FromDomain(Tenant, Domain),
     Sender(Tenant, Option<Address>),
 }
 

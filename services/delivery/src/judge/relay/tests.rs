@@ -14,14 +14,16 @@ const UNKNOWN: &str = "554 5.0.0 Kontingent E17";
 const DEAD: &str = "550 5.1.1 User unknown";
 const SPAM: &str = "554 5.7.1 Message looks like spam";
 
+/// The tenant and the sender of a job, by its number.
+type Author = fn(u8) -> (&'static str, String);
+
 struct Relay {
     judge: Judge,
     answers: RelayAnswers,
     stage: SmtpStage,
     now: Timestamp,
     attempts: HashMap<u8, u32>,
-    /// The tenant and the sender of a job, by its number.
-    author: fn(u8) -> (&'static str, String),
+    author: Author,
 }
 
 impl Relay {
@@ -49,7 +51,7 @@ impl Relay {
         let sender: Address = sender.parse().unwrap();
         let job = Job {
             tenant: tenant.parse().unwrap(),
-            from_domain: Some(sender.domain().clone()),
+            from_domain: sender.domain().clone(),
             sender: Some(sender),
             id: id.parse().unwrap(),
             recipient_key: RecipientKey::from_bytes([number; 8]),
@@ -161,7 +163,7 @@ fn bad_mail_in_unknown_words_bounces_later_if_it_has_looked_like_a_quota() {
 
 #[test]
 fn a_refusal_of_one_sender_bounces_none_while_other_mail_passes() {
-    let authors: [fn(u8) -> (&'static str, String); 4] = [
+    let authors: [Author; 4] = [
         |number| (if number < 99 { "acme" } else { "globex" }, "shop@a.example".into()),
         |number| ("acme", format!("{}@a.example", if number < 99 { "news" } else { "shop" })),
         // These two have an envelope sender for each message.
@@ -183,7 +185,7 @@ fn a_refusal_of_one_sender_bounces_none_while_other_mail_passes() {
 
 #[test]
 fn a_refusal_of_one_sender_delays_no_bounce_of_another() {
-    let author: fn(u8) -> _ =
+    let author: Author =
         |number| (if number < 50 { "acme" } else { "globex" }, "shop@a.example".into());
     let mut relay = Relay { author, ..Relay::new() };
     for number in 0..5 {
