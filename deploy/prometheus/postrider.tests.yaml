@@ -28,7 +28,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="staging/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
@@ -65,7 +65,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="staging/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
@@ -87,7 +87,7 @@ tests:
       - { series: 'postrider_ingest_guard_expiry_seconds{job="PostriderMailPaused-0/postrider",tenant="acme"}', values: '0x5 1800000000x150' }
       - { series: 'postrider_events_reader_losing{job="PostriderEventsLost-0/postrider",reader="suppressions"}', values: '0x110 1 0x40' }
       - { series: 'postrider_queue_usage_ratio{job="PostriderStorageFills-0/postrider",instance="a"}', values: '0.75x150' }
-      - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider",stream="B-default-h0"}', values: '0.9x150' }
+      - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider",stream="B-h0"}', values: '0.9x150' }
       - { series: 'postrider_redis_usage_ratio{job="PostriderRedisFills-0/postrider",}', values: '0.85x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="PostriderReaderLags-0/postrider",reader="timelines"}', values: '0+60x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="PostriderCertificateExpires-0/postrider",instance="a"}', values: '864000-60x150' }
@@ -211,7 +211,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="staging/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider",reader="timelines"}', values: '0x150' }
@@ -244,7 +244,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="no-worker/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="no-worker/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="no-worker/postrider",reader="timelines"}', values: '0x150' }
@@ -274,7 +274,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="frozen-worker/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="frozen-worker/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="frozen-worker/postrider",reader="timelines"}', values: '0x150' }
@@ -305,7 +305,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="our-rate-limit/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="our-rate-limit/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="our-rate-limit/postrider",reader="timelines"}', values: '0x150' }
@@ -335,7 +335,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="provider-rate-limit/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="provider-rate-limit/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="provider-rate-limit/postrider",reader="timelines"}', values: '0x150' }
@@ -366,7 +366,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="refused-connections/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="refused-connections/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="refused-connections/postrider",reader="timelines"}', values: '0x150' }
@@ -398,7 +398,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="blocklist/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="blocklist/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="blocklist/postrider",reader="timelines"}', values: '0x150' }
@@ -428,7 +428,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="port-25-blocked/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="port-25-blocked/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="port-25-blocked/postrider",reader="timelines"}', values: '0x150' }
@@ -458,7 +458,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="silent-server/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="silent-server/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="silent-server/postrider",reader="timelines"}', values: '0x150' }
@@ -488,7 +488,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="half-bounces/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="half-bounces/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="half-bounces/postrider",reader="timelines"}', values: '0x150' }
@@ -520,7 +520,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-down/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-down/postrider",}', values: '2592000-60x150' }
       - { series: 'postrider_delivery_dnssec_missing{job="redis-down/postrider",need="valid signatures"}', values: '0x50 1x2 0x100' }
@@ -548,7 +548,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="nats-down/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="nats-down/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="nats-down/postrider",reader="timelines"}', values: '0x150' }
@@ -579,7 +579,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="redis-full/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-full/postrider",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-full/postrider",}', values: '2592000-60x150' }
@@ -608,7 +608,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="store-full/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="store-full/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="store-full/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="store-full/postrider",reader="timelines"}', values: '0x150' }
@@ -639,7 +639,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="certificate/postrider",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="certificate/postrider",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="certificate/postrider",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="certificate/postrider",reader="timelines"}', values: '0x150' }
@@ -700,7 +700,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="staging/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -737,7 +737,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="staging/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -759,7 +759,7 @@ tests:
       - { series: 'postrider_ingest_guard_expiry_seconds{job="PostriderMailPaused-0/postrider-ingest",tenant="acme"}', values: '0x5 1800000000x150' }
       - { series: 'postrider_events_reader_losing{job="PostriderEventsLost-0/postrider-ingest",reader="suppressions"}', values: '0x110 1 0x40' }
       - { series: 'postrider_queue_usage_ratio{job="PostriderStorageFills-0/postrider-ingest",instance="a"}', values: '0.75x150' }
-      - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider-ingest",stream="B-default-h0"}', values: '0.9x150' }
+      - { series: 'postrider_stream_usage_ratio{job="PostriderStreamFills-0/postrider-ingest",stream="B-h0"}', values: '0.9x150' }
       - { series: 'postrider_redis_usage_ratio{job="PostriderRedisFills-0/postrider-ingest",}', values: '0.85x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="PostriderReaderLags-0/postrider-ingest",reader="timelines"}', values: '0+60x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="PostriderCertificateExpires-0/postrider-ingest",instance="a"}', values: '864000-60x150' }
@@ -880,7 +880,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="staging/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="staging/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="staging/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="staging/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="staging/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -913,7 +913,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="no-worker/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="no-worker/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="no-worker/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="no-worker/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="no-worker/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -943,7 +943,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="frozen-worker/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="frozen-worker/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="frozen-worker/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="frozen-worker/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="frozen-worker/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -974,7 +974,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="our-rate-limit/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="our-rate-limit/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="our-rate-limit/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="our-rate-limit/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="our-rate-limit/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1004,7 +1004,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="provider-rate-limit/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="provider-rate-limit/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="provider-rate-limit/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="provider-rate-limit/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="provider-rate-limit/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1035,7 +1035,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="refused-connections/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="refused-connections/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="refused-connections/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="refused-connections/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="refused-connections/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1067,7 +1067,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="blocklist/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="blocklist/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="blocklist/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="blocklist/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="blocklist/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1097,7 +1097,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="port-25-blocked/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="port-25-blocked/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="port-25-blocked/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="port-25-blocked/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="port-25-blocked/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1127,7 +1127,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="silent-server/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="silent-server/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="silent-server/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="silent-server/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="silent-server/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1157,7 +1157,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="half-bounces/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="half-bounces/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="half-bounces/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="half-bounces/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="half-bounces/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1189,7 +1189,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-down/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-down/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-down/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-down/postrider-ingest",}', values: '2592000-60x150' }
       - { series: 'postrider_delivery_dnssec_missing{job="redis-down/postrider-delivery",need="valid signatures"}', values: '0x50 1x2 0x100' }
@@ -1217,7 +1217,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="nats-down/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="nats-down/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="nats-down/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="nats-down/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="nats-down/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1248,7 +1248,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="redis-full/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="redis-full/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="redis-full/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="redis-full/postrider-ingest",reader="timelines"}', values: '0x150' }
       - { series: 'postrider_ingest_certificate_validity_seconds{job="redis-full/postrider-ingest",}', values: '2592000-60x150' }
@@ -1277,7 +1277,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="store-full/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="store-full/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="store-full/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="store-full/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="store-full/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="store-full/postrider-ingest",reader="timelines"}', values: '0x150' }
@@ -1308,7 +1308,7 @@ tests:
       - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider-ingest",provider="google",class="transactional",reason="deferred"}', values: '0+60x150' }
       - { series: 'postrider_queue_waiting_oldest_seconds{job="certificate/postrider-ingest",provider="google",class="bulk",reason="rate"}', values: '0+60x150' }
       - { series: 'postrider_stream_usage_ratio{job="certificate/postrider-ingest",stream="EVENTS"}', values: '1x150' }
-      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider-ingest",stream="B-default-h0"}', values: '0.1x150' }
+      - { series: 'postrider_stream_usage_ratio{job="certificate/postrider-ingest",stream="B-h0"}', values: '0.1x150' }
       - { series: 'postrider_redis_usage_ratio{job="certificate/postrider-ingest",}', values: '0.5x150' }
       - { series: 'postrider_events_reader_lag_seconds{job="certificate/postrider-ingest",reader="timelines"}', values: '1x150' }
       - { series: 'postrider_events_reader_losing{job="certificate/postrider-ingest",reader="timelines"}', values: '0x150' }

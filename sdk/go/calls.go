@@ -111,10 +111,6 @@ type AuditEntry struct {
 	Tenant string `json:"tenant,omitzero"`
 }
 
-type BlockLinksParams struct {
-	Blocked bool `json:"blocked,omitzero"`
-}
-
 // A list that the operator has named.
 type Blocklist struct {
 	Kind BlocklistKind `json:"kind,omitzero"`
@@ -1691,17 +1687,6 @@ type SendingResults struct {
 	Tried uint64 `json:"tried,omitzero"`
 }
 
-type SetBounceMailParams struct {
-	// The revision of the tenant as it was read. 0: do not check it.
-	Revision          uint64 `json:"revision,omitzero"`
-	WithoutBounceMail bool   `json:"without_bounce_mail,omitzero"`
-}
-
-type SetCountedTagsParams struct {
-	// The names of at most three tags.
-	Tags []string `json:"tags,omitzero"`
-}
-
 type SetGuardPolicyRequest struct {
 	// Keep the stored values that `policy` does not have.
 	Merge  bool         `json:"merge,omitzero"`
@@ -1711,10 +1696,6 @@ type SetGuardPolicyRequest struct {
 type SetGuardPolicyResponse struct {
 	// The policy that is now in force, with every field set.
 	InForce *GuardPolicy `json:"in_force,omitzero"`
-}
-
-type SetKeepContentParams struct {
-	KeepContent bool `json:"keep_content,omitzero"`
 }
 
 type SetLimitsRequest struct {
@@ -1747,13 +1728,6 @@ type SetPoolRulesResponse struct {
 	Rules []PoolRule `json:"rules,omitzero"`
 }
 
-type SetQuotasParams struct {
-	// All quotas: a value of 0 removes the quota.
-	Quotas *Quotas `json:"quotas,omitzero"`
-	// The revision of the tenant as it was read. 0: do not check it.
-	Revision uint64 `json:"revision,omitzero"`
-}
-
 type SetReturnPathParams struct {
 	// The first label of the return path: "pm" for pm.shop.example.
 	Label string `json:"label,omitzero"`
@@ -1777,10 +1751,6 @@ type SetSourceResponse struct {
 	Source  *Source `json:"source,omitzero"`
 }
 
-type SetSubjectsParams struct {
-	WithoutSubjects bool `json:"without_subjects,omitzero"`
-}
-
 type SetTLSExemptionParams struct {
 	// A note for other operators: one line of up to 200 bytes.
 	Reason string `json:"reason,omitzero"`
@@ -1790,14 +1760,6 @@ type SetTrackingHostParams struct {
 	// The first label of the host: "links" for links.shop.example.
 	Label string `json:"label,omitzero"`
 	// Optional if only one tenant has the domain.
-	Tenant string `json:"tenant,omitzero"`
-}
-
-type SetTrackingRequest struct {
-	// The revision of the tenant as it was read. 0: do not check it.
-	Revision uint64            `json:"revision,omitzero"`
-	Settings *TrackingSettings `json:"settings,omitzero"`
-	// The tenant.
 	Tenant string `json:"tenant,omitzero"`
 }
 
@@ -2109,26 +2071,30 @@ type Suspension struct {
 
 // A customer of the installation.
 type Tenant struct {
+	// Only in answers.
 	AddedAt time.Time `json:"added_at,omitzero"`
-	// The names of the tags that its statistics are counted by.
+	// The names of at most three tags that `Log.Statistics` can group and filter its new mail by.
 	CountedTags []string `json:"counted_tags,omitzero"`
 	// The names of its sending domains.
 	Domains []string `json:"domains,omitzero"`
-	// Whether the message log keeps the content of its messages.
+	// Whether this server cannot read its settings, usually because a newer version has written them.
+	IsUnreadable bool `json:"is_unreadable,omitzero"`
+	// Whether the message log keeps the content of its new messages.
 	KeepContent bool `json:"keep_content,omitzero"`
 	// The names of its API keys.
 	Keys []string `json:"keys,omitzero"`
-	// Whether the administrator has stopped its tracked links from redirecting.
-	LinksAreBlocked bool    `json:"links_are_blocked,omitzero"`
-	Name            string  `json:"name,omitzero"`
-	Quotas          *Quotas `json:"quotas,omitzero"`
+	// Whether its tracked links are stopped from redirecting, also in mail that was already sent.
+	LinksAreBlocked bool   `json:"links_are_blocked,omitzero"`
+	Name            string `json:"name,omitzero"`
+	// How much it may send.
+	Quotas *Quotas `json:"quotas,omitzero"`
 	// Increases with every change of its settings. 0 for a tenant that was never added, but has a domain or an API key in the configuration.
 	Revision uint64 `json:"revision,omitzero"`
 	// What is tracked in its mail.
 	Tracking *TrackingSettings `json:"tracking,omitzero"`
 	// Whether bounce mail is turned off.
 	WithoutBounceMail bool `json:"without_bounce_mail,omitzero"`
-	// Whether its events leave out the subjects of messages.
+	// Whether its new events leave out the subjects of messages.
 	WithoutSubjects bool `json:"without_subjects,omitzero"`
 }
 
@@ -2243,6 +2209,35 @@ type UnreadDmarcReport struct {
 	// Why it was not counted: "it is about another domain".
 	Reason     string    `json:"reason,omitzero"`
 	ReceivedAt time.Time `json:"received_at,omitzero"`
+}
+
+type UpdateTenantParams struct {
+	// Only in answers.
+	AddedAt time.Time `json:"added_at,omitzero"`
+	// The names of at most three tags that `Log.Statistics` can group and filter its new mail by.
+	CountedTags []string `json:"counted_tags,omitzero"`
+	// The names of its sending domains.
+	Domains []string `json:"domains,omitzero"`
+	// Whether this server cannot read its settings, usually because a newer version has written them.
+	IsUnreadable bool `json:"is_unreadable,omitzero"`
+	// Whether the message log keeps the content of its new messages.
+	KeepContent bool `json:"keep_content,omitzero"`
+	// The names of its API keys.
+	Keys []string `json:"keys,omitzero"`
+	// Whether its tracked links are stopped from redirecting, also in mail that was already sent.
+	LinksAreBlocked bool `json:"links_are_blocked,omitzero"`
+	// How much it may send.
+	Quotas *Quotas `json:"quotas,omitzero"`
+	// Increases with every change of its settings. 0 for a tenant that was never added, but has a domain or an API key in the configuration.
+	Revision uint64 `json:"revision,omitzero"`
+	// What is tracked in its mail.
+	Tracking *TrackingSettings `json:"tracking,omitzero"`
+	// The fields to change, such as "keep_content,quotas.messages_per_day".
+	UpdateMask string `json:"update_mask,omitzero"`
+	// Whether bounce mail is turned off.
+	WithoutBounceMail bool `json:"without_bounce_mail,omitzero"`
+	// Whether its new events leave out the subjects of messages.
+	WithoutSubjects bool `json:"without_subjects,omitzero"`
 }
 
 // A tenant's quotas and their use.
@@ -2703,34 +2698,9 @@ func (c *Client) RemoveTenant(ctx context.Context, name string, fields RemoveTen
 	return call[RemoveTenantResponse](ctx, c, "DELETE", "/v1/tenants/"+url.PathEscape(name), fields)
 }
 
-// SetBounceMail turns bounce mail on or off.
-func (c *Client) SetBounceMail(ctx context.Context, tenant string, fields SetBounceMailParams) (*Tenant, error) {
-	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/bounce-mail", fields)
-}
-
-// SetKeepContent chooses whether the content of new messages is kept.
-func (c *Client) SetKeepContent(ctx context.Context, tenant string, fields SetKeepContentParams) (*Tenant, error) {
-	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/content", fields)
-}
-
-// SetCountedTags chooses the tags that `Log.Statistics` can group and filter by, for mail from now on.
-func (c *Client) SetCountedTags(ctx context.Context, tenant string, fields SetCountedTagsParams) (*Tenant, error) {
-	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/counted-tags", fields)
-}
-
-// BlockLinks stops all tracked links of a tenant from redirecting, also in mail that was already sent, or lets them redirect again.
-func (c *Client) BlockLinks(ctx context.Context, tenant string, fields BlockLinksParams) (*Tenant, error) {
-	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/links", fields)
-}
-
-// SetQuotas sets the quotas of a tenant.
-func (c *Client) SetQuotas(ctx context.Context, tenant string, fields SetQuotasParams) (*Tenant, error) {
-	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/quotas", fields)
-}
-
-// SetSubjects chooses whether new events have the subjects of messages.
-func (c *Client) SetSubjects(ctx context.Context, tenant string, fields SetSubjectsParams) (*Tenant, error) {
-	return call[Tenant](ctx, c, "PUT", "/v1/tenants/"+url.PathEscape(tenant)+"/subjects", fields)
+// UpdateTenant changes the settings of a tenant that the request names, and leaves the others.
+func (c *Client) UpdateTenant(ctx context.Context, name string, fields UpdateTenantParams) (*Tenant, error) {
+	return call[Tenant](ctx, c, "PATCH", "/v1/tenants/"+url.PathEscape(name), fields)
 }
 
 // ListTLSExemptions returns all exemptions, sorted by domain.
@@ -2746,11 +2716,6 @@ func (c *Client) RemoveTLSExemption(ctx context.Context, domain string) (*Remove
 // SetTLSExemption exempts a domain, or replaces the reason of its exemption.
 func (c *Client) SetTLSExemption(ctx context.Context, domain string, fields SetTLSExemptionParams) (*TLSExemption, error) {
 	return call[TLSExemption](ctx, c, "PUT", "/v1/tls-exemptions/"+url.PathEscape(domain), fields)
-}
-
-// SetTracking replaces the tracking settings of a tenant.
-func (c *Client) SetTracking(ctx context.Context, fields SetTrackingRequest) (*TrackingSettings, error) {
-	return call[TrackingSettings](ctx, c, "PUT", "/v1/tracking", fields)
 }
 
 // GetOptOut returns whether a recipient has opted out of tracking.

@@ -102,10 +102,6 @@ export interface AuditEntry {
   tenant: string;
 }
 
-export interface BlockLinksParams {
-  blocked?: boolean;
-}
-
 /** A list that the operator has named. */
 export interface Blocklist {
   kind: BlocklistKind | null;
@@ -1470,17 +1466,6 @@ export interface SendingResults {
   tried: number;
 }
 
-export interface SetBounceMailParams {
-  /** The revision of the tenant as it was read. 0: do not check it. */
-  revision?: number;
-  without_bounce_mail?: boolean;
-}
-
-export interface SetCountedTagsParams {
-  /** The names of at most three tags. */
-  tags?: Array<string>;
-}
-
 export interface SetGuardPolicyRequest {
   /** Keep the stored values that `policy` does not have. */
   merge?: boolean;
@@ -1490,10 +1475,6 @@ export interface SetGuardPolicyRequest {
 export interface SetGuardPolicyResponse {
   /** The policy that is now in force, with every field set. */
   in_force: GuardPolicy | null;
-}
-
-export interface SetKeepContentParams {
-  keep_content?: boolean;
 }
 
 export interface SetLimitsRequest {
@@ -1526,13 +1507,6 @@ export interface SetPoolRulesResponse {
   rules: Array<PoolRule>;
 }
 
-export interface SetQuotasParams {
-  /** All quotas: a value of 0 removes the quota. */
-  quotas?: Quotas | null;
-  /** The revision of the tenant as it was read. 0: do not check it. */
-  revision?: number;
-}
-
 export interface SetReturnPathParams {
   /** The first label of the return path: "pm" for pm.shop.example. */
   label?: string;
@@ -1556,10 +1530,6 @@ export interface SetSourceResponse {
   source: Source | null;
 }
 
-export interface SetSubjectsParams {
-  without_subjects?: boolean;
-}
-
 export interface SetTlsExemptionParams {
   /** A note for other operators: one line of up to 200 bytes. */
   reason?: string;
@@ -1569,14 +1539,6 @@ export interface SetTrackingHostParams {
   /** The first label of the host: "links" for links.shop.example. */
   label?: string;
   /** Optional if only one tenant has the domain. */
-  tenant?: string;
-}
-
-export interface SetTrackingRequest {
-  /** The revision of the tenant as it was read. 0: do not check it. */
-  revision?: number;
-  settings?: TrackingSettings | null;
-  /** The tenant. */
   tenant?: string;
 }
 
@@ -1869,18 +1831,22 @@ export interface Suspension {
 
 /** A customer of the installation. */
 export interface Tenant {
+  /** Only in answers. */
   added_at: string | null;
-  /** The names of the tags that its statistics are counted by. */
+  /** The names of at most three tags that `Log.Statistics` can group and filter its new mail by. */
   counted_tags: Array<string>;
   /** The names of its sending domains. */
   domains: Array<string>;
-  /** Whether the message log keeps the content of its messages. */
+  /** Whether this server cannot read its settings, usually because a newer version has written them. */
+  is_unreadable: boolean;
+  /** Whether the message log keeps the content of its new messages. */
   keep_content: boolean;
   /** The names of its API keys. */
   keys: Array<string>;
-  /** Whether the administrator has stopped its tracked links from redirecting. */
+  /** Whether its tracked links are stopped from redirecting, also in mail that was already sent. */
   links_are_blocked: boolean;
   name: string;
+  /** How much it may send. */
   quotas: Quotas | null;
   /** Increases with every change of its settings. 0 for a tenant that was never added, but has a domain or an API key in the configuration. */
   revision: number;
@@ -1888,7 +1854,7 @@ export interface Tenant {
   tracking: TrackingSettings | null;
   /** Whether bounce mail is turned off. */
   without_bounce_mail: boolean;
-  /** Whether its events leave out the subjects of messages. */
+  /** Whether its new events leave out the subjects of messages. */
   without_subjects: boolean;
 }
 
@@ -1989,6 +1955,35 @@ export interface UnreadDmarcReport {
   /** Why it was not counted: "it is about another domain". */
   reason: string;
   received_at: string | null;
+}
+
+export interface UpdateTenantParams {
+  /** Only in answers. */
+  added_at?: string | Date | null;
+  /** The names of at most three tags that `Log.Statistics` can group and filter its new mail by. */
+  counted_tags?: Array<string>;
+  /** The names of its sending domains. */
+  domains?: Array<string>;
+  /** Whether this server cannot read its settings, usually because a newer version has written them. */
+  is_unreadable?: boolean;
+  /** Whether the message log keeps the content of its new messages. */
+  keep_content?: boolean;
+  /** The names of its API keys. */
+  keys?: Array<string>;
+  /** Whether its tracked links are stopped from redirecting, also in mail that was already sent. */
+  links_are_blocked?: boolean;
+  /** How much it may send. */
+  quotas?: Quotas | null;
+  /** Increases with every change of its settings. 0 for a tenant that was never added, but has a domain or an API key in the configuration. */
+  revision?: number;
+  /** What is tracked in its mail. */
+  tracking?: TrackingSettings | null;
+  /** The fields to change, such as "keep_content,quotas.messages_per_day". */
+  update_mask?: string;
+  /** Whether bounce mail is turned off. */
+  without_bounce_mail?: boolean;
+  /** Whether its new events leave out the subjects of messages. */
+  without_subjects?: boolean;
 }
 
 /** A tenant's quotas and their use. */
@@ -2261,26 +2256,14 @@ export declare class Calls {
   addTenant(fields?: AddTenantRequest): Promise<Tenant>;
   /** Removes a tenant, cancels its waiting mail, and erases its suppression list and suspensions. */
   removeTenant(name: string, fields?: RemoveTenantParams): Promise<RemoveTenantResponse>;
-  /** Turns bounce mail on or off. */
-  setBounceMail(tenant: string, fields?: SetBounceMailParams): Promise<Tenant>;
-  /** Chooses whether the content of new messages is kept. */
-  setKeepContent(tenant: string, fields?: SetKeepContentParams): Promise<Tenant>;
-  /** Chooses the tags that `Log.Statistics` can group and filter by, for mail from now on. */
-  setCountedTags(tenant: string, fields?: SetCountedTagsParams): Promise<Tenant>;
-  /** Stops all tracked links of a tenant from redirecting, also in mail that was already sent, or lets them redirect again. */
-  blockLinks(tenant: string, fields?: BlockLinksParams): Promise<Tenant>;
-  /** Sets the quotas of a tenant. */
-  setQuotas(tenant: string, fields?: SetQuotasParams): Promise<Tenant>;
-  /** Chooses whether new events have the subjects of messages. */
-  setSubjects(tenant: string, fields?: SetSubjectsParams): Promise<Tenant>;
+  /** Changes the settings of a tenant that the request names, and leaves the others. */
+  updateTenant(name: string, fields?: UpdateTenantParams): Promise<Tenant>;
   /** Returns all exemptions, sorted by domain. */
   listTlsExemptions(): AsyncGenerator<TlsExemption>;
   /** Removes an exemption, so that the domain's policies apply again. */
   removeTlsExemption(domain: string): Promise<RemoveTlsExemptionResponse>;
   /** Exempts a domain, or replaces the reason of its exemption. */
   setTlsExemption(domain: string, fields?: SetTlsExemptionParams): Promise<TlsExemption>;
-  /** Replaces the tracking settings of a tenant. */
-  setTracking(fields?: SetTrackingRequest): Promise<TrackingSettings>;
   /** Returns whether a recipient has opted out of tracking. */
   getOptOut(address: string, fields?: GetOptOutParams): Promise<OptOut>;
   /** Records that a recipient does not want to be tracked, or takes that back. */

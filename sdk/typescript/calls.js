@@ -61,16 +61,10 @@ export class Calls extends Transport {
   listTenants(fields) { return this._pages(`/v1/tenants`, fields, "tenants"); }
   addTenant(fields) { return this._call("POST", `/v1/tenants`, fields); }
   removeTenant(name, fields) { return this._call("DELETE", `/v1/tenants/${encodeURIComponent(name)}`, fields); }
-  setBounceMail(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/bounce-mail`, fields); }
-  setKeepContent(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/content`, fields); }
-  setCountedTags(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/counted-tags`, fields); }
-  blockLinks(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/links`, fields); }
-  setQuotas(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/quotas`, fields); }
-  setSubjects(tenant, fields) { return this._call("PUT", `/v1/tenants/${encodeURIComponent(tenant)}/subjects`, fields); }
+  updateTenant(name, fields) { return this._call("PATCH", `/v1/tenants/${encodeURIComponent(name)}`, fields); }
   listTlsExemptions(fields) { return this._pages(`/v1/tls-exemptions`, fields, "exemptions"); }
   removeTlsExemption(domain, fields) { return this._call("DELETE", `/v1/tls-exemptions/${encodeURIComponent(domain)}`, fields); }
   setTlsExemption(domain, fields) { return this._call("PUT", `/v1/tls-exemptions/${encodeURIComponent(domain)}`, fields); }
-  setTracking(fields) { return this._call("PUT", `/v1/tracking`, fields); }
   getOptOut(address, fields) { return this._call("GET", `/v1/tracking/opt-outs/${encodeURIComponent(address)}`, fields); }
   setOptOut(address, fields) { return this._call("PUT", `/v1/tracking/opt-outs/${encodeURIComponent(address)}`, fields); }
   getUsage(fields) { return this._call("GET", `/v1/usage`, fields); }

@@ -241,29 +241,9 @@ class Calls(Transport):
         """Removes a tenant, cancels its waiting mail, and erases its suppression list and suspensions."""
         return self._call("DELETE", f"/v1/tenants/{segment(name)}", fields)
 
-    def set_bounce_mail(self, tenant: str, **fields: Unpack[types.SetBounceMailParams]) -> types.Tenant:
-        """Turns bounce mail on or off."""
-        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/bounce-mail", fields)
-
-    def set_keep_content(self, tenant: str, **fields: Unpack[types.SetKeepContentParams]) -> types.Tenant:
-        """Chooses whether the content of new messages is kept."""
-        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/content", fields)
-
-    def set_counted_tags(self, tenant: str, **fields: Unpack[types.SetCountedTagsParams]) -> types.Tenant:
-        """Chooses the tags that `Log.Statistics` can group and filter by, for mail from now on."""
-        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/counted-tags", fields)
-
-    def block_links(self, tenant: str, **fields: Unpack[types.BlockLinksParams]) -> types.Tenant:
-        """Stops all tracked links of a tenant from redirecting, also in mail that was already sent, or lets them redirect again."""
-        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/links", fields)
-
-    def set_quotas(self, tenant: str, **fields: Unpack[types.SetQuotasParams]) -> types.Tenant:
-        """Sets the quotas of a tenant."""
-        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/quotas", fields)
-
-    def set_subjects(self, tenant: str, **fields: Unpack[types.SetSubjectsParams]) -> types.Tenant:
-        """Chooses whether new events have the subjects of messages."""
-        return self._call("PUT", f"/v1/tenants/{segment(tenant)}/subjects", fields)
+    def update_tenant(self, name: str, **fields: Unpack[types.UpdateTenantParams]) -> types.Tenant:
+        """Changes the settings of a tenant that the request names, and leaves the others."""
+        return self._call("PATCH", f"/v1/tenants/{segment(name)}", fields)
 
     def list_tls_exemptions(self) -> Iterator[types.TlsExemption]:
         """Returns all exemptions, sorted by domain."""
@@ -276,10 +256,6 @@ class Calls(Transport):
     def set_tls_exemption(self, domain: str, **fields: Unpack[types.SetTlsExemptionParams]) -> types.TlsExemption:
         """Exempts a domain, or replaces the reason of its exemption."""
         return self._call("PUT", f"/v1/tls-exemptions/{segment(domain)}", fields)
-
-    def set_tracking(self, **fields: Unpack[types.SetTrackingRequest]) -> types.TrackingSettings:
-        """Replaces the tracking settings of a tenant."""
-        return self._call("PUT", "/v1/tracking", fields)
 
     def get_opt_out(self, address: str, **fields: Unpack[types.GetOptOutParams]) -> types.OptOut:
         """Returns whether a recipient has opted out of tracking."""

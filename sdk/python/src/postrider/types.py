@@ -77,10 +77,6 @@ AuditEntry = TypedDict("AuditEntry", {
     "tenant": "str",
 })
 
-BlockLinksParams = TypedDict("BlockLinksParams", {
-    "blocked": "bool",
-}, total=False)
-
 # A list that the operator has named.
 Blocklist = TypedDict("Blocklist", {
     "kind": "BlocklistKind | None",
@@ -1079,15 +1075,6 @@ SendingResults = TypedDict("SendingResults", {
     "tried": "int",
 })
 
-SetBounceMailParams = TypedDict("SetBounceMailParams", {
-    "revision": "int",
-    "without_bounce_mail": "bool",
-}, total=False)
-
-SetCountedTagsParams = TypedDict("SetCountedTagsParams", {
-    "tags": "list[str]",
-}, total=False)
-
 SetGuardPolicyRequest = TypedDict("SetGuardPolicyRequest", {
     "merge": "bool",
     "policy": "GuardPolicy | None",
@@ -1096,10 +1083,6 @@ SetGuardPolicyRequest = TypedDict("SetGuardPolicyRequest", {
 SetGuardPolicyResponse = TypedDict("SetGuardPolicyResponse", {
     "in_force": "GuardPolicy | None",
 })
-
-SetKeepContentParams = TypedDict("SetKeepContentParams", {
-    "keep_content": "bool",
-}, total=False)
 
 SetLimitsRequest = TypedDict("SetLimitsRequest", {
     "merge": "bool",
@@ -1126,11 +1109,6 @@ SetPoolRulesResponse = TypedDict("SetPoolRulesResponse", {
     "rules": "list[PoolRule]",
 })
 
-SetQuotasParams = TypedDict("SetQuotasParams", {
-    "quotas": "Quotas | None",
-    "revision": "int",
-}, total=False)
-
 SetReturnPathParams = TypedDict("SetReturnPathParams", {
     "label": "str",
     "revision": "int",
@@ -1148,22 +1126,12 @@ SetSourceResponse = TypedDict("SetSourceResponse", {
     "source": "Source | None",
 })
 
-SetSubjectsParams = TypedDict("SetSubjectsParams", {
-    "without_subjects": "bool",
-}, total=False)
-
 SetTlsExemptionParams = TypedDict("SetTlsExemptionParams", {
     "reason": "str",
 }, total=False)
 
 SetTrackingHostParams = TypedDict("SetTrackingHostParams", {
     "label": "str",
-    "tenant": "str",
-}, total=False)
-
-SetTrackingRequest = TypedDict("SetTrackingRequest", {
-    "revision": "int",
-    "settings": "TrackingSettings | None",
     "tenant": "str",
 }, total=False)
 
@@ -1374,6 +1342,7 @@ Tenant = TypedDict("Tenant", {
     "added_at": "str | None",
     "counted_tags": "list[str]",
     "domains": "list[str]",
+    "is_unreadable": "bool",
     "keep_content": "bool",
     "keys": "list[str]",
     "links_are_blocked": "bool",
@@ -1451,6 +1420,22 @@ UnreadDmarcReport = TypedDict("UnreadDmarcReport", {
     "reason": "str",
     "received_at": "str | None",
 })
+
+UpdateTenantParams = TypedDict("UpdateTenantParams", {
+    "added_at": "str | datetime | None",
+    "counted_tags": "list[str]",
+    "domains": "list[str]",
+    "is_unreadable": "bool",
+    "keep_content": "bool",
+    "keys": "list[str]",
+    "links_are_blocked": "bool",
+    "quotas": "Quotas | None",
+    "revision": "int",
+    "tracking": "TrackingSettings | None",
+    "update_mask": "str",
+    "without_bounce_mail": "bool",
+    "without_subjects": "bool",
+}, total=False)
 
 # A tenant's quotas and their use.
 Usage = TypedDict("Usage", {
