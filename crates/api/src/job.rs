@@ -1,7 +1,9 @@
 //! Jobs as the queue stores them.
 
 use bytes::Bytes;
-use model::{Address, Body, Dsn, Job, JobId, Labels, MessageId, Packing, RecipientKey};
+use model::{
+    Address, Body, Dsn, Job, JobId, Labels, MessageId, Packing, Postponement, RecipientKey,
+};
 use prost::Message as _;
 
 use crate::convert::{class_from_wire, class_to_wire, timestamp_from_wire, timestamp_to_wire};
@@ -55,6 +57,12 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         Packing::Plain => internal::Packing::Unspecified,
         Packing::Lz4 => internal::Packing::Lz4,
     };
+    let postponed_for = match job.postponed_for {
+        None => internal::Postponement::Unspecified,
+        Some(Postponement::FirstPortion) => internal::Postponement::FirstPortion,
+        Some(Postponement::UnknownPool) => internal::Postponement::UnknownPool,
+        Some(Postponement::TlsPolicy) => internal::Postponement::TlsPolicy,
+    };
     let sender_domain = job.sender.as_ref().map(Address::domain);
     let from_domain = Some(&job.from_domain).filter(|domain| Some(*domain) != sender_domain);
     let wire = internal::Job {
@@ -84,6 +92,7 @@ pub fn encode_job(job: &Job) -> Vec<u8> {
         body: Some(body),
         body_size: job.body_size,
         is_tracked: job.is_tracked,
+        postponed_for: postponed_for.into(),
         packing: packing.into(),
         wants_bounce_mail: job.wants_bounce_mail,
         from_domain: from_domain.map(ToString::to_string).unwrap_or_default(),
@@ -111,6 +120,13 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         Ok(internal::Packing::Unspecified) => Packing::Plain,
         Ok(internal::Packing::Lz4) => Packing::Lz4,
         Err(_) => return Err(Field("packing")),
+    };
+    // A reason of a newer build reads as none: it does not change how the job is sent.
+    let postponed_for = match wire.postponed_for() {
+        internal::Postponement::Unspecified => None,
+        internal::Postponement::FirstPortion => Some(Postponement::FirstPortion),
+        internal::Postponement::UnknownPool => Some(Postponement::UnknownPool),
+        internal::Postponement::TlsPolicy => Some(Postponement::TlsPolicy),
     };
     let body = match wire.body.ok_or(Field("body"))? {
         internal::job::Body::Inline(content) => Body::Inline(content),
@@ -147,6 +163,7 @@ pub fn decode_job(bytes: Bytes) -> Result<Job, DecodeError> {
         packing,
         body_size: wire.body_size,
         is_tracked: wire.is_tracked,
+        postponed_for,
     })
 }
 
@@ -220,6 +237,7 @@ mod tests {
             recipient_header: Bytes::new(),
             body_size: body.len() as u64,
             is_tracked: true,
+            postponed_for: Some(Postponement::FirstPortion),
             body: Body::Inline(body),
             packing: Packing::Plain,
         }
@@ -229,6 +247,15 @@ mod tests {
     fn a_job_survives_the_queue_with_every_field() {
         for packing in [Packing::Plain, Packing::Lz4] {
             let job = Job { packing, ..job() };
+            assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
+        }
+    }
+
+    #[test]
+    fn a_job_keeps_the_reason_of_its_wait() {
+        use Postponement::{FirstPortion, TlsPolicy, UnknownPool};
+        for postponed_for in [None, Some(FirstPortion), Some(UnknownPool), Some(TlsPolicy)] {
+            let job = Job { postponed_for, ..job() };
             assert_eq!(decode_job(encode_job(&job).into()).unwrap(), job);
         }
     }

@@ -75,6 +75,19 @@ pub enum Body {
     Blob(String),
 }
 
+/// A reason to put a job back without an attempt, of which only the worker knows.
+///
+/// Send times, suspensions and limits are not among them: they can be looked up, and change while the job waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Postponement {
+    /// It waits for the results of the first portion of its campaign.
+    FirstPortion,
+    /// The worker did not know its pool.
+    UnknownPool,
+    /// The MTA-STS policy of its domain was being fetched.
+    TlsPolicy,
+}
+
 /// One message to one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
@@ -128,6 +141,8 @@ pub struct Job {
     pub body_size: u64,
     /// Whether the body has placeholders for the recipient's tracking token. The checksum covers the placeholders.
     pub is_tracked: bool,
+    /// Why the job waits in the queue. A worker clears it when it pulls the job.
+    pub postponed_for: Option<Postponement>,
 }
 
 impl Job {

@@ -9,8 +9,8 @@ use api::internal::{HeldJob, ProviderTraffic};
 use api::v1::{Cause, Explanation, JobState, JobStatus, Limit, TopRow};
 use classify::{Classifier, Diagnosis, Fault, Refusal};
 use model::{
-    BounceClass, Class, Event, EventKind, Holder, Issuer, Order, Rate, Selection, Timestamp,
-    is_connect_timeout, shell_flag,
+    BounceClass, Class, Event, EventKind, Holder, Issuer, Order, Postponement, Rate, Selection,
+    Timestamp, is_connect_timeout, shell_flag,
 };
 
 use super::snapshots::{has_failed_last, limited_domain, refusal};
@@ -32,6 +32,8 @@ pub(super) struct Case<'a> {
     pub(super) held: Option<&'a HeldJob>,
     /// The time of its schedule in the queue, if it has one.
     pub(super) due_at: Option<Timestamp>,
+    /// The reason that the worker has stored with that schedule.
+    pub(super) postponed_for: Option<Postponement>,
     pub(super) expires_at: Option<Timestamp>,
     pub(super) provider: Option<&'a ProviderTraffic>,
     /// All mail for that provider, wherever it waits.
@@ -127,6 +129,10 @@ impl Case<'_> {
             return self.suspended(order);
         }
         let is_due = self.due_at.is_none_or(|due_at| due_at <= self.now);
+        if let Some(reason) = self.postponed_for.filter(|_| !is_due) {
+            let (waits_for, remedy) = postponed(reason);
+            return Wait { expected_at: self.due_at, ..wait(Cause::Turn, waits_for, remedy) };
+        }
         let is_postponed = planned.is_none_or(|planned| {
             let late = planned.saturating_add(POSTPONED_AFTER).unwrap_or(Timestamp::MAX);
             self.due_at.is_some_and(|due_at| due_at > late)
@@ -410,6 +416,24 @@ impl Case<'_> {
             JobState::Suppressed => "its recipient is on the suppression list",
             JobState::Unspecified | JobState::Queued | JobState::Deferred => "it has ended",
         }
+    }
+}
+
+/// Describes what a postponed job waits for, and the remedy.
+fn postponed(reason: Postponement) -> (&'static str, &'static str) {
+    match reason {
+        Postponement::FirstPortion => (
+            "The results of the first portion of its campaign.",
+            "None is needed. It goes on by itself if the results are good.",
+        ),
+        Postponement::UnknownPool => (
+            "Its pool, which the worker does not know.",
+            "It goes on by itself when the worker has read the pool. If this lasts, the operator must check that the pool exists.",
+        ),
+        Postponement::TlsPolicy => (
+            "The MTA-STS policy of its domain, which is being fetched.",
+            "None is needed. It goes on by itself in a few seconds.",
+        ),
     }
 }
 

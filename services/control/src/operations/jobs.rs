@@ -143,7 +143,8 @@ impl Jobs {
                 self.publisher.pending_schedule(last.class, to, job).await?
             }
         };
-        let job = pending.as_ref().map(|pending| api::decode_job(pending.payload.clone()));
+        let job =
+            pending.as_ref().and_then(|pending| api::decode_job(pending.payload.clone()).ok());
         let held_until = held.and_then(|held| held.expires_at.as_ref());
         let expires_at = held_until.and_then(api::timestamp_from_wire);
         let name = provider.as_ref().map(Provider::as_str);
@@ -155,7 +156,8 @@ impl Jobs {
             suspension: suspension.map(Arc::clone),
             held,
             due_at: pending.and_then(|pending| pending.due_at),
-            expires_at: expires_at.or_else(|| Some(job?.ok()?.expires_at)),
+            postponed_for: job.as_ref().and_then(|job| job.postponed_for),
+            expires_at: expires_at.or(job.map(|job| job.expires_at)),
             provider: traffic.as_ref(),
             backlog: backlogs.iter().find(|row| Some(row.name.as_str()) == name),
             has_workers: reports.workers + reports.silent > 0,
@@ -165,6 +167,7 @@ impl Jobs {
         };
         let mut explanation = case.explain(&self.classifier);
         if explanation.cause() == Cause::Turn
+            && case.postponed_for.is_none()
             && let Some(provider) = case.provider.filter(|provider| is_warming_up(provider))
         {
             // The pace of the last seconds says nothing under a daily cap.
@@ -173,16 +176,6 @@ impl Jobs {
                 let sentence = forecast.sentence(case.expires_at, case.now);
                 explanation.waits_for += &format!(" {sentence}");
             }
-        }
-        if explanation.cause() == Cause::Turn
-            && let Some(due_at) = case.due_at
-            && self.guard.holds_back(&last, due_at, case.now)
-        {
-            "The results of the first portion of its campaign."
-                .clone_into(&mut explanation.waits_for);
-            "None is needed. It goes on by itself if the results are good."
-                .clone_into(&mut explanation.remedy);
-            explanation.expected_at = Some(api::timestamp_to_wire(due_at));
         }
         Ok(Some(explanation))
     }

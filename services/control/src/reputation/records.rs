@@ -1,9 +1,8 @@
 //! The guard's records, as ingest reads and changes them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use model::{Class, Event, Selection, Tenant, Timestamp};
+use model::{Class, Selection, Tenant};
 use records::Directory;
 use reputation::guard::{
     GuardRecord, POLICY_PREFIX, POSITION_KEY, Policies, Position, RESULTS_PREFIX, Settings,
@@ -14,9 +13,6 @@ use tonic::Status;
 
 use crate::answer::change::not_changed;
 use crate::metrics::GUARD_WARNINGS;
-
-/// Schedules are rounded up to the second.
-const SCHEDULE_PRECISION: Duration = Duration::from_secs(1);
 
 /// The policies and results. Cheap to clone.
 #[derive(Clone)]
@@ -40,20 +36,6 @@ impl GuardRecords {
             }
         });
         Self(records)
-    }
-
-    /// Whether a job that is postponed until `due_at` waits for the first portion of its campaign. `last` is its last
-    /// event. Only the workers know for sure, so this judges by the campaign's results.
-    pub(crate) fn holds_back(&self, last: &Event, due_at: Timestamp, now: Timestamp) -> bool {
-        let (policy, campaign) = (self.policies().of(last.tenant.as_str()), &last.labels.campaign);
-        let record = self.of(&last.tenant);
-        let results = record.as_deref().and_then(GuardRecord::results);
-        let sent = results.map_or(0, |results| results.messages_of(last.class, campaign, now));
-        let wait = due_at.duration_since(now).unsigned_abs();
-        policy.portion(last.class).is_some_and(|portion| sent <= portion.into())
-            && last.attempt == 0
-            && !campaign.is_empty()
-            && wait <= policy.first_portion_wait + SCHEDULE_PRECISION
     }
 
     /// Whether the policy pauses the selected mail if that is above a line.

@@ -12,7 +12,9 @@ use backon::Retryable as _;
 use bytes::Bytes;
 use classify::SmtpStage;
 use futures_util::FutureExt as _;
-use model::{Clock, EnhancedCode, EventKind, Job, Provider, Reply, Timestamp, Verdict};
+use model::{
+    Clock, EnhancedCode, EventKind, Job, Postponement, Provider, Reply, Timestamp, Verdict,
+};
 use queue::{Blobs, Publisher, Pulled, QueueError, ScheduledBatch};
 use redis_state::History;
 use routing::{RouteError, Routing};
@@ -77,8 +79,8 @@ enum Next {
     Settle(Box<Judgement>),
     /// An earlier run of it had ended with this event.
     Ended(Bytes),
-    /// It is not due yet, it is suspended, or it waits for the first portion of its campaign.
-    Postpone(Duration),
+    /// Put it back for this long. Without a reason, it is suspended or not due yet.
+    Postpone(Duration, Option<Postponement>),
 }
 
 impl Intake {
@@ -105,7 +107,7 @@ impl Intake {
     }
 
     /// Like [`take`](Self::take), for a job that is in progress already.
-    pub(crate) async fn dispatch(&self, active: ActiveJob) {
+    pub(crate) async fn dispatch(&self, mut active: ActiveJob) {
         let decided = AssertUnwindSafe(self.decide(&active)).catch_unwind().await;
         let next = decided.unwrap_or_else(|_| {
             tracing::error!(job = %active.job.id, "screening panicked, quarantining the job");
@@ -120,7 +122,10 @@ impl Intake {
                 tracing::info!(%job, "job had ended before, recording its outcome again");
                 log_unsettled(Box::pin(self.settler.settle_again(active, event.to_vec())).await);
             }
-            Next::Postpone(delay) => Box::pin(self.settler.postpone(active, delay)).await,
+            Next::Postpone(delay, reason) => {
+                active.job.postponed_for = reason;
+                Box::pin(self.settler.postpone(active, delay)).await;
+            }
         }
     }
 
@@ -137,19 +142,18 @@ impl Intake {
         }
         if let Some(early) = early(&active.job, self.clock.now()) {
             // A cancellation made the job due, and has not reached this worker yet.
-            return Next::Postpone(early);
+            return Next::Postpone(early, None);
         }
         let pools = self.sources.pools();
         match pools.place(&active.job, &self.routing, self.clock.now()).await {
             Ok(placement) => {
                 let orders = self.screen.orders.current();
-                let suspended = orders.suspended_for(&active.job, placement.route.provider());
-                let after_portion = || {
-                    let delay = self.first_portions.delay(&active.job, self.clock.now());
-                    delay.filter(|_| !orders.releases(&active.job))
-                };
-                match suspended.or_else(after_portion) {
-                    Some(time) => Next::Postpone(time),
+                if let Some(time) = orders.suspended_for(&active.job, placement.route.provider()) {
+                    return Next::Postpone(time, None);
+                }
+                let delay = self.first_portions.delay(&active.job, self.clock.now());
+                match delay.filter(|_| !orders.releases(&active.job)) {
+                    Some(time) => Next::Postpone(time, Some(Postponement::FirstPortion)),
                     None => self.under_policies(&active.job, placement).await,
                 }
             }
@@ -157,7 +161,9 @@ impl Intake {
                 let error = self.policies.confirm(&active.job, error).await;
                 self.unroutable(&active.job, &error)
             }
-            Err(NotPlaced::UnknownPool) => Next::Postpone(UNKNOWN_POOL_DELAY),
+            Err(NotPlaced::UnknownPool) => {
+                Next::Postpone(UNKNOWN_POOL_DELAY, Some(Postponement::UnknownPool))
+            }
         }
     }
 
@@ -178,7 +184,9 @@ impl Intake {
         let provider = placement.route.provider().clone();
         let (result, hop) = match self.policies.apply(job, placement).await {
             Ok(placement) => return Next::Send(placement),
-            Err(Stop::Fetching) => return Next::Postpone(FETCH_DELAY),
+            Err(Stop::Fetching) => {
+                return Next::Postpone(FETCH_DELAY, Some(Postponement::TlsPolicy));
+            }
             Err(Stop::Forbidden(failure)) => {
                 (AttemptResult::soft(failure.class, failure.detail), failure.hop)
             }
@@ -204,7 +212,7 @@ impl Intake {
         let initial_custody = Custody::of(&pulled, connected + MAX_CLOCK_SKEW);
         let Pulled { payload, stored_at, stage, overflowed, lease, .. } = pulled;
         let job = match api::decode_job(payload) {
-            Ok(job) => job,
+            Ok(job) => Job { postponed_for: None, ..job },
             Err(error) => {
                 tracing::error!(%error, "job is not readable, leaving it in the queue");
                 lease.give_back_after(UNREADABLE_PAUSE).await;

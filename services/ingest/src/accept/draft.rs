@@ -245,6 +245,7 @@ impl Draft {
             packing: content.packing,
             body_size: self.content.len() as u64,
             is_tracked: self.is_tracked,
+            postponed_for: None,
         }
     }
 }

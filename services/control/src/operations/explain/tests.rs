@@ -51,6 +51,7 @@ fn case<'a>(status: &'a JobStatus, last: &'a Event) -> Case<'a> {
         suspension: None,
         held: None,
         due_at: None,
+        postponed_for: None,
         expires_at: None,
         provider: None,
         backlog: None,
@@ -91,6 +92,25 @@ fn planned_and_postponed_messages_get_different_explanations() {
     assert_eq!(due_later(&last(None, None)), (Cause::Turn, Some(9)));
     let postponed = due_later(&last(Some("later"), Some(3)));
     assert_eq!(postponed.0, Cause::Turn, "its attempt was due long before");
+}
+
+#[test]
+fn a_postponed_message_names_the_reason_that_the_worker_stored() {
+    let (status, last) = (JobStatus::default(), last(None, None));
+    let due_at = |minute, reason| {
+        explain(&Case { due_at: Some(at(minute)), postponed_for: reason, ..case(&status, &last) })
+    };
+    for (reason, text) in [
+        (Some(Postponement::FirstPortion), "the first portion of its campaign"),
+        (Some(Postponement::UnknownPool), "Its pool"),
+        (Some(Postponement::TlsPolicy), "MTA-STS policy"),
+        (None, "Its turn."),
+    ] {
+        let (cause, expected, explained) = due_at(9, reason);
+        assert_eq!((cause, expected), (Cause::Turn, Some(9)));
+        assert!(explained.waits_for.contains(text), "{explained:?}");
+        assert_eq!(due_at(0, reason).0, Cause::Queued, "the reason ends when the job is due");
+    }
 }
 
 #[test]

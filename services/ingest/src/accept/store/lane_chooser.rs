@@ -177,6 +177,7 @@ mod tests {
             recipient_header: Bytes::new(),
             body_size: 0,
             is_tracked: false,
+            postponed_for: None,
             packing: Packing::Plain,
             body: Body::Inline(Bytes::new()),
         }
