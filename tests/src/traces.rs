@@ -21,7 +21,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::{Shutdown, Tasks};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -86,13 +86,9 @@ impl Collector {
 
     /// The spans received so far, by start time.
     pub fn spans(&self) -> Vec<Span> {
-        let mut spans = self.lock().clone();
+        let mut spans = self.spans.lock().clone();
         spans.sort_by_key(|span| (span.start_time_unix_nano, Reverse(span.end_time_unix_nano)));
         spans
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Span>> {
-        self.spans.lock()
     }
 }
 
@@ -105,7 +101,7 @@ impl TraceService for Collector {
         sleep(self.pause).await;
         let sent = request.into_inner().resource_spans.into_iter();
         let sent = sent.flat_map(|resource| resource.scope_spans);
-        self.lock().extend(sent.flat_map(|scope| scope.spans));
+        self.spans.lock().extend(sent.flat_map(|scope| scope.spans));
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }

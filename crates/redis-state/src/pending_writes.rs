@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use redis::{Cmd, Pipeline};
 
 /// Enough for some minutes. At the limit, the oldest command is dropped.
@@ -19,7 +19,7 @@ pub(crate) struct PendingWrites(Mutex<VecDeque<Cmd>>);
 impl PendingWrites {
     /// Queues a command. Its reply will be ignored.
     pub(crate) fn keep(&self, command: Cmd) {
-        let mut kept = self.lock();
+        let mut kept = self.0.lock();
         if kept.len() == MAX_COMMANDS {
             kept.pop_front();
         }
@@ -27,26 +27,22 @@ impl PendingWrites {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.0.lock().is_empty()
     }
 
     /// Takes the oldest commands, if there are any.
     pub(crate) fn take(&self) -> InFlightWrites<'_> {
-        let mut kept = self.lock();
+        let mut kept = self.0.lock();
         let count = kept.len().min(COMMANDS_PER_WRITE);
         InFlightWrites { pending_writes: self, commands: kept.drain(..count).collect() }
     }
 
     /// Returns a command to the front of the queue. Drops it if the queue is full.
     fn put_back(&self, command: Cmd) {
-        let mut kept = self.lock();
+        let mut kept = self.0.lock();
         if kept.len() < MAX_COMMANDS {
             kept.push_front(command);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Cmd>> {
-        self.0.lock()
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 use model::JobId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The maximum size of all records: enough for about 30,000.
 const MAX_BYTES: usize = 12 << 20;
@@ -29,12 +29,12 @@ struct Records {
 impl RecentCompletions {
     /// Stores the record of `job`, and replaces an existing one.
     pub(crate) fn set(&self, job: JobId, event: Bytes) {
-        self.lock().set(job, event);
+        self.0.lock().set(job, event);
     }
 
     /// Stores the record of `job`. If one exists, keeps it and returns its event.
     pub(crate) fn set_first(&self, job: JobId, event: Bytes) -> Option<Bytes> {
-        let mut records = self.lock();
+        let mut records = self.0.lock();
         let known = records.events.get(&job).cloned();
         if known.is_none() {
             records.set(job, event);
@@ -44,11 +44,7 @@ impl RecentCompletions {
 
     /// The event that ended `job`, if its record is still in memory.
     pub(crate) fn get(&self, job: JobId) -> Option<Bytes> {
-        self.lock().events.get(&job).cloned()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Records> {
-        self.0.lock()
+        self.0.lock().events.get(&job).cloned()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::Shutdown;
 
@@ -44,11 +44,7 @@ impl Health {
 
     /// The current readiness of each service.
     pub fn services(&self) -> BTreeMap<&'static str, Readiness> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Readiness>> {
-        self.0.lock()
+        self.0.lock().clone()
     }
 }
 
@@ -67,7 +63,7 @@ impl ServiceHealth {
 
     /// The reason why the service is not ready, if it is not.
     pub fn problem(&self) -> Option<String> {
-        match self.all.lock().get(self.service)? {
+        match self.all.0.lock().get(self.service)? {
             Readiness::Ready => None,
             Readiness::NotReady(reason) => Some(reason.clone()),
         }
@@ -91,6 +87,6 @@ impl ServiceHealth {
     }
 
     fn set(&self, readiness: Readiness) {
-        self.all.lock().insert(self.service, readiness);
+        self.all.0.lock().insert(self.service, readiness);
     }
 }

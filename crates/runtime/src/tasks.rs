@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
@@ -127,7 +127,7 @@ impl Tasks {
                 Err(panic) => anyhow::Error::new(panic).context(name),
             };
             tracing::error!(task = name, error = format!("{failed:#}"), "vital task failed");
-            lock(&this.failure).get_or_insert(failed);
+            this.failure.lock().get_or_insert(failed);
             this.shutdown.request();
             this.process.request();
         });
@@ -160,12 +160,12 @@ impl Tasks {
         if tokio::time::timeout(deadline, self.tracker.wait()).await.is_ok() {
             return Ok(());
         }
-        Err(StillBusy(lock(&self.running).clone()))
+        Err(StillBusy(self.running.lock().clone()))
     }
 
     /// The error of the first vital task that failed.
     pub fn failure(&self) -> Option<anyhow::Error> {
-        lock(&self.failure).take()
+        self.failure.lock().take()
     }
 }
 
@@ -198,14 +198,14 @@ struct RunningGuard {
 
 impl RunningGuard {
     fn enter(name: &'static str, running: Arc<Mutex<BTreeMap<&'static str, usize>>>) -> Self {
-        *lock(&running).entry(name).or_default() += 1;
+        *running.lock().entry(name).or_default() += 1;
         Self { name, running }
     }
 }
 
 impl Drop for RunningGuard {
     fn drop(&mut self) {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         if let Some(count) = running.get_mut(self.name) {
             *count -= 1;
             if *count == 0 {
@@ -213,10 +213,6 @@ impl Drop for RunningGuard {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

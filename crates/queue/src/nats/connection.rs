@@ -18,7 +18,7 @@ use std::time::Duration;
 use async_nats::Client;
 use async_nats::connection::State;
 use model::{Clock as _, SystemClock, Timestamp};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::QueueError;
@@ -139,7 +139,7 @@ impl Connections {
 
     /// Records that nats-server had started by `since`, by its own clock.
     pub(crate) fn record_start(&self, since: Timestamp) {
-        let mut last = self.lock();
+        let mut last = self.last.lock();
         last.started_by = last.started_by.max(Some(since));
     }
 
@@ -148,16 +148,12 @@ impl Connections {
         if self.first_to_same_server().is_none() {
             return true;
         }
-        self.lock().started_by.is_some_and(|since| stored_at < since)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LastConnection> {
-        self.last.lock()
+        self.last.lock().started_by.is_some_and(|since| stored_at < since)
     }
 
     fn first_to_same_server(&self) -> Option<Connection> {
         let current = self.current()?;
-        let mut last = self.lock();
+        let mut last = self.last.lock();
         if last.connection == current {
             return Some(last.first);
         }

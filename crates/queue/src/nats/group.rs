@@ -76,7 +76,7 @@ impl<T: Item> Group<T> {
         Storing: Future<Output = Vec<Committed>>,
     {
         let (outcome, mut receiver) = oneshot::channel();
-        self.lock().push(Waiter { item, outcome });
+        self.waiting.lock().push(Waiter { item, outcome });
         let _turn = tokio::select! {
             biased;
             outcome = &mut receiver => return outcome.unwrap_or(Committed::Unknown),
@@ -107,12 +107,12 @@ impl<T: Item> Group<T> {
     fn should_linger(&self) -> bool {
         !self.limits.linger.is_zero()
             && self.is_busy.load(Ordering::Relaxed)
-            && self.lock().len() < self.limits.items
+            && self.waiting.lock().len() < self.limits.items
     }
 
     /// Takes the oldest items as the next batch.
     fn take(&self) -> Vec<Waiter<T>> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         // Skip the items of callers that gave up: they may have been retried elsewhere.
         waiting.retain(|next| !next.outcome.is_closed());
         let mut bytes = 0;
@@ -122,9 +122,5 @@ impl<T: Item> Group<T> {
         });
         let count = fits.count().max(1).min(waiting.len());
         waiting.drain(..count).collect()
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Vec<Waiter<T>>> {
-        self.waiting.lock()
     }
 }

@@ -71,7 +71,7 @@ impl Duplicates {
             is_sending: AtomicBool::new(false),
             is_scheduled: AtomicBool::new(false),
         });
-        match self.lock().entry(job.id) {
+        match self.0.lock().entry(job.id) {
             Entry::Occupied(other) if other.get().is_live() => return None,
             Entry::Occupied(mut other) => drop(other.insert(Arc::clone(&state))),
             Entry::Vacant(free) => drop(free.insert(Arc::clone(&state))),
@@ -81,14 +81,14 @@ impl Duplicates {
 
     /// Whether `job` was prepared for sending. `None` if it is not in progress.
     pub(crate) fn is_sending(&self, job: JobId) -> Option<bool> {
-        let jobs = self.lock();
+        let jobs = self.0.lock();
         let state = jobs.get(&job)?;
         Some(state.is_sending.load(Ordering::Relaxed))
     }
 
     /// Calls `visit` with the tenant, the destination and the wait of every job that is not back in the queue.
     pub(crate) fn inspect(&self, mut visit: impl FnMut(&(Tenant, Domain), Wait)) {
-        for state in self.lock().values() {
+        for state in self.0.lock().values() {
             if !state.is_scheduled.load(Ordering::Relaxed) {
                 visit(&state.mail, state.wait);
             }
@@ -97,11 +97,7 @@ impl Duplicates {
 
     /// How many jobs are in progress.
     pub(crate) fn count(&self) -> usize {
-        self.lock().len()
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<JobId, Arc<JobState>>> {
-        self.0.lock()
+        self.0.lock().len()
     }
 }
 
@@ -124,7 +120,7 @@ impl InProgress {
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        let mut jobs = self.duplicates.lock();
+        let mut jobs = self.duplicates.0.lock();
         if let Entry::Occupied(state) = jobs.entry(self.job)
             && Arc::ptr_eq(state.get(), &self.state)
         {

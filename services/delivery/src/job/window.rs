@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -66,10 +66,10 @@ impl Window {
     /// those that were to move before and found no room.
     pub(crate) fn move_slow_jobs(&self, slow: &Self) {
         let now = Instant::now();
-        lock(&self.by_age).retain(|(since, occupied)| {
+        self.by_age.lock().retain(|(since, occupied)| {
             occupied.upgrade().is_some_and(|occupied| {
                 let is_new = now.saturating_duration_since(*since) < SLOW_AFTER;
-                let stays = is_new && !lock(&occupied).should_move;
+                let stays = is_new && !occupied.lock().should_move;
                 stays || !move_to(slow, &occupied)
             })
         });
@@ -111,7 +111,7 @@ impl Window {
         }));
         if self.stay == Stay::Bounded {
             let newest = (Instant::now(), Arc::downgrade(&occupied));
-            lock(&self.by_age).push_back(newest);
+            self.by_age.lock().push_back(newest);
         }
         Occupancy { bytes: (kib * KIB) as u64, occupied, stay: self.stay }
     }
@@ -225,14 +225,14 @@ impl Occupancy {
     /// Like [`Self::try_move_to`]. If there is no room now, [`Window::move_slow_jobs`] moves the
     /// job later.
     pub(crate) fn move_to(&self, slow: &Window) {
-        lock(&self.occupied).should_move = true;
+        self.occupied.lock().should_move = true;
         self.try_move_to(slow);
     }
 }
 
 /// Moves a job to `slow` if there is room. Returns whether it is there now.
 fn move_to(slow: &Window, occupied: &Mutex<OccupiedRoom>) -> bool {
-    let mut occupied = lock(occupied);
+    let mut occupied = occupied.lock();
     if !occupied.has_moved
         && let Some(elsewhere) = slow.try_occupy(occupied.kib)
     {
@@ -251,10 +251,6 @@ struct OccupiedRoom {
     has_moved: bool,
     _permit: Option<OwnedSemaphorePermit>,
     _room: Option<OwnedSemaphorePermit>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 async fn acquire(semaphore: &Arc<Semaphore>, count: usize) -> OwnedSemaphorePermit {

@@ -82,12 +82,12 @@ impl Traffic {
         let domain = event.recipient.domain();
         let key = (event.tenant.clone(), domain.clone());
         let minute = self.minutes.get_with(key, Arc::default);
-        lock(&minute).add(self.bucket(), counts);
+        minute.lock().add(self.bucket(), counts);
         if event.kind == EventKind::Bounced {
             return;
         }
         let last = self.attempts.get_with_by_ref(domain, Arc::default);
-        let mut last = lock(&last);
+        let mut last = last.lock();
         match event.kind {
             EventKind::Delivered => last.delivered_at = Some(event.occurred_at),
             _ => last.failure = Some(Failure::of(event)),
@@ -98,13 +98,13 @@ impl Traffic {
     pub(crate) fn last_minute(&self) -> Vec<((Tenant, Domain), Counts)> {
         let bucket = self.bucket();
         let all = self.minutes.iter();
-        all.map(|(key, minute)| ((*key).clone(), lock(&minute).sum(bucket))).collect()
+        all.map(|(key, minute)| ((*key).clone(), minute.lock().sum(bucket))).collect()
     }
 
     /// How the last attempts for `domain` ended.
     pub(crate) fn last_attempts(&self, domain: &Domain) -> Option<LastAttempts> {
         let last = self.attempts.get(domain)?;
-        Some(lock(&last).clone())
+        Some(last.lock().clone())
     }
 
     /// The number of the current bucket, counted from the worker's start.
@@ -136,10 +136,6 @@ impl Failure {
             },
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 /// Counts of the last minute.

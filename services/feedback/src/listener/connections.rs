@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::client_network;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::Shutdown;
 use tokio::time::Instant;
 
@@ -65,7 +65,7 @@ impl Connections {
 
     /// Counts a new connection, and replaces another if the port is full.
     pub(crate) fn admit(&self, address: IpAddr) -> Admission {
-        let (client, mut open) = (client_network(address), lock(&self.open));
+        let (client, mut open) = (client_network(address), self.open.lock());
         if open.clients.get(&client).map_or(0, HashMap::len) >= self.max / CLIENT_SHARE {
             return Admission::Refused;
         }
@@ -123,7 +123,7 @@ impl Open {
 impl Connection {
     /// Notes that the client has named a valid recipient, or has sent more content.
     pub(crate) fn made_progress(&self) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         let now = open.tick();
         let own = open.clients.get_mut(&self.client);
         if let Some(entry) = own.and_then(|own| own.get_mut(&self.id)) {
@@ -134,12 +134,8 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        lock(&self.open).remove(self.client, self.id);
+        self.open.lock().remove(self.client, self.id);
     }
-}
-
-fn lock(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
-    open.lock()
 }
 
 #[cfg(test)]
@@ -172,7 +168,7 @@ mod tests {
         assert!(connect(&port, 2).is_some());
         drop(first);
         assert!(connect(&port, 1).is_some());
-        assert!(lock(&port.open).clients.is_empty());
+        assert!(port.open.lock().clients.is_empty());
     }
 
     #[test]

@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use model::Tenant;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::{Shutdown, Tasks};
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -165,7 +165,7 @@ impl Connections {
 
     /// Admits connection `number`, and evicts another at the limit. `None`: no connection can be evicted.
     fn enter(&self, number: u64) -> Option<Arc<Peer>> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.len() >= self.limit {
             let ended = eviction_candidate(&open, self.limit / 2)?;
             if let Some(peer) = open.remove(&ended) {
@@ -178,11 +178,7 @@ impl Connections {
     }
 
     fn leave(&self, peer: &Peer) {
-        self.lock().remove(&peer.number);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Peer>>> {
-        self.open.lock()
+        self.open.lock().remove(&peer.number);
     }
 }
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use model::client_network;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The number of failed logins that an address gets without a delay.
@@ -29,7 +29,7 @@ impl Guesses {
     /// refuse the client.
     pub(super) fn record_failure(&self, address: IpAddr) -> Option<Duration> {
         let now = Instant::now();
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         if known.len() >= MAX_ADDRESSES {
             known.retain(|_, penalty_end| *penalty_end > now);
         }
@@ -44,10 +44,6 @@ impl Guesses {
         }
         *penalty_end = next;
         Some(wait)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, Instant>> {
-        self.0.lock()
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::Tenant;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::Shutdown;
 
 /// All open sessions.
@@ -60,7 +60,7 @@ impl Sessions {
 
     /// Admits a session that `end` can close. `None`: the limit is reached, and no session can be evicted.
     pub(super) fn enter(&self, end: &Shutdown) -> Option<OpenSession> {
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         if open.count >= open.limit {
             open.evict()?;
         }
@@ -75,7 +75,7 @@ impl Sessions {
 impl OpenSession {
     /// The client has logged in, and sends for `tenant`.
     pub(super) fn set_tenant(&mut self, tenant: &Tenant) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         // An evicted session is no longer in the list.
         if let Some(end) = open.strangers.remove(&self.number) {
             let own = open.clients.entry(tenant.clone()).or_default();
@@ -87,7 +87,7 @@ impl OpenSession {
 
 impl Drop for OpenSession {
     fn drop(&mut self) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         open.count -= 1;
         open.strangers.remove(&self.number);
         if let Some(tenant) = &self.tenant
@@ -99,10 +99,6 @@ impl Drop for OpenSession {
             }
         }
     }
-}
-
-fn lock(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
-    open.lock()
 }
 
 #[cfg(test)]

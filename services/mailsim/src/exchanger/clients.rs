@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Rate;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A client's burst allowance, as time at its rate.
@@ -27,7 +27,7 @@ pub(crate) struct ClientLimits(Arc<Mutex<HashMap<IpAddr, ClientState>>>);
 impl ClientLimits {
     /// Admits a connection, unless its client already has `max`.
     pub(crate) fn enter(&self, client: IpAddr, max: Option<NonZeroU32>) -> Option<ConnectionGuard> {
-        let mut clients = self.lock();
+        let mut clients = self.0.lock();
         let state = clients.entry(client).or_default();
         if max.is_some_and(|max| state.open >= max.get()) {
             return None;
@@ -39,7 +39,7 @@ impl ClientLimits {
 
     /// Whether `client` may send one more message now, at this rate and with bursts of a second's worth.
     pub(crate) fn admit(&self, client: IpAddr, rate: Rate, now: Instant) -> bool {
-        let mut clients = self.lock();
+        let mut clients = self.0.lock();
         let state = clients.entry(client).or_default();
         let paid = state.paid_until.map_or(now, |until| until.max(now)) + rate.interval();
         let admitted = paid <= now + BURST.max(rate.interval());
@@ -47,10 +47,6 @@ impl ClientLimits {
             state.paid_until = Some(paid);
         }
         admitted
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, ClientState>> {
-        self.0.lock()
     }
 }
 
@@ -63,7 +59,7 @@ pub(crate) struct ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        if let Some(state) = self.clients.lock().get_mut(&self.client) {
+        if let Some(state) = self.clients.0.lock().get_mut(&self.client) {
             state.open -= 1;
         }
     }

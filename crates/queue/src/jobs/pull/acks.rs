@@ -17,7 +17,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use model::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::nats::connection::{Connection, Connections};
@@ -123,7 +123,7 @@ impl Acks {
 
     /// The local state of the stream `name`.
     pub(crate) fn stream(&self, name: &str) -> Arc<PulledStream> {
-        let mut streams = self.lock();
+        let mut streams = self.streams.lock();
         if let Some(stream) = streams.get(name) {
             return Arc::clone(stream);
         }
@@ -166,7 +166,7 @@ impl Acks {
 
     /// Takes the queued acknowledgements, grouped by stream.
     fn take_settled(&self) -> impl Iterator<Item = Vec<PendingAck>> + use<> {
-        let streams: Vec<Arc<PulledStream>> = self.lock().values().cloned().collect();
+        let streams: Vec<Arc<PulledStream>> = self.streams.lock().values().cloned().collect();
         let settled = streams.into_iter().map(|stream| stream.take_settled());
         settled.filter(|settled| !settled.is_empty())
     }
@@ -205,9 +205,5 @@ impl Acks {
 
     pub(crate) fn is_current(&self, connection: Connection) -> bool {
         self.connections.current() == Some(connection)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<PulledStream>>> {
-        self.streams.lock()
     }
 }

@@ -23,7 +23,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use model::{Clock as _, SystemClock, Timestamp};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::acks::{Acks, Delivery, PulledStream};
@@ -186,7 +186,7 @@ impl JobLeases {
             stored_at: delivery.stored_at,
         };
         let validity = Validity::Since(pulled_at);
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         if let Some(entry) = entries.get_mut(&key)
             && !entry.validity.is_lost(Instant::now(), self.ack_wait)
         {
@@ -202,7 +202,7 @@ impl JobLeases {
 
     /// The number of messages with a lease. A message can contain several jobs.
     fn count(&self) -> usize {
-        self.lock().len()
+        self.entries.lock().len()
     }
 
     /// The heartbeat. A round does not wait for the one before, so a stream that does not answer
@@ -225,7 +225,7 @@ impl JobLeases {
     /// The leases that are not lost, by stream.
     fn renewable(&self) -> HashMap<Arc<str>, StreamLeases> {
         let mut streams: HashMap<Arc<str>, StreamLeases> = HashMap::new();
-        for (key, entry) in self.lock().iter() {
+        for (key, entry) in self.entries.lock().iter() {
             if entry.validity != Validity::Lost {
                 let lease = (key.clone(), Arc::clone(&entry.delivery.acker));
                 let stream = Arc::clone(&key.stream);
@@ -242,7 +242,7 @@ impl JobLeases {
             return;
         }
         let answered = Instant::now();
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         for (key, _) in leases {
             if let Some(entry) = entries.get_mut(&key) {
                 entry.validity = entry.validity.renewed(asked, answered, self.ack_wait);
@@ -255,10 +255,6 @@ impl JobLeases {
         let delivery = &entry.delivery;
         delivery.resets != delivery.stream.resets()
             || !self.connections.remembers(delivery.connection)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Entry>> {
-        self.entries.lock()
     }
 }
 
@@ -284,21 +280,21 @@ pub struct LeaseHandle {
 impl LeaseHandle {
     /// Whether the lease is valid, and stays valid for a while.
     pub fn is_valid(&self) -> bool {
-        let entries = self.leases.lock();
+        let entries = self.leases.entries.lock();
         let entry = self.entry(&entries);
         entry.is_some_and(|entry| entry.validity.is_valid(Instant::now(), self.leases.ack_wait))
     }
 
     /// How the message was delivered. `None` if a newer lease has replaced this one.
     pub(crate) fn delivery(&self) -> Option<Delivery> {
-        let entries = self.leases.lock();
+        let entries = self.leases.entries.lock();
         self.entry(&entries).map(|entry| entry.delivery.clone())
     }
 
     /// Whether another worker may have the message, too, because nats-server may have forgotten this lease: it has died, or
     /// cannot be reached.
     pub(crate) fn may_be_shared(&self) -> bool {
-        let entries = self.leases.lock();
+        let entries = self.leases.entries.lock();
         let entry = self.entry(&entries);
         entry.is_some_and(|entry| entry.was_forgotten || self.leases.may_be_forgotten(entry))
     }
@@ -309,7 +305,7 @@ impl LeaseHandle {
 
     /// Ends the lease, unless a newer one has replaced it. nats-server delivers the message again after `ack_wait`.
     pub(crate) fn end(&self) {
-        let mut entries = self.leases.lock();
+        let mut entries = self.leases.entries.lock();
         if self.entry(&entries).is_some() {
             entries.remove(&self.key);
         }

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use model::{Class, Domain, Job, Tenant};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use queue::{Backlog, Backlogs, Lane, LaneMap};
 use tokio::time::Instant;
 
@@ -117,7 +117,7 @@ impl LaneChooser {
         let to = job.destination();
         let lane = self.lanes.lane(to, job.id);
         let backlog = self.backlogs.of(lane, job.class);
-        let mut loads = self.lock();
+        let mut loads = self.loads.lock();
         let load = loads.entry((lane.key().to_owned(), job.class)).or_insert_with(LaneLoad::new);
         if let Some(backlog) = backlog {
             load.update(backlog);
@@ -133,10 +133,6 @@ impl LaneChooser {
     /// The overflow lane for `job`.
     pub(crate) fn overflow(&self, job: &Job) -> &Lane {
         self.lanes.overflow(&job.tenant)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<(String, Class), LaneLoad>> {
-        self.loads.lock()
     }
 }
 
