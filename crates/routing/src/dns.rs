@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::host::normalise;
-use crate::pace::Pace;
+use crate::query_limit::QueryLimit;
 use crate::{Settings, system};
 
 /// The number of retries per server.
@@ -110,7 +110,7 @@ pub(crate) struct Dns {
     timeout: Duration,
     /// One permit per query, which holds a socket for every server.
     permits: Semaphore,
-    pace: Pace,
+    pace: QueryLimit,
 }
 
 struct Server {
@@ -150,7 +150,7 @@ impl Dns {
             servers: servers.into_iter().map(asking).collect::<Result<_, NetError>>()?,
             timeout: settings.timeout,
             permits,
-            pace: Pace::new(),
+            pace: QueryLimit::new(),
         })
     }
 

@@ -32,7 +32,7 @@ mod special;
 mod cache;
 mod dns;
 mod host;
-mod pace;
+mod query_limit;
 mod system;
 
 mod records;

@@ -25,7 +25,7 @@ mod envelope;
 mod extensions;
 mod handler;
 mod hook;
-mod pace;
+mod min_rate;
 mod session;
 mod settings;
 mod transaction;

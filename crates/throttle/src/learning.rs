@@ -6,7 +6,7 @@
 
 pub(crate) mod caps;
 mod connections;
-pub(crate) mod pace;
+pub(crate) mod rate_rule;
 pub(crate) mod sharing;
 pub(crate) mod state;
 pub(crate) mod tracker;

@@ -10,7 +10,7 @@
 //! - In any time `w` a path sends at most `burst + rate * w`, with any number of workers, although workers ask Redis
 //!   for several tokens at once ([`Throttle::take`]; `lease.rs` has the arithmetic).
 //! - Below the ceilings, all workers learn a provider's limits together, from its refusals ([`SlotGuard::record`];
-//!   `learning/pace.rs` has the rule).
+//!   `learning/rate_rule.rs` has the rule).
 //! - A cap holds in any hour, or any 24 hours (`learning/caps.rs`).
 //! - The slots of a dead worker become free after their time to live. A live worker renews all of its slots with one
 //!   heartbeat ([`SlotGuard`]; `heartbeat.rs`).

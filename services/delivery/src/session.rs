@@ -2,9 +2,9 @@
 
 mod admit;
 pub(crate) mod attempt;
+mod learning;
 pub(crate) mod open;
 pub(crate) mod outgoing;
-mod pace;
 mod peer;
 pub(crate) mod refusal_warnings;
 mod reroute;

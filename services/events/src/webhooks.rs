@@ -2,21 +2,21 @@
 //!
 //! The path of an event: [`fan_out`] reads it from EVENTS, and stores it in a [`request`] in the outbox of each webhook
 //! that wants it, if there is [`room`]. A tenant's burst waits in its [`inbox`] first. [`senders`] runs a [`sender`] for
-//! each webhook of this process, which reads the outbox at the [`pace`] that the endpoint allows, and builds a [`body`].
-//! The [`client`] signs and posts it, to an address that the [`guard`] allows.
+//! each webhook of this process, which reads the outbox at the [`backoff`] that the endpoint allows, and builds a [`body`].
+//! The [`client`] signs and posts it, to an address that the [`address_filter`] allows.
 //!
 //! Invariants: an event reaches its endpoint, or the webhook's record says since when some are missing ([`gaps`]).
 //! Nothing that tenants share waits for an endpoint, or for one tenant's volume.
 
+mod address_filter;
 mod attempts;
+mod backoff;
 mod body;
 mod client;
 mod fan_out;
 mod gaps;
-mod guard;
 mod inbox;
 mod json;
-mod pace;
 mod replay;
 mod request;
 mod room;

@@ -10,7 +10,7 @@ use tests::meter::median;
 use tests::{PATIENCE, Setup, bulk, eventually, letter, provider, rsa_key, submit_all};
 
 use crate::PROGRAM;
-use crate::support::{broker, pace};
+use crate::support::{broker, speed};
 
 /// Each has up to 20 connections, and each connection has two messages to sign.
 const PROVIDERS: usize = 30;
@@ -60,7 +60,8 @@ async fn a_busy_worker_keeps_sending() -> anyhow::Result<()> {
     wait_for(CAMPAIGN / 8).await?;
     let urgent = (0..URGENT).map(|number| letter(&format!("urgent{number}@p{number}.example")));
     let urgent =
-        pace::transits(&cluster, 0, urgent.collect(), "urgent", Duration::from_millis(100)).await?;
+        speed::transits(&cluster, 0, urgent.collect(), "urgent", Duration::from_millis(100))
+            .await?;
     wait_for(CAMPAIGN * 3 / 4).await?;
 
     let overtaking = urgent.iter().map(|transit| {

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::PROGRAM;
 use crate::support::broker;
-use crate::support::pace;
-use crate::support::pace::Pair;
+use crate::support::speed;
+use crate::support::speed::Pair;
 
 /// Messages per second that the provider takes.
 const RATE: u32 = 50;
@@ -80,8 +80,8 @@ async fn to_pass(cluster: &Cluster) -> anyhow::Result<u64> {
 
 /// How long the second tenant's messages to the campaign's provider take, from the first call to the last arrival.
 async fn to_the_same(cluster: &Cluster) -> anyhow::Result<Duration> {
-    let requests = (0..FEW).map(|number| pace::news(&format!("friend{number}@limited.example")));
+    let requests = (0..FEW).map(|number| speed::news(&format!("friend{number}@limited.example")));
     let began = Instant::now();
-    pace::transits(cluster, 1, requests.collect(), "friend", Duration::ZERO).await?;
+    speed::transits(cluster, 1, requests.collect(), "friend", Duration::ZERO).await?;
     Ok(began.elapsed())
 }

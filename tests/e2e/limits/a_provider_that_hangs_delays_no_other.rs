@@ -8,7 +8,7 @@ use tests::{Setup, bulk, provider, sized, submit_all};
 use tokio::time::Instant;
 
 use crate::PROGRAM;
-use crate::support::pace::Pair;
+use crate::support::speed::Pair;
 
 /// The states in which providers hang.
 const STATES: [&str; 10] =

@@ -6,7 +6,7 @@ use mailsim::config::{RawProvider, Tls};
 use tests::{PATIENCE, Setup, first_attempts, letter, odd_provider, provider, sized, submit_all};
 
 use crate::PROGRAM;
-use crate::support::pace::Pair;
+use crate::support::speed::Pair;
 
 /// The providers that work, each with the domain of its exchangers. They start with 5 or 10 connections.
 const WORKING: [(&str, &str); 6] = [

@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use tests::{Api, PATIENCE, Setup, bulk, eventually, limited, provider};
 
 use crate::PROGRAM;
-use crate::support::{lanes, pace};
+use crate::support::{lanes, speed};
 
 /// Messages that are submitted in one call, and calls at once.
 const BATCH: usize = 50;
@@ -39,14 +39,14 @@ async fn other_mail_overtakes_an_incoming_campaign() -> anyhow::Result<()> {
             Ok((cluster.ledger()?.len() >= UNDER_WAY).then_some(()))
         })
         .await?;
-        let news = (0..FEW).map(|number| pace::news(&format!("few{number}@free.example")));
-        pace::transits(&cluster, 1, news.collect(), "few", GAP).await
+        let news = (0..FEW).map(|number| speed::news(&format!("few{number}@free.example")));
+        speed::transits(&cluster, 1, news.collect(), "few", GAP).await
     };
     let transits = tokio::select! {
         transits = others => transits?,
         () = keep_submitting(cluster.api(0)?, &to) => bail!("the campaign has ended"),
     };
-    let before = pace::overtaken(&cluster, &transits, &to)?;
+    let before = speed::overtaken(&cluster, &transits, &to)?;
     println!("at most {before} of the campaign came before another's");
     ensure!(before <= BEFORE, "{before}");
     cluster.take("worker-1")?.kill().await?;

@@ -9,7 +9,7 @@ use queue::LaneMap;
 use tests::{Cluster, PATIENCE, Setup, bulk, eventually, limited, provider, submit_all};
 
 use crate::PROGRAM;
-use crate::support::pace;
+use crate::support::speed;
 
 const LANES: u32 = 2;
 /// The provider's rate limit per second, in the tests that have one.
@@ -73,7 +73,7 @@ async fn goes_first(
     submit_all(&cluster.api(0)?, letters, drop).await?;
     under_way(&cluster).await?;
 
-    let before = pace::before_urgent(&cluster, south.as_str(), north.as_str()).await?;
+    let before = speed::before_urgent(&cluster, south.as_str(), north.as_str()).await?;
     println!("at most {before} came before an urgent one");
     ensure!(before < BEFORE, "{before}");
     let ledger = cluster.ledger()?.into_iter();

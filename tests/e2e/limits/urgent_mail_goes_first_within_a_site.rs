@@ -5,7 +5,7 @@ use anyhow::ensure;
 use tests::{PATIENCE, Setup, bulk, eventually, limited, provider, submit_all};
 
 use crate::PROGRAM;
-use crate::support::pace;
+use crate::support::speed;
 
 /// Messages per second that the provider takes.
 const RATE: u32 = 5;
@@ -34,7 +34,7 @@ async fn urgent_mail_goes_first_within_a_site() -> anyhow::Result<()> {
     })
     .await?;
 
-    let before = pace::before_urgent(&cluster, "limited.example", "limited.example").await?;
+    let before = speed::before_urgent(&cluster, "limited.example", "limited.example").await?;
     println!("at most {before} came before an urgent one");
     ensure!(before < BEFORE, "{before}");
     cluster.take("worker-1")?.kill().await?;

@@ -19,7 +19,7 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep};
 
 use crate::PROGRAM;
-use crate::support::{broker, pace};
+use crate::support::{broker, speed};
 
 const WORKER: &str = "worker-1";
 const READY: [&str; 2] = ["T-", "B-"];
@@ -120,7 +120,7 @@ fn room(backlog: usize) -> u64 {
 /// Messages per second to others.
 async fn rate(cluster: &Cluster) -> anyhow::Result<f64> {
     let watch = Watch::new(cluster)?;
-    let rate = pace::rate(cluster, 1, MESSAGES, OTHERS).await?;
+    let rate = speed::rate(cluster, 1, MESSAGES, OTHERS).await?;
     // What was sent is settled within a second.
     sleep(Duration::from_secs(1)).await;
     let used = watch.used()?.into_iter().map(|(name, used)| {

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::content::Content;
 use super::envelope::{Envelope, Hello, Recipient, Sender};
-use super::pace::Pace;
+use super::min_rate::MinRate;
 use super::settings::Syntax;
 
 /// The client's greeting and the current message.
@@ -17,7 +17,7 @@ pub(super) struct Transaction {
     /// The deadline for the current message.
     deadline: Option<Instant>,
     /// The data rate, once the content has begun.
-    pub(super) pace: Option<Pace>,
+    pub(super) pace: Option<MinRate>,
 }
 
 fn out_of_sequence(text: &str) -> Reply {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::caps::{Sent, Window};
 use super::connections::Connections;
-use super::pace::{Bounds, Pace, Replies};
+use super::rate_rule::{Bounds, Pace, Replies};
 use super::{DAY, HOUR, Seconds, seconds, timestamp};
 use crate::{Limits, Scope};
 

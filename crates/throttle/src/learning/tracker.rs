@@ -230,7 +230,7 @@ impl Tracker {
         self.state.adopt(state);
         self.state.forget_old(now);
         if self.state.pace.valid_from() > before {
-            self.news.replies = super::pace::Replies::default();
+            self.news.replies = super::rate_rule::Replies::default();
         }
     }
 }

@@ -13,7 +13,7 @@ use std::ops::AddAssign;
 use model::Tenant;
 use serde::{Deserialize, Serialize};
 
-use super::pace::Replies;
+use super::rate_rule::Replies;
 use super::{HOUR, Seconds};
 
 /// A sample ends with this many refusals or attempts, within these times.

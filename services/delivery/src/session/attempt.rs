@@ -12,7 +12,7 @@ use smtp::client::{self, Content, Envelope, Party, SessionError, Transaction, Ve
 use super::outgoing::{Outgoing, panicked, unsigned};
 use super::peer::Permit;
 use super::sender::Sender;
-use super::{pace, reroute};
+use super::{learning, reroute};
 use crate::connect::Connection;
 use crate::connect::handshake::error_chain;
 use crate::judge::relay::Doubt;
@@ -77,7 +77,8 @@ async fn send(
     connection.has_answered_ahead |= was_ahead && result.is_ok();
     let is_paced = match &result {
         Ok(outcome) => {
-            pace::record_outcome(sender, site, permit, connection, &outgoing.active, outcome).await
+            learning::record_outcome(sender, site, permit, connection, &outgoing.active, outcome)
+                .await
         }
         Err(_) => false,
     };

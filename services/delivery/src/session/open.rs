@@ -7,7 +7,7 @@ use model::Timestamp;
 use tokio::time::timeout;
 
 use super::admit::{admit, wait_for_slot};
-use super::pace;
+use super::learning;
 use super::peer::{Peer, Permit};
 use super::sender::Sender;
 use crate::connect::admission::{Admission, Standing};
@@ -74,7 +74,7 @@ pub(crate) async fn open(sender: &Sender, site: &Arc<Site>) -> Option<AdmittedCo
             if let Some(permit) = &permit {
                 if failure.reply.is_none() {
                     permit.slot.pass_token_on();
-                } else if pace::record_failure(sender, site, permit, &failure, begun).await {
+                } else if learning::record_failure(sender, site, permit, &failure, begun).await {
                     return None;
                 }
             }

@@ -25,8 +25,8 @@ use signing::Sealer;
 use tokio::time::Instant;
 use url::Url;
 
+use super::address_filter::AddressFilter;
 use super::body::Body;
-use super::guard::Guard;
 use super::time;
 use crate::Deps;
 use crate::config::WebhooksConfig;
@@ -52,7 +52,7 @@ pub(super) struct ClientSettings {
 #[derive(Clone)]
 pub(super) struct Client {
     http: reqwest::Client,
-    guard: Guard,
+    filter: AddressFilter,
     settings: Arc<ClientSettings>,
 }
 
@@ -109,10 +109,10 @@ fn authorities(ca_file: Option<&Path>) -> anyhow::Result<rustls::RootCertStore> 
 
 impl Client {
     pub(super) fn new(settings: &Arc<ClientSettings>) -> reqwest::Result<Self> {
-        let guard = Guard::new(settings.dialable.clone());
+        let filter = AddressFilter::new(settings.dialable.clone());
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(settings.tls.clone())
-            .dns_resolver(guard.clone())
+            .dns_resolver(filter.clone())
             .redirect(redirect::Policy::none())
             .no_proxy()
             .timeout(settings.timeout)
@@ -120,7 +120,7 @@ impl Client {
             .user_agent(concat!("Postrider/", env!("CARGO_PKG_VERSION")))
             .build()?;
         let settings = Arc::clone(settings);
-        Ok(Self { http, guard, settings })
+        Ok(Self { http, filter, settings })
     }
 
     /// Makes one attempt.
@@ -162,7 +162,7 @@ impl Client {
         now: Timestamp,
     ) -> anyhow::Result<Response> {
         let url = Url::parse(&webhook.shown.url)?;
-        self.guard.check(&url).map_err(anyhow::Error::msg)?;
+        self.filter.check(&url).map_err(anyhow::Error::msg)?;
         let secrets = self.settings.secrets(webhook)?;
         let mut post = self.http.post(url);
         for (name, value) in &secrets.headers {

@@ -18,8 +18,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
+use super::backoff::{Backoff, retry_delay};
 use super::client::{Client, Posted};
-use super::pace::{Pace, retry_delay};
 use super::turn::{self, Ended, Open, Turn};
 use super::{RETRY_DELAY, Shared, outbox, time};
 
@@ -35,7 +35,7 @@ pub(super) struct Sender {
     webhook: Arc<StoredWebhook>,
     outbox: Outbox,
     client: Client,
-    pace: Pace,
+    pace: Backoff,
     /// The number of the last request that was read, and whether the outbox may have later ones.
     last_read: u64,
     has_more: bool,
@@ -55,7 +55,7 @@ impl Sender {
         Ok(Self {
             client: Client::new(&shared.client)?,
             outbox: outbox(&webhook),
-            pace: Pace::default(),
+            pace: Backoff::default(),
             last_read: 0,
             has_more: true,
             unsent: VecDeque::new(),
@@ -109,7 +109,7 @@ impl Sender {
         let (old, new) = (&self.webhook.shown, &current.shown);
         // Somebody may have corrected what was wrong.
         if (&old.settings_sha256, old.enabled_at) != (&new.settings_sha256, new.enabled_at) {
-            (self.pace, self.failing_since) = (Pace::default(), None);
+            (self.pace, self.failing_since) = (Backoff::default(), None);
             self.retry_all_now();
         }
         self.webhook = current;

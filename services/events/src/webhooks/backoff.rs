@@ -21,7 +21,7 @@ const SMALLER_FOR: Duration = Duration::from_secs(3600);
 
 /// The circuit breaker of one webhook.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct Backoff {
     failures: u32,
     pause: Duration,
     paused_until: Option<Instant>,
@@ -29,7 +29,7 @@ pub(super) struct Pace {
     smaller: Option<(usize, Instant)>,
 }
 
-impl Pace {
+impl Backoff {
     /// Whether the endpoint seems to be down.
     pub(super) fn is_open(&self) -> bool {
         self.failures >= MAX_FAILURES
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_dead_endpoint_gets_one_request_a_minute() {
-        let (mut pace, mut now) = (Pace::default(), Instant::now());
+        let (mut pace, mut now) = (Backoff::default(), Instant::now());
         (0..16).for_each(|_| pace.failed(1, now));
         let mut pauses = Vec::new();
         for _ in 0..8 {
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn batches_shrink_for_an_hour() {
-        let (mut pace, now) = (Pace::default(), Instant::now());
+        let (mut pace, now) = (Backoff::default(), Instant::now());
         pace.too_large(100_000, now);
         pace.too_large(400_000, now);
         assert_eq!(pace.max_bytes(now), 50_000);
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_request_that_always_fails_delays_no_other() {
-        let (mut pace, now) = (Pace::default(), Instant::now());
+        let (mut pace, now) = (Backoff::default(), Instant::now());
         (1..100).for_each(|attempt| pace.failed(attempt, now));
         assert_eq!(pace.window(16, now), 16);
         assert!((4..=6).contains(&retry_delay(1).as_secs()));

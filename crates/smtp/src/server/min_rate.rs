@@ -9,12 +9,12 @@ const GRACE: Duration = Duration::from_secs(60);
 
 /// The bytes received for one message, and the time spent waiting for them.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Pace {
+pub(super) struct MinRate {
     octets: u64,
     waited: Duration,
 }
 
-impl Pace {
+impl MinRate {
     /// Records received bytes.
     pub(super) fn record_bytes(&mut self, octets: usize) {
         self.octets += octets as u64;
@@ -40,8 +40,8 @@ mod tests {
 
     #[test]
     fn who_sends_earns_time() {
-        let mut pace = Pace::default();
-        let time_left = |pace: &Pace| pace.time_left(ByteSize(1000));
+        let mut pace = MinRate::default();
+        let time_left = |pace: &MinRate| pace.time_left(ByteSize(1000));
         assert_eq!(time_left(&pace), Some(GRACE));
         pace.waited(GRACE);
         assert_eq!(time_left(&pace), Some(Duration::ZERO));

@@ -16,9 +16,9 @@ const MAX_RECENT_QUERIES: usize = 128;
 const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The slots for recent queries.
-pub(crate) struct Pace(Semaphore);
+pub(crate) struct QueryLimit(Semaphore);
 
-impl Pace {
+impl QueryLimit {
     pub(crate) fn new() -> Self {
         Self(Semaphore::new(MAX_RECENT_QUERIES))
     }
@@ -45,7 +45,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_server_is_not_asked_faster_than_it_answers() {
-        let (pace, server, open) = (Pace::new(), Mutex::new(()), Semaphore::new(270));
+        let (pace, server, open) = (QueryLimit::new(), Mutex::new(()), Semaphore::new(270));
         let questions = (0..3000).map(|_| {
             pace.run(async {
                 let _open = open.try_acquire().expect("lost, for the buffer is full");
@@ -58,7 +58,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silent_servers_hold_up_other_questions_for_a_second() {
-        let (pace, begun) = (Pace::new(), Instant::now());
+        let (pace, begun) = (QueryLimit::new(), Instant::now());
         let silent =
             join_all((0..MAX_RECENT_QUERIES).map(|_| pace.run(sleep(Duration::from_secs(10)))));
         let other = pace.run(async { begun.elapsed() });

@@ -1,7 +1,7 @@
 //! Keeps requests out of private networks.
 //!
 //! A tenant chooses the URL, and where its name points. So every connection resolves the name once, and uses only
-//! addresses that were checked. The HTTP client does not resolve an IP address in a URL: [`Guard::check`] covers those.
+//! addresses that were checked. The HTTP client does not resolve an IP address in a URL: [`AddressFilter::check`] covers those.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ const REFUSED: &str =
 
 /// Checks the addresses of one webhook.
 #[derive(Debug, Clone)]
-pub(super) struct Guard {
+pub(super) struct AddressFilter {
     dialable: Dialable,
     /// A lookup blocks a thread and cannot be cancelled, so a webhook has only one at a time.
     lookup: Arc<Mutex<()>>,
 }
 
-impl Guard {
+impl AddressFilter {
     pub(super) fn new(dialable: Dialable) -> Self {
         let lookup = Arc::default();
         Self { dialable, lookup }
@@ -40,7 +40,7 @@ impl Guard {
     }
 }
 
-impl Resolve for Guard {
+impl Resolve for AddressFilter {
     /// Uses the system's resolver, which knows the names of containers and of /etc/hosts.
     fn resolve(&self, name: Name) -> Resolving {
         let Self { dialable, lookup } = self.clone();
