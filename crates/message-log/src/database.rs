@@ -41,16 +41,20 @@ pub struct Database {
 
 impl Database {
     /// Parses a connection URL. TLS is used if it has `sslmode=require` or stricter, or if there is a `ca_file`. The
-    /// certificate is then always verified: against `ca_file`, or else against the system's roots.
+    /// certificate is then always verified: against `ca_file`, or else against `authorities`.
     ///
     /// Errors do not repeat the URL, which may hold a password.
-    pub fn new(url: &str, ca_file: Option<&Path>) -> Result<Self, String> {
+    pub fn new(
+        url: &str,
+        ca_file: Option<&Path>,
+        authorities: fn() -> RootCertStore,
+    ) -> Result<Self, String> {
         let url = url.replace("sslmode=verify-full", "sslmode=require");
         let url = url.replace("sslmode=verify-ca", "sslmode=require");
         let mut config = parse(&url)?;
         let uses_tls = config.get_ssl_mode() == SslMode::Require || ca_file.is_some();
         let (mode, roots) = match uses_tls {
-            true => (SslMode::Require, roots(ca_file)?),
+            true => (SslMode::Require, ca_file.map_or_else(|| Ok(authorities()), roots)?),
             false => (SslMode::Disable, RootCertStore::empty()),
         };
         config.ssl_mode(mode).application_name("postrider");
@@ -91,16 +95,13 @@ fn parse(url: &str) -> Result<tokio_postgres::Config, String> {
     }
 }
 
-fn roots(ca_file: Option<&Path>) -> Result<RootCertStore, String> {
-    let certificates = match ca_file {
-        None => rustls_native_certs::load_native_certs().certs,
-        Some(file) => CertificateDer::pem_file_iter(file)
-            .and_then(Iterator::collect)
-            .map_err(|error| format!("its ca_file {} cannot be read: {error}", file.display()))?,
-    };
+fn roots(file: &Path) -> Result<RootCertStore, String> {
+    let certificates: Vec<_> = CertificateDer::pem_file_iter(file)
+        .and_then(Iterator::collect)
+        .map_err(|error| format!("its ca_file {} cannot be read: {error}", file.display()))?;
     let mut roots = RootCertStore::empty();
     match roots.add_parsable_certificates(certificates) {
-        (0, _) => Err("needs TLS, but no root certificate was found; set ca_file".to_owned()),
+        (0, _) => Err(format!("its ca_file {} has no certificate; it must be PEM", file.display())),
         _ => Ok(roots),
     }
 }
@@ -248,7 +249,9 @@ mod tests {
 
     #[test]
     fn a_password_is_never_shown() {
-        let database = Database::new("postgresql://ann:hunter2@db.example/log", None).unwrap();
+        let database =
+            Database::new("postgresql://ann:hunter2@db.example/log", None, RootCertStore::empty)
+                .unwrap();
         assert!(!format!("{database:?}").contains("hunter2"));
         for url in [
             "mysql://ann:hunter2@db.example/log",
@@ -256,7 +259,7 @@ mod tests {
             "postgresql://ann:hunter2@db.example:port/log",
             "password=hunter2 host=db.example",
         ] {
-            let error = Database::new(url, None).unwrap_err();
+            let error = Database::new(url, None, RootCertStore::empty).unwrap_err();
             assert!(!error.contains("hunter2"), "{error}");
         }
     }
@@ -269,7 +272,9 @@ mod tests {
             ("@db.example/log?pgbouncer=true", "pgbouncer"),
             ("@db.example/log?sslmode=no-verify", "sslmode"),
         ] {
-            let error = Database::new(&format!("postgres://ann:hunter2{rest}"), None).unwrap_err();
+            let error =
+                Database::new(&format!("postgres://ann:hunter2{rest}"), None, RootCertStore::empty)
+                    .unwrap_err();
             assert!(error.contains(named) && !error.contains("hunter2"), "{error}");
         }
     }
@@ -277,7 +282,8 @@ mod tests {
     #[test]
     fn a_missing_root_certificate_is_no_reason_to_go_without_tls() {
         let url = "postgresql://db.example/log";
-        let error = Database::new(url, Some(Path::new("/nonexistent.pem"))).unwrap_err();
+        let error = Database::new(url, Some(Path::new("/nonexistent.pem")), RootCertStore::empty)
+            .unwrap_err();
         assert!(error.contains("/nonexistent.pem"), "{error}");
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Owns the environment, the signals and `tokio::spawn`; no other crate uses them. Knows nothing about mail.
 
+mod authorities;
 mod config;
 mod doomed;
 mod faults;
@@ -12,6 +13,7 @@ mod http;
 mod shutdown;
 mod tasks;
 
+pub use authorities::authorities;
 pub use config::{ConfigError, check_environment, environment, load_config};
 pub use doomed::doom;
 pub use faults::{Fault, Faults};

@@ -71,7 +71,7 @@ pub struct RawConfig {
     /// How long a worker may take to finish its work at shutdown. This takes seconds, unless a server does not answer
     /// the end of a message.
     pub drain_deadline: String,
-    /// PEM files with certificate authorities to trust in addition to Mozilla's list.
+    /// PEM files with certificate authorities to trust in addition to the public ones and this machine's.
     pub trusted_roots: Vec<PathBuf>,
     /// "never": send content with DATA. "offered": use BDAT if the server offers CHUNKING (RFC 3030). This saves a
     /// round trip if a connection carries only one message. But the content is also sent if the recipient is refused.

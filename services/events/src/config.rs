@@ -25,7 +25,7 @@ pub struct RawWebhooks {
     /// Private networks that webhooks may be sent to: "10.1.2.0/24". Every tenant can then send requests to them, and
     /// read the beginning of the answers. Set it for ingest too, which checks new URLs.
     pub allowed_networks: Vec<String>,
-    /// A PEM file with your own certificate authorities. They are trusted in addition to the public ones.
+    /// A PEM file with your own certificate authorities. They are trusted in addition to the public ones and this machine's.
     pub ca_file: String,
     /// How long an endpoint may take to answer: 1s to 30s.
     pub timeout: String,

@@ -57,7 +57,7 @@ impl ReportSender {
         let report_sender = Self {
             dns: Records::new(vec![dns]).context("prepare DNS")?,
             port,
-            tls: TlsSettings::new(clock, []).context("prepare TLS")?,
+            tls: TlsSettings::new(clock, runtime::authorities()).context("prepare TLS")?,
             incoming,
         };
         Ok((report_sender, outgoing))

@@ -78,15 +78,8 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
-    /// Trusts Mozilla's roots and `extra`; `clock` says whether a certificate has expired.
-    pub fn new(
-        clock: Arc<dyn Clock>,
-        extra: impl IntoIterator<Item = CertificateDer<'static>>,
-    ) -> Result<Self, TlsSettingsError> {
-        let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        for root in extra {
-            roots.add(root).map_err(TlsSettingsError::new)?;
-        }
+    /// Trusts `roots`, which must not be empty; `clock` says whether a certificate has expired.
+    pub fn new(clock: Arc<dyn Clock>, roots: RootCertStore) -> Result<Self, TlsSettingsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let proven: Arc<dyn ServerCertVerifier> = Arc::new(AnyCertificate(algorithms));

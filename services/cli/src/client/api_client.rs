@@ -141,7 +141,7 @@ pub fn endpoint(url: &str, ca: Option<&str>) -> Result<Endpoint, tonic::transpor
     with_tls(endpoint, ca)
 }
 
-/// Trusts `ca`. Without it, trusts this machine's authorities and the public ones, since a machine may have no list.
+/// Trusts `ca`. Without it, trusts this machine's authorities and the public ones.
 fn with_tls(endpoint: Endpoint, ca: Option<&str>) -> Result<Endpoint, tonic::transport::Error> {
     if endpoint.uri().scheme_str() != Some("https") {
         return Ok(endpoint);
@@ -150,9 +150,7 @@ fn with_tls(endpoint: Endpoint, ca: Option<&str>) -> Result<Endpoint, tonic::tra
         let ca = Certificate::from_pem(ca);
         return endpoint.tls_config(ClientTlsConfig::new().ca_certificate(ca));
     }
-    let public = ClientTlsConfig::new().with_webpki_roots();
-    let trusted = endpoint.clone().tls_config(public.clone().with_native_roots());
-    trusted.or_else(|_| endpoint.tls_config(public))
+    endpoint.tls_config(ClientTlsConfig::new().trust_anchors(runtime::authorities().roots))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use model::{Clock, Provider};
 use routing::{Dialable, ProviderRule, Routing};
+use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use smtp::client::{self, Options, TlsSettings};
@@ -84,14 +85,14 @@ fn trust_anchors(file: &Path) -> anyhow::Result<String> {
         .with_context(|| format!("read delivery.tls.trust_anchors: {}", file.display()))
 }
 
-/// The certificates in `files`.
-pub(crate) fn trusted(files: &[PathBuf]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    let mut certificates = Vec::new();
+/// The authorities of every TLS client, and those in `files`.
+pub(crate) fn trusted(files: &[PathBuf]) -> anyhow::Result<RootCertStore> {
+    let mut certificates = runtime::authorities();
     for file in files {
         let context = || format!("read delivery.trusted_roots: {}", file.display());
         let before = certificates.len();
         for certificate in CertificateDer::pem_file_iter(file).with_context(context)? {
-            certificates.push(certificate.with_context(context)?);
+            certificates.add(certificate.with_context(context)?).with_context(context)?;
         }
         anyhow::ensure!(
             certificates.len() > before,

@@ -12,8 +12,8 @@ use model::Domain;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{StatusCode, redirect};
 use routing::{Dialable, Routing, StsPolicy};
+use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::{ClientConfig, RootCertStore};
 
 use crate::config::Config;
 use crate::connect::Connector;
@@ -35,8 +35,7 @@ pub(super) struct Fetcher {
 impl Fetcher {
     /// Trusts the same authorities as SMTP does.
     pub(super) fn new(config: &Config, connector: &Connector) -> anyhow::Result<Self> {
-        let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        roots.add_parsable_certificates(trusted(&config.trusted_roots)?);
+        let roots = trusted(&config.trusted_roots)?;
         let mut tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         tls.resumption = Resumption::disabled();
         Ok(Self {

@@ -89,17 +89,17 @@ impl ClientSettings {
     }
 }
 
-/// The public certificate authorities, and those in `ca_file`.
+/// The authorities of every TLS client, and those in `ca_file`.
 fn authorities(ca_file: Option<&Path>) -> anyhow::Result<rustls::RootCertStore> {
-    let public = webpki_roots::TLS_SERVER_ROOTS;
-    let mut roots = rustls::RootCertStore::from_iter(public.iter().cloned());
+    let mut roots = runtime::authorities();
+    let before = roots.len();
     if let Some(file) = ca_file {
         let context = || format!("read events.webhooks.ca_file: {}", file.display());
         for certificate in CertificateDer::pem_file_iter(file).with_context(context)? {
             roots.add(certificate.with_context(context)?).with_context(context)?;
         }
         anyhow::ensure!(
-            roots.len() > public.len(),
+            roots.len() > before,
             "events.webhooks.ca_file: {} has no certificate; give a PEM file with BEGIN CERTIFICATE",
             file.display()
         );

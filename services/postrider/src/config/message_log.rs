@@ -21,7 +21,7 @@ pub struct RawMessageLog {
     /// The PostgreSQL database: postgresql://user:password@host:5432/database. Add ?sslmode=require for TLS with a verified
     /// certificate. Empty: there is no message log. Ingest, feedback and the events service need it.
     pub url: String,
-    /// A PEM file with the authority of the database's certificate. It also switches TLS on. Empty: this machine's authorities.
+    /// A PEM file with the authority of the database's certificate. It also switches TLS on. Empty: the public authorities and this machine's.
     pub ca_file: String,
     /// For how many days mail can be searched. Mail that waits for longer keeps its last state in the statistics.
     pub retention: String,
@@ -70,7 +70,7 @@ impl RawMessageLog {
             return faults.finish(Some(None));
         }
         let ca_file = (!self.ca_file.is_empty()).then(|| Path::new(&self.ca_file));
-        let database = faults.check("url", Database::new(&self.url, ca_file));
+        let database = faults.check("url", Database::new(&self.url, ca_file, runtime::authorities));
         let settings = || {
             Some(Settings {
                 database: database?,

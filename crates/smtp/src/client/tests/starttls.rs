@@ -50,7 +50,7 @@ fn options_with(tls: TlsMode, settings: TlsSettings) -> Options {
 }
 
 fn trusting(authority: &Authority) -> TlsSettings {
-    TlsSettings::new(Arc::new(SystemClock), [authority.root()]).unwrap()
+    TlsSettings::new(Arc::new(SystemClock), only(authority.root())).unwrap()
 }
 
 /// Serves in plaintext up to the reply to STARTTLS, then over TLS.
@@ -158,8 +158,8 @@ async fn a_bad_certificate_is_fatal_where_tls_is_required() {
         }
     }
     let authority = Authority::new();
-    let later = TlsSettings::new(Arc::new(Later), [authority.root()]).unwrap();
-    let nobody = TlsSettings::new(Arc::new(SystemClock), []).unwrap();
+    let later = TlsSettings::new(Arc::new(Later), only(authority.root())).unwrap();
+    let nobody = TlsSettings::new(Arc::new(SystemClock), runtime::authorities()).unwrap();
     for (settings, name, expected) in [
         (trusting(&authority), "other.example", VerificationFailure::NameMismatch),
         (nobody, "mx.example", VerificationFailure::Untrusted),
@@ -180,7 +180,7 @@ async fn a_bad_certificate_is_fatal_where_tls_is_required() {
 #[tokio::test]
 async fn a_resumed_session_is_verified_like_a_new_one() {
     let authority = Authority::new();
-    let settings = TlsSettings::new(Arc::new(SystemClock), []).unwrap();
+    let settings = TlsSettings::new(Arc::new(SystemClock), runtime::authorities()).unwrap();
     let acceptor = authority.acceptor("mx.example");
     let visit = async |mode| {
         let options = options_with(mode, settings.clone());
@@ -343,4 +343,10 @@ async fn a_handshake_that_hangs_is_left_after_a_minute() {
     let (error, _peer) = tokio::join!(client, peer);
     assert!(matches!(error, SessionError::Timeout { verb: Verb::Handshake }), "{error:?}");
     assert_eq!(begun.elapsed().as_secs(), 60);
+}
+
+fn only(root: rustls::pki_types::CertificateDer<'static>) -> rustls::RootCertStore {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(root).unwrap();
+    roots
 }

@@ -60,7 +60,9 @@ async fn sent_to(domain: &str, trusting: bool) -> (String, String) {
     let two = TcpListener::bind(("127.0.7.2", port)).await.unwrap();
     let mut connector = connector(port);
     connector.routing = dns.routing();
-    connector.options.tls_settings = TlsSettings::new(Arc::new(SystemClock), roots).unwrap();
+    let mut trusted = runtime::authorities();
+    trusted.add_parsable_certificates(roots);
+    connector.options.tls_settings = TlsSettings::new(Arc::new(SystemClock), trusted).unwrap();
     let sending = async {
         let domain: Domain = domain.parse().unwrap();
         let route = connector.routing.resolve(&domain).await.unwrap();

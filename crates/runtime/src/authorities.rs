@@ -1,0 +1,30 @@
+//! The certificate authorities that TLS clients trust.
+
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+
+/// Mozilla's authorities and this machine's. Mozilla's are built in, so a container needs no list. The machine's add
+/// those of a company; `SSL_CERT_FILE` and `SSL_CERT_DIR` say where they are.
+///
+/// Reads files, and skips what it cannot read.
+pub fn authorities() -> RootCertStore {
+    built_in_and(rustls_native_certs::load_native_certs().certs)
+}
+
+fn built_in_and(of_machine: Vec<CertificateDer<'static>>) -> RootCertStore {
+    let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+    roots.add_parsable_certificates(of_machine);
+    roots
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_without_a_usable_list_trusts_the_public_authorities() {
+        for of_machine in [vec![], vec![CertificateDer::from(b"damaged".to_vec())]] {
+            assert_eq!(built_in_and(of_machine).roots, webpki_roots::TLS_SERVER_ROOTS);
+        }
+    }
+}
