@@ -110,7 +110,7 @@ pub(crate) struct Dns {
     timeout: Duration,
     /// One permit per query, which holds a socket for every server.
     permits: Semaphore,
-    pace: QueryLimit,
+    query_limit: QueryLimit,
 }
 
 struct Server {
@@ -150,7 +150,7 @@ impl Dns {
             servers: servers.into_iter().map(asking).collect::<Result<_, NetError>>()?,
             timeout: settings.timeout,
             permits,
-            pace: QueryLimit::new(),
+            query_limit: QueryLimit::new(),
         })
     }
 
@@ -214,7 +214,7 @@ impl Dns {
     /// Runs a query to all servers, within the limits on sockets and on unanswered queries.
     pub(crate) async fn in_turn<T>(&self, query: impl Future<Output = T>) -> T {
         let _permit = self.permits.acquire().await;
-        self.pace.run(query).await
+        self.query_limit.run(query).await
     }
 
     /// Queries every server, and returns the answer with the highest weight.

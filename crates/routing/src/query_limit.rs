@@ -45,9 +45,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_server_is_not_asked_faster_than_it_answers() {
-        let (pace, server, open) = (QueryLimit::new(), Mutex::new(()), Semaphore::new(270));
+        let (limit, server, open) = (QueryLimit::new(), Mutex::new(()), Semaphore::new(270));
         let questions = (0..3000).map(|_| {
-            pace.run(async {
+            limit.run(async {
                 let _open = open.try_acquire().expect("lost, for the buffer is full");
                 let _turn = server.lock().await;
                 sleep(Duration::from_millis(5)).await;
@@ -58,10 +58,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silent_servers_hold_up_other_questions_for_a_second() {
-        let (pace, begun) = (QueryLimit::new(), Instant::now());
+        let (limit, begun) = (QueryLimit::new(), Instant::now());
         let silent =
-            join_all((0..MAX_RECENT_QUERIES).map(|_| pace.run(sleep(Duration::from_secs(10)))));
-        let other = pace.run(async { begun.elapsed() });
+            join_all((0..MAX_RECENT_QUERIES).map(|_| limit.run(sleep(Duration::from_secs(10)))));
+        let other = limit.run(async { begun.elapsed() });
         let (_, waited) = tokio::join!(silent, other);
         assert!(waited <= SLOT_TIMEOUT * 2, "{waited:?}");
     }

@@ -92,36 +92,36 @@ mod tests {
 
     #[test]
     fn a_dead_endpoint_gets_one_request_a_minute() {
-        let (mut pace, mut now) = (Backoff::default(), Instant::now());
-        (0..16).for_each(|_| pace.failed(1, now));
+        let (mut backoff, mut now) = (Backoff::default(), Instant::now());
+        (0..16).for_each(|_| backoff.failed(1, now));
         let mut pauses = Vec::new();
         for _ in 0..8 {
-            assert_eq!(pace.window(16, now), 0);
-            let until = pace.paused_until(now).unwrap();
+            assert_eq!(backoff.window(16, now), 0);
+            let until = backoff.paused_until(now).unwrap();
             pauses.push((until - now).as_secs());
             now = until;
-            assert_eq!(pace.window(16, now), 1);
-            pace.failed(2, now);
+            assert_eq!(backoff.window(16, now), 1);
+            backoff.failed(2, now);
         }
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
-        pace.succeeded();
-        assert_eq!(pace.window(16, now + MAX_PAUSE), 16);
+        backoff.succeeded();
+        assert_eq!(backoff.window(16, now + MAX_PAUSE), 16);
     }
 
     #[test]
     fn batches_shrink_for_an_hour() {
-        let (mut pace, now) = (Backoff::default(), Instant::now());
-        pace.too_large(100_000, now);
-        pace.too_large(400_000, now);
-        assert_eq!(pace.max_bytes(now), 50_000);
-        assert_eq!(pace.max_bytes(now + SMALLER_FOR), MAX_BATCH_BYTES);
+        let (mut backoff, now) = (Backoff::default(), Instant::now());
+        backoff.too_large(100_000, now);
+        backoff.too_large(400_000, now);
+        assert_eq!(backoff.max_bytes(now), 50_000);
+        assert_eq!(backoff.max_bytes(now + SMALLER_FOR), MAX_BATCH_BYTES);
     }
 
     #[test]
     fn a_request_that_always_fails_delays_no_other() {
-        let (mut pace, now) = (Backoff::default(), Instant::now());
-        (1..100).for_each(|attempt| pace.failed(attempt, now));
-        assert_eq!(pace.window(16, now), 16);
+        let (mut backoff, now) = (Backoff::default(), Instant::now());
+        (1..100).for_each(|attempt| backoff.failed(attempt, now));
+        assert_eq!(backoff.window(16, now), 16);
         assert!((4..=6).contains(&retry_delay(1).as_secs()));
         assert!((48..=72).contains(&(retry_delay(99).as_secs() / 60)));
     }

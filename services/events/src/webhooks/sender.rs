@@ -35,7 +35,7 @@ pub(super) struct Sender {
     webhook: Arc<StoredWebhook>,
     outbox: Outbox,
     client: Client,
-    pace: Backoff,
+    backoff: Backoff,
     /// The number of the last request that was read, and whether the outbox may have later ones.
     last_read: u64,
     has_more: bool,
@@ -55,7 +55,7 @@ impl Sender {
         Ok(Self {
             client: Client::new(&shared.client)?,
             outbox: outbox(&webhook),
-            pace: Backoff::default(),
+            backoff: Backoff::default(),
             last_read: 0,
             has_more: true,
             unsent: VecDeque::new(),
@@ -74,7 +74,7 @@ impl Sender {
         while !stop.is_requested() && self.follow_record() {
             if let Err(error) = self.start_requests().await {
                 tracing::debug!(%error, "outbox not read, trying again");
-                self.pace.wait(RETRY_DELAY, Instant::now());
+                self.backoff.wait(RETRY_DELAY, Instant::now());
             }
             self.tidy().await;
             let due = self.next_due();
@@ -109,7 +109,7 @@ impl Sender {
         let (old, new) = (&self.webhook.shown, &current.shown);
         // Somebody may have corrected what was wrong.
         if (&old.settings_sha256, old.enabled_at) != (&new.settings_sha256, new.enabled_at) {
-            (self.pace, self.failing_since) = (Backoff::default(), None);
+            (self.backoff, self.failing_since) = (Backoff::default(), None);
             self.retry_all_now();
         }
         self.webhook = current;
@@ -121,7 +121,7 @@ impl Sender {
             0 | 1 => MAX_IN_FLIGHT,
             _ => MAX_BATCHES_IN_FLIGHT,
         };
-        self.in_flight.len() < self.pace.window(max, Instant::now())
+        self.in_flight.len() < self.backoff.window(max, Instant::now())
     }
 
     async fn start_requests(&mut self) -> Result<(), QueueError> {
@@ -135,7 +135,7 @@ impl Sender {
             };
             let Some(open) = open else { continue };
             let (shared, webhook) = (Arc::clone(&self.shared), Arc::clone(&self.webhook));
-            let max_bytes = self.pace.max_bytes(Instant::now());
+            let max_bytes = self.backoff.max_bytes(Instant::now());
             let sending = turn::take(shared, self.client.clone(), webhook, open, max_bytes);
             self.in_flight.push(self.shared.tasks.spawn("post a webhook", sending));
         }
@@ -150,7 +150,7 @@ impl Sender {
             self.last_read = page.last().map_or(self.last_read, |last| last.number);
             (self.unsent, self.has_more) = (page.into(), has_more);
         }
-        while (!self.pace.is_open() || self.unsent.is_empty())
+        while (!self.backoff.is_open() || self.unsent.is_empty())
             && let Some(&(due, turn)) = self.retries.first()
             && due <= Instant::now()
         {
@@ -184,7 +184,7 @@ impl Sender {
     fn next_due(&self) -> Option<Instant> {
         let now = Instant::now();
         let request = self.has_new().then_some(now).or(self.retries.first().map(|(due, _)| *due));
-        let request = self.pace.paused_until(now).or(request.filter(|_| self.has_free_slot()));
+        let request = self.backoff.paused_until(now).or(request.filter(|_| self.has_free_slot()));
         request.into_iter().chain(self.attempts.due()).min()
     }
 
@@ -192,22 +192,22 @@ impl Sender {
         let Posted { attempt, retry_after } = posted;
         let (now, turn) = (Instant::now(), open.turn);
         if attempt.succeeded {
-            if self.pace.is_open() {
+            if self.backoff.is_open() {
                 self.retry_all_now();
             }
-            self.pace.succeeded();
+            self.backoff.succeeded();
             self.failing_since = None;
             self.shared.note_recovery(&self.webhook).await;
             self.continued.extend(Some(open).filter(|open| !open.is_done()));
         } else if attempt.status == TOO_LARGE && attempt.events > 1 {
-            self.pace.too_large(bytes, now);
-            self.pace.wait(retry_after.unwrap_or_default(), now);
+            self.backoff.too_large(bytes, now);
+            self.backoff.wait(retry_after.unwrap_or_default(), now);
             self.continued.push_back(open);
         } else {
             let next = Turn { attempt: turn.attempt + 1, ..turn };
             self.retries.insert((now + retry_delay(turn.attempt), next));
-            self.pace.failed(turn.attempt, now);
-            self.pace.wait(retry_after.unwrap_or_default(), now);
+            self.backoff.failed(turn.attempt, now);
+            self.backoff.wait(retry_after.unwrap_or_default(), now);
             let since = *self.failing_since.get_or_insert(self.shared.clock.now());
             self.shared.note_failure(&self.webhook, &attempt, since).await;
         }
