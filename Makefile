@@ -1,12 +1,24 @@
-# Every task of the project. CI and the release workflow call only these targets.
+# Every task of the project, except the steps of a release: those are in deploy/release.sh.
 # `make help` prints the "##@" headings and the "##" descriptions.
+# Some targets offer a choice: `make bench WHAT=smtp` runs the rule bench/smtp.
 .DEFAULT_GOAL := help
+.PHONY: $(shell sed -n 's|^\([a-z/-]*\):.*|\1|p' Makefile)
+
+# The rules of the target $1 that WHAT selects. $2 is the default.
+chosen = $(addprefix $1/,$(or $(WHAT),$2))
+
+# Runs if WHAT is missing or unknown.
+lint/% generate/% proof/% interop/% chart/% bench/%:
+	@echo 'make $(@D) needs one of these choices$(if $(WHAT), instead of WHAT=$*):' >&2
+	@awk -F ':.*## ' 'sub("^$(@D)/", "WHAT=") && NF > 1 { printf "  %-19s%s\n", $$1, $$2 }' Makefile >&2
+	@exit 2
 
 ##@ Try Postrider
-.PHONY: help demo up observe build production tools
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } /^[a-z-]+:.*## / { printf "  %-18s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' 'NR == FNR { if (NF > 1 && split($$1, name, "/") == 2) choices[name[1]] = choices[name[1]] " " name[2]; next } \
+	  /^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } \
+	  /^[a-z-]+:.*## / { printf "  %-15s%s\n", $$1, $$2; if ($$1 in choices) printf "  %-15sWHAT:%s\n", "", choices[$$1] }' Makefile Makefile
 
 demo: tools build ## Send 5,000 messages through a local cluster, and check every record
 	target/debug/postrider demo
@@ -29,13 +41,15 @@ build: ## Build the binary for trials and development: target/debug/postrider
 production: ## Build the optimised binary: target/production/postrider
 	cargo build --locked --profile production --package postrider
 
+image: ## Build the image with docker, podman or buildah; IMAGE sets its name
+	@deploy/image.sh
+
 tools: ## Install nats-server, redis-server and PostgreSQL
 	@deploy/tools.sh
 
 ##@ Check a change
-.PHONY: check test fmt lint docs proto deny advisories workflows
 
-check: lint docs test ## Run `lint`, `docs` and `test`
+check: lint/rust lint/docs test ## Check the format, the lints and the API docs, and run all tests
 
 # FILTER="a_killed_ a_full_" selects tests.
 test: tools ## Run all tests, with small numbers of messages
@@ -44,62 +58,58 @@ test: tools ## Run all tests, with small numbers of messages
 fmt: ## Format the code
 	cargo fmt --all
 
-lint: ## Check the format and run clippy; warnings are errors
+lint: $(call chosen,lint,rust) ## Check the sources without running them; by default with rustfmt and clippy
+
+lint/rust: ## Check the format and run clippy; warnings are errors
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- --deny warnings
 
-docs: ## Check the API docs; warnings are errors
+lint/docs: ## Check the API docs; warnings are errors
 	RUSTDOCFLAGS="--deny warnings" cargo doc --locked --workspace --no-deps --quiet
 
 # The second comparison includes the internal messages. They may be renamed, but stored bytes must stay readable.
-proto: ## Lint the protos, and check them for breaking changes
+lint/proto: ## Lint the protos, and check them for breaking changes
 	@deploy/tools.sh buf
 	.tools/bin/buf lint proto
 	.tools/bin/buf breaking proto --against proto/baseline.binpb
 	cd proto && ../.tools/bin/buf breaking --against baseline.binpb --config '{"version": "v2", "breaking": {"use": ["WIRE"]}}'
 
-deny: ## Check the dependencies' licences and sources, and for banned crates
+lint/dependencies: ## Check the dependencies' licences and sources, and for banned crates
 	@deploy/tools.sh cargo-deny
 	.tools/bin/cargo-deny --locked check licenses bans sources
 
-advisories: ## Check the dependencies for known vulnerabilities (needs GitHub)
+lint/advisories: ## Check the dependencies for known vulnerabilities (needs GitHub)
 	@deploy/tools.sh cargo-deny
 	.tools/bin/cargo-deny --locked check advisories
 
-workflows: ## Check the GitHub Actions workflows
+lint/workflows: ## Check the GitHub Actions workflows
 	@deploy/tools.sh actionlint
 	.tools/bin/actionlint .github/workflows/*.yaml
 
-##@ Update generated files
-.PHONY: config-reference openapi dashboards proto-baseline screenshot console-pictures
+generate: $(call chosen,generate,text) ## Update generated files; by default all that are made from the code
 
-config-reference: build ## Write docs/config.md from the configuration types
+generate/text: ## Write the configuration reference, OpenAPI, the SDKs' types, the list of metrics, dashboards, alerts and runbooks
+	cargo build --quiet $(SHARED_BUILD) --bin postrider --bin xtask
 	target/debug/postrider config-reference > docs/config.md
-
-openapi: ## Write docs/openapi.json and the SDKs' types from the protos and the routes
-	cargo build --quiet $(SHARED_BUILD) --bin xtask
 	target/debug/xtask
 	sdk/generate.py
-
-dashboards: ## Write docs/metrics.md, the dashboards, the alerts and the runbooks
-	cargo build --quiet $(SHARED_BUILD) --bin xtask
-	target/debug/xtask
 	rm -rf helm/postrider/files/dashboards && cp -r deploy/grafana helm/postrider/files/dashboards && cp deploy/prometheus/postrider.rules.yaml helm/postrider/files/rules.yaml
 
-screenshot: tools build ## Take the README's picture of the demo again: docs/images/demo.svg
-	docs/images/screenshot.py docs/images/demo.svg target/debug/postrider demo
-
-# PAGES=directory also gets a picture of every page: light, dark, and on a phone.
-console-pictures: tools build ## Take the pictures of the console again: docs/images/console*.png
-	@deploy/tools.sh browser
-	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/pictures.py $(PAGES)
-
-proto-baseline: ## Make today's protos the baseline of `make proto`
+generate/baseline: ## Make today's protos the baseline of `make lint WHAT=proto`
 	@deploy/tools.sh buf
 	.tools/bin/buf build proto --exclude-source-info --output proto/baseline.binpb
 
+generate/screenshot: tools build ## Take the README's picture of the demo again: docs/images/demo.svg
+	docs/images/screenshot.py docs/images/demo.svg target/debug/postrider demo
+
+# PAGES=directory also gets a picture of every page: light, dark, and on a phone.
+generate/pictures: tools build ## Take the pictures of the console again: docs/images/console*.png
+	@deploy/tools.sh browser
+	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/pictures.py $(PAGES)
+
 ##@ Longer tests
-.PHONY: browser-test proof sabotage powercut peers clients webhook-libraries tracking-test sdk openapi-test observe-test collector-test corpus fuzz
+
+proof: $(call chosen,proof,cluster) ## Prove the guarantees; by default with the cluster tests at full size (needs root and an idle machine)
 
 # The cluster tests that have a larger size (tests/src/fault.rs) or run only in `make proof`. `make test` runs all others in full.
 # They are prerequisites, so that make fails if one of the files is renamed.
@@ -137,162 +147,141 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 
 # TESTS="a_killed_ a_full_" selects tests.
-proof: tools $(PROOF_FILES) ## Run the cluster tests at full size (needs root and an idle machine)
+proof/cluster: tools $(PROOF_FILES) ## Run the cluster tests at full size (needs root and an idle machine)
 	GOGC=400 POSTRIDER_PROOF=1 cargo test --locked --release --package tests --test e2e -- --include-ignored --nocapture --test-threads 1 $(TESTS)
 
 # SABOTAGE="NoQuotas" selects guarantees.
-sabotage: tools ## Break each guarantee in turn, and check that a test fails
+proof/sabotage: tools ## Break each guarantee in turn, and check that a test fails
 	@tests/scripts/sabotage.sh $(SABOTAGE)
 
-powercut: tools ## Cut the power of nats-servers while mail is accepted (needs root)
+proof/powercut: tools ## Cut the power of nats-servers while mail is accepted (needs root)
 	cargo test --locked --release --package tests --test powercut -- --ignored --nocapture --test-threads 1
 
-peers: tools ## Deliver to Postfix, Exim, OpenSMTPD and aiosmtpd, and through proxies (needs root)
+interop: $(call chosen,interop,none) ## Test against other programs
+
+interop/peers: tools ## Deliver to Postfix, Exim, OpenSMTPD and aiosmtpd, and through proxies (needs root)
 	@tests/scripts/peers.sh
 	cargo test --locked --package tests --features peers --test peers -- --nocapture --test-threads 1
 
-clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs root, Node)
+interop/clients: tools ## Accept mail from swaks, Postfix, Nodemailer and Django (needs root, Node)
 	@deploy/tools.sh clients
 	cargo test --locked --package tests --features clients --test clients -- --nocapture --test-threads 1
 	cargo test --locked --package tests --features clients --test e2e -- --include-ignored sloppy_mail_is_delivered::
 
-browser-test: tools build ## Use the console in Chromium, also with hostile mail, and check its accessibility
-	@deploy/tools.sh browser
-	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/console.py
-
-webhook-libraries: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
+interop/webhooks: tools build ## Verify webhooks with the standard's Python and Node libraries (needs Node)
 	@deploy/tools.sh webhooks
 	tests/scripts/webhook-libraries.sh
 
-tracking-test: tools build ## Follow the tracked links of 210 odd mails in Chromium, and verify them with dkimpy
+interop/tracking: tools build ## Follow the tracked links of 210 odd mails in Chromium, and verify them with dkimpy
 	@deploy/tools.sh browser
 	@deploy/tools.sh dkimpy
 	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/scripts/tracking.py
+
+# EXAMPLES changes the number of generated requests, which is 25 for each route.
+interop/openapi: tools build ## Validate the OpenAPI document, and fuzz the HTTP API with it
+	@deploy/tools.sh schemathesis
+	@tests/scripts/with-trial.sh tests/scripts/openapi.sh
+
+interop/prometheus: tools ## Compare the dashboards with the ledger, and test the alerts, in a real Prometheus
+	@deploy/tools.sh observe
+	cargo test --locked --package tests --features observe --test observe -- --nocapture
+
+interop/collector: tools ## Send metrics and traces through a real OpenTelemetry Collector, by gRPC and HTTP (needs Go)
+	@deploy/tools.sh observe
+	@deploy/tools.sh collector
+	cargo test --locked --package tests --features observe --test observe -- --ignored --nocapture a_real_collector
+
+interop/corpus: ## Measure the parsers on the real bounces and DMARC reports in POSTRIDER_CORPUS
+	cargo test --locked --package reputation --test dmarc_parsing -- --ignored --nocapture
+	cargo test --locked --package reports --test corpus -- --ignored --nocapture
+
+browser-test: tools build ## Use the console in Chromium, also with hostile mail, and check its accessibility
+	@deploy/tools.sh browser
+	@tests/scripts/with-trial.sh .tools/browser/bin/python tests/browser/console.py
 
 sdk: tools build ## Install the SDKs, and send through a proxy that drops answers (needs Node, Go)
 	sdk/generate.py --check
 	@deploy/tools.sh webhooks
 	@tests/scripts/with-trial.sh .tools/webhooks/bin/python sdk/test/run.py
 
-# EXAMPLES changes the number of generated requests, which is 25 for each route.
-openapi-test: tools build ## Validate the OpenAPI document, and fuzz the HTTP API with it
-	@deploy/tools.sh schemathesis
-	@tests/scripts/with-trial.sh tests/scripts/openapi.sh
-
-observe-test: tools ## Compare the dashboards with the ledger, and test the alerts, in a real Prometheus
-	@deploy/tools.sh observe
-	cargo test --locked --package tests --features observe --test observe -- --nocapture
-
-collector-test: tools ## Send metrics and traces through a real OpenTelemetry Collector, by gRPC and HTTP (needs Go)
-	@deploy/tools.sh observe
-	@deploy/tools.sh collector
-	cargo test --locked --package tests --features observe --test observe -- --ignored --nocapture a_real_collector
-
-corpus: ## Measure the parsers on the real bounces and DMARC reports in POSTRIDER_CORPUS
-	cargo test --locked --package reputation --test dmarc_parsing -- --ignored --nocapture
-	cargo test --locked --package reports --test corpus -- --ignored --nocapture
-
 # FUZZ_RUNS changes the number of inputs, which is 10 million for each parser.
 fuzz: ## Fuzz the parsers of untrusted input (needs a nightly compiler)
 	@deploy/tools.sh fuzz
 	@tests/scripts/fuzz.sh
 
+chart: $(call chosen,chart,render) ## Test the Helm chart, compose.yaml and the image; by default render and validate the chart (needs Go)
+
+# The programs that the chart's tests run.
+CHART_TOOLS = POSTRIDER=$(CURDIR)/target/debug/postrider NATS_SERVER=$(CURDIR)/.tools/bin/nats-server
+# Runs the chart's tests in their own network, mount and process namespaces.
+CHART_TEST = $(CHART_TOOLS) CHART_RUN=yes unshare --net --mount --pid --fork --kill-child --mount-proc $(CURDIR)/target/chart.test -test.v
+BUILD_CHART_TEST = cd helm/test && go test -c -o $(CURDIR)/target/chart.test .
+
+chart/render: tools build ## Render the chart with common values, and validate it (needs Go)
+	cd helm/test && $(CHART_TOOLS) go test -count=1 .
+
+# MESSAGES=20000 sends more messages.
+chart/run: tools build ## Run the pods as processes, and replace them under load (needs Go, root)
+	$(BUILD_CHART_TEST)
+	cd helm/test && $(CHART_TEST) -test.run TestRun
+
+chart/cluster: tools build ## Install and upgrade in a local Kubernetes (needs Go, root, micromamba)
+	$(BUILD_CHART_TEST)
+	@deploy/tools.sh cluster
+	cd helm/test && PATH=$(CURDIR)/.tools/kubernetes/bin:$(CURDIR)/.tools/bin:$$PATH CHART_CLUSTER=$(CURDIR)/.tools/kinds $(CHART_TEST) -test.run TestCluster
+
+chart/compose: ## Run `up` with the real Compose against a stand-in for Docker (needs Go)
+	@deploy/tools.sh docker-compose
+	cd helm/test && COMPOSE=$(CURDIR)/.tools/bin/docker-compose go test -count=1 -run TestComposeUp .
+
+chart/image: tools build ## Build the image without a registry, and run compose.yaml (needs Go, root)
+	$(BUILD_CHART_TEST)
+	@deploy/tools.sh image
+	image=$$(PROGRAM=$(CURDIR)/target/debug/postrider tests/scripts/image-test.sh) && cd helm/test && \
+	  POSTRIDER_IMAGE=$$image $(CHART_TEST) -test.run TestRunCompose
+
 ##@ Measure speed
-.PHONY: bench bench-quick bench-compare bench-limits bench-log bench-tools bench-smtp bench-feedback tokio-console
 
-bench: bench-tools ## Compare the throughput with Postfix: target/bench/throughput.json
-	target/production/bench
+bench: $(call chosen,bench,throughput) ## Run a benchmark; by default compare the throughput with Postfix
 
-bench-quick: bench-tools ## Like `bench`, with fewer and shorter runs
+BUILD_BENCH = cargo build --locked --profile production --package postrider --package tests --bin postrider --bin bench
+
+# ARGS="--only real" selects a scenario.
+bench/throughput: tools ## Compare the throughput with Postfix: target/bench/throughput.json
+	@deploy/tools.sh bench
+	$(BUILD_BENCH)
+	target/production/bench $(ARGS)
+
+bench/quick: tools ## Like `throughput`, with fewer and shorter runs
+	@deploy/tools.sh bench
+	$(BUILD_BENCH)
 	target/production/bench --quick
 
-bench-compare: bench-tools ## Compare real mail with the binary BEFORE=path
+bench/compare: tools ## Compare real mail with the binary BEFORE=path
+	@deploy/tools.sh bench
+	$(BUILD_BENCH)
 	target/production/bench --only real --only campaign --alone --runs 2 --before "$(BEFORE)"
 
-bench-limits: tools ## Send against hidden limits, in 7 minutes. ARGS="--row closing --time 90s" shortens it
-	cargo build --locked --profile production --package postrider --package tests --bin postrider --bin bench
+bench/limits: tools ## Send against hidden limits, in 7 minutes. ARGS="--row closing --time 90s" shortens it
+	$(BUILD_BENCH)
 	target/production/bench limits $(ARGS)
 
 # ARGS="--events 500000 --keep /var/tmp/log" changes the size, and keeps the database.
-bench-log: bench-tools ## Time the message log with 5 million events, and measure what it costs
+bench/log: tools ## Time the message log with 5 million events, and measure what it costs
+	@deploy/tools.sh bench
+	$(BUILD_BENCH)
 	target/production/bench --only log --runs 5
 	target/production/bench log $(ARGS)
 
-bench-tools: tools
-	@deploy/tools.sh bench
-	cargo build --locked --profile production --package postrider --package tests --bin postrider --bin bench
-
-bench-smtp: ## Compare one connection with lettre and smtp-source: target/bench/smtp.json
+bench/smtp: ## Compare one connection with lettre and smtp-source: target/bench/smtp.json
 	@deploy/tools.sh bench
 	cargo bench --locked --quiet --package smtp --bench one_connection --no-run
 	taskset --cpu-list 0 cargo bench --locked --quiet --package smtp --bench one_connection
 
-bench-feedback: ## Measure how many bounces one core classifies in a second
+bench/feedback: ## Measure how many bounces one core classifies in a second
 	cargo bench --locked --quiet --package reports --bench feedback --no-run
 	taskset --cpu-list 0 cargo bench --locked --quiet --package reports --bench feedback
 
 tokio-console: ## Build for tokio-console: target/tokio-console/release/postrider
 	@deploy/tools.sh tokio-console
 	RUSTFLAGS="--cfg tokio_unstable" cargo build --locked --release --target-dir target/tokio-console --package postrider --features tokio-console
-
-##@ Helm chart and container image
-.PHONY: chart chart-run chart-cluster chart-test-binary compose-test image image-test
-
-# The programs that the chart's tests run.
-CHART_TOOLS = POSTRIDER=$(CURDIR)/target/debug/postrider NATS_SERVER=$(CURDIR)/.tools/bin/nats-server
-# Runs the chart's tests in their own network, mount and process namespaces.
-CHART_TEST = $(CHART_TOOLS) CHART_RUN=yes unshare --net --mount --pid --fork --kill-child --mount-proc $(CURDIR)/target/chart.test -test.v
-
-chart: tools build ## Render the chart with common values, and validate it (needs Go)
-	cd helm/test && $(CHART_TOOLS) go test -count=1 .
-
-chart-test-binary: tools build
-	cd helm/test && go test -c -o $(CURDIR)/target/chart.test .
-
-# MESSAGES=20000 sends more messages.
-chart-run: chart-test-binary ## Run the pods as processes, and replace them under load (needs Go, root)
-	cd helm/test && $(CHART_TEST) -test.run TestRun
-
-chart-cluster: chart-test-binary ## Install and upgrade in a local Kubernetes (needs Go, root, micromamba)
-	@deploy/tools.sh cluster
-	cd helm/test && PATH=$(CURDIR)/.tools/kubernetes/bin:$(CURDIR)/.tools/bin:$$PATH CHART_CLUSTER=$(CURDIR)/.tools/kinds $(CHART_TEST) -test.run TestCluster
-
-compose-test: ## Run `up` with the real Compose against a stand-in for Docker (needs Go)
-	@deploy/tools.sh docker-compose
-	cd helm/test && COMPOSE=$(CURDIR)/.tools/bin/docker-compose go test -count=1 -run TestComposeUp .
-
-image: ## Build the image with docker, podman or buildah; IMAGE sets its name
-	@deploy/image.sh
-
-image-test: chart-test-binary ## Build the image without a registry, and run compose.yaml (needs Go, root)
-	@deploy/tools.sh image
-	image=$$(PROGRAM=$(CURDIR)/target/debug/postrider tests/scripts/image-test.sh) && cd helm/test && \
-	  POSTRIDER_IMAGE=$$image $(CHART_TEST) -test.run TestRunCompose
-
-##@ Release (see CONTRIBUTING.md)
-.PHONY: release-check dist-binary dist-image dist-chart dist-sbom dist-checksums publish
-
-release-check: ## Check that TAG matches the versions and the changelog
-	@deploy/release.sh check
-
-# BINARY=path packages that file instead of building one.
-dist-binary: $(if $(BINARY),,production) ## Package the stripped binary for this architecture in target/dist
-	@deploy/release.sh binary
-
-dist-image: ## Build one image from the binaries in target/dist
-	@deploy/tools.sh image
-	@deploy/release.sh image
-
-dist-chart: ## Package the chart; REPOSITORY sets its default image
-	@deploy/tools.sh helm
-	@deploy/release.sh chart
-
-dist-sbom: ## Write the software bill of materials (CycloneDX)
-	@deploy/tools.sh syft
-	@deploy/release.sh sbom
-
-dist-checksums: ## Write the checksums of the files in target/dist
-	@deploy/release.sh checksums
-
-publish: release-check ## Push the image to REPOSITORY, and create the GitHub release
-	@deploy/release.sh publish

@@ -4,7 +4,7 @@
 ARG BUILDER=docker.io/library/rust:1.95-bookworm
 ARG BASE=gcr.io/distroless/cc-debian12:nonroot
 
-# `make dist-image` replaces this stage with a folder that contains the released binary.
+# `deploy/release.sh image` replaces this stage with a folder that contains the released binary.
 FROM ${BUILDER} AS build
 WORKDIR /src
 COPY . .

@@ -1,4 +1,4 @@
-# The parts of the collector of `make collector-test`, for OpenTelemetry's builder. otel-collector.yaml is its configuration.
+# The parts of the collector of `make interop WHAT=collector`, for OpenTelemetry's builder. otel-collector.yaml is its configuration.
 dist:
   name: otelcol
   description: Takes telemetry by OTLP and passes it on

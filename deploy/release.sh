@@ -4,7 +4,7 @@
 # Usage: deploy/release.sh check|binary|image|chart|sbom|checksums|publish
 #
 #   TAG         the Git tag, such as v0.1.0 (check, publish)
-#   BINARY      the file to package; by default target/production/postrider (binary)
+#   BINARY      the file to package; by default `make production` builds it (binary)
 #   BASE        a base image instead of the Dockerfile's (image)
 #   REPOSITORY  the image's name without a tag, such as registry.example.com/postrider (chart, publish)
 set -euo pipefail
@@ -41,6 +41,7 @@ check() {
 
 binary() {
     local name
+    [ -n "${BINARY:-}" ] || make production
     name=postrider-$version-linux-$(uname -m)
     mkdir "$work/$name"
     strip -o "$work/$name/postrider" "${BINARY:-target/production/postrider}"
@@ -53,9 +54,10 @@ binary() {
 # The packaged binaries replace the Dockerfile's build stage. So nothing is compiled again, and no emulator is needed.
 image() {
     local archive machine platform
+    deploy/tools.sh image
     buildah manifest rm "$manifest" >/dev/null 2>&1 || true
     for archive in "$dist/postrider-$version"-linux-*.tar.gz; do
-        [ -e "$archive" ] || fail "there is no binary in $dist: run make dist-binary"
+        [ -e "$archive" ] || fail "there is no binary in $dist: run deploy/release.sh binary"
         machine=$(basename "${archive##*-}" .tar.gz)
         case $machine in
         x86_64) platform=linux/amd64 ;;
@@ -72,6 +74,7 @@ image() {
 }
 
 chart() {
+    deploy/tools.sh helm
     cp --recursive --dereference helm/postrider "$work"
     sed -i "s|^  repository: postrider\$|  repository: $repository|" "$work/postrider/values.yaml"
     grep -qxF "  repository: $repository" "$work/postrider/values.yaml" || fail "image.repository was not found in helm/postrider/values.yaml"
@@ -81,6 +84,7 @@ chart() {
 
 # Lists every crate in Cargo.lock. This includes those that only tests and other platforms use.
 sbom() {
+    deploy/tools.sh syft
     SYFT_CHECK_FOR_APP_UPDATE=false .tools/bin/syft scan --quiet file:Cargo.lock --source-name postrider --source-version "$version" \
         --output "cyclonedx-json=$dist/postrider-$version.cdx.json"
     echo "wrote $dist/postrider-$version.cdx.json"
@@ -94,6 +98,7 @@ checksums() {
 # Needs `buildah login`, and a token for `gh` in GH_TOKEN.
 publish() {
     local options=()
+    check
     [ -n "${REPOSITORY:-}" ] || fail "set REPOSITORY to the image's name, such as registry.example.com/postrider"
     if [[ $version == *-* ]]; then options+=(--prerelease); fi
     (cd "$dist" && sha256sum --check SHA256SUMS)

@@ -8,10 +8,10 @@
 #                  that program, as .tools/bin/NAME. It is taken from PATH or downloaded, and never compiled
 #   bench          Postfix and OpenDKIM
 #   browser        Debian's Chromium, and Playwright and axe for Python in .tools/browser
-#   clients        the mail programs of `make clients`
-#   cluster        Kubernetes, for `make chart-cluster`
+#   clients        the mail programs of `make interop WHAT=clients`
+#   cluster        Kubernetes, for `make chart WHAT=cluster`
 #   collector      the OpenTelemetry Collector, built with Go
-#   dkimpy         dkimpy, for `make tracking-test`
+#   dkimpy         dkimpy, for `make interop WHAT=tracking`
 #   dnssec         unbound and ldnsutils, for the tests of DANE and MTA-STS
 #   fuzz           cargo-fuzz
 #   image          buildah

@@ -1,4 +1,4 @@
-# Rules for `make proto`. baseline.binpb holds the protos that changes are compared with; `make proto-baseline` writes it.
+# Rules for `make lint WHAT=proto`. baseline.binpb holds the protos that changes are compared with; `make generate WHAT=baseline` writes it.
 version: v2
 lint:
   use:

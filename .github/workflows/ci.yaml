@@ -49,4 +49,4 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
-      - run: make advisories
+      - run: make lint WHAT=advisories

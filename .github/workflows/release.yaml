@@ -30,8 +30,8 @@ jobs:
           persist-credentials: false
       - name: Let the build read the commit from a checkout that another user owns
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make release-check
-      - run: make dist-binary
+      - run: deploy/release.sh check
+      - run: deploy/release.sh binary
       - uses: actions/upload-artifact@v5
         with:
           name: binary-${{ matrix.runner }}
@@ -55,13 +55,13 @@ jobs:
           pattern: binary-*
           path: target/dist
           merge-multiple: true
-      - run: make dist-image
-      - run: make dist-chart
-      - run: make dist-sbom
-      - run: make dist-checksums
+      - run: deploy/release.sh image
+      - run: deploy/release.sh chart
+      - run: deploy/release.sh sbom
+      - run: deploy/release.sh checksums
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
           buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
-          make publish
+          deploy/release.sh publish

@@ -57,7 +57,7 @@ current-context: test
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	if os.Getenv("CHART_CLUSTER") == "" {
-		t.Skip("it needs Kubernetes' programs: make chart-cluster fetches them")
+		t.Skip("it needs Kubernetes' programs: `make chart WHAT=cluster` fetches them")
 	}
 	repository, err := filepath.Abs("../..")
 	if err != nil {

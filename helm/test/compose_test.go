@@ -125,7 +125,7 @@ func TestImage(t *testing.T) {
 func TestComposeUp(t *testing.T) {
 	program := os.Getenv("COMPOSE")
 	if program == "" {
-		t.Skip("it needs the Compose program: make compose-test installs it")
+		t.Skip("it needs the Compose program: `make chart WHAT=compose` installs it")
 	}
 	docker := &dockerEngine{}
 	server := httptest.NewServer(docker)

@@ -30,7 +30,7 @@ func nameOfImage(reference string) string {
 	return name
 }
 
-// isPostrider tells whether an image is ours: make image-test builds it, and names the directory with its files.
+// isPostrider tells whether an image is ours: `make chart WHAT=image` builds it, and names the directory with its files.
 func isPostrider(reference string) bool { return nameOfImage(reference) == "postrider" }
 
 const authorities = "/etc/ssl/certs/ca-certificates.crt"

@@ -38,10 +38,10 @@ const patience = 3 * time.Minute
 func newNode(t *testing.T, from *rendered) *node {
 	t.Helper()
 	if os.Getenv("CHART_RUN") == "" {
-		t.Skip("it mounts disks and makes networks: make chart-run gives it namespaces of its own")
+		t.Skip("it mounts disks and makes networks: `make chart WHAT=run` gives it namespaces of its own")
 	}
 	if isOnNetwork() {
-		t.Fatal("CHART_RUN is set outside a network namespace of its own: use make chart-run")
+		t.Fatal("CHART_RUN is set outside a network namespace of its own: use `make chart WHAT=run`")
 	}
 	pods, err := newNetwork()
 	if err != nil {

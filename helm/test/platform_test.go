@@ -123,7 +123,7 @@ func TestFilesAreCurrentCopies(t *testing.T) {
 			t.Errorf("%s is a link", duplicate)
 		}
 		if output, err := exec.Command("diff", "-rq", "../../deploy/"+original, duplicate).CombinedOutput(); err != nil {
-			t.Errorf("run `make dashboards`: %v: %s", err, output)
+			t.Errorf("run `make generate`: %v: %s", err, output)
 		}
 	}
 }

@@ -36,7 +36,7 @@ type rendered struct {
 	notes   string
 }
 
-// All kinds that the chart renders, but those of KEDA: its types come with half of its program, and an API server checks them in make chart-cluster.
+// All kinds that the chart renders, but those of KEDA: its types come with half of its program, and an API server checks them in `make chart WHAT=cluster`.
 var kinds = func() *runtime.Scheme {
 	known := scheme.Scheme
 	for _, add := range []func(*runtime.Scheme) error{monitoring.AddToScheme, gateway.Install} {

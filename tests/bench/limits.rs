@@ -1,4 +1,4 @@
-//! `make bench-limits`: how much of a hidden limit four workers use, and how many of their attempts are refused.
+//! `make bench WHAT=limits`: how much of a hidden limit four workers use, and how many of their attempts are refused.
 //!
 //! Each row is two simulated providers with the same limit: one with learning, and a control without. All run side by
 //! side in one cluster, and get more mail than they accept. The figures come from the simulator.

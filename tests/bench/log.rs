@@ -1,4 +1,4 @@
-//! `make bench-log`: fills the message log with generated events, and times the questions that users ask.
+//! `make bench WHAT=log`: fills the message log with generated events, and times the questions that users ask.
 //!
 //! The events go through the stream EVENTS and the events service, and the questions through the API. Every answer is
 //! compared with the generated mail.

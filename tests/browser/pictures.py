@@ -1,4 +1,4 @@
-"""Fills the trial with sample mail, and takes the pictures of the console. `make console-pictures` runs it.
+"""Fills the trial with sample mail, and takes the pictures of the console. `make generate WHAT=pictures` runs it.
 
 Usage: pictures.py [DIRECTORY]
 

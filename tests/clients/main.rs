@@ -1,7 +1,7 @@
 //! Third-party programs submit by SMTP, with each kind of port, mechanism and TLS version.
 //!
 //! Programs with a guide in docs/smtp.md are configured exactly as it says. Needs what
-//! `deploy/tools.sh clients` installs, and root for Postfix; run by `make clients`.
+//! `deploy/tools.sh clients` installs, and root for Postfix; run by `make interop WHAT=clients`.
 
 mod guide;
 

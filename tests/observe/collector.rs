@@ -57,7 +57,7 @@ impl RealCollector {
 }
 
 #[tokio::test]
-#[ignore = "needs a collector, which takes Go: make collector-test"]
+#[ignore = "needs a collector, which takes Go: `make interop WHAT=collector`"]
 async fn a_real_collector_receives_one_trace() -> anyhow::Result<()> {
     for protocol in 0..2 {
         let dir = tempfile::tempdir().context("make a directory")?;

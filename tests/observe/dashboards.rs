@@ -35,7 +35,7 @@ async fn the_dashboards_agree_with_the_ledger() -> anyhow::Result<()> {
 
 /// One installation sends by gRPC and one by HTTP. Both are also scraped.
 #[tokio::test]
-#[ignore = "needs a collector, which takes Go: make collector-test"]
+#[ignore = "needs a collector, which takes Go: `make interop WHAT=collector`"]
 async fn a_real_collector_feeds_the_same_dashboards() -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("make a directory")?;
     let listen = free_port()?.to_string();

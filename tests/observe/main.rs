@@ -1,4 +1,4 @@
-//! `make observe-test` and `make collector-test`: dashboards and alerts in a real Prometheus, which has the metrics of two
+//! `make interop WHAT=prometheus` and `make interop WHAT=collector`: dashboards and alerts in a real Prometheus, which has the metrics of two
 //! small installations with trouble of every kind.
 
 mod collector;

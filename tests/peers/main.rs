@@ -1,6 +1,6 @@
 //! Third-party mail servers accept our mail, and store exactly the bytes that were submitted.
 //!
-//! Needs what `tests/scripts/peers.sh` fetches, and root; run by `make peers`.
+//! Needs what `tests/scripts/peers.sh` fetches, and root; run by `make interop WHAT=peers`.
 
 mod corpus;
 mod dkimpy;

@@ -2,7 +2,7 @@
 //! machine, while messages are accepted, sent and deferred. Some bodies are stored outside their
 //! jobs.
 //!
-//! Run `make powercut` as root, which the simulated disks need. A control run with lazy sync must
+//! Run `make proof WHAT=powercut` as root, which the simulated disks need. A control run with lazy sync must
 //! lose messages. Otherwise the disks did not lose power, and the test is void.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -85,13 +85,13 @@ impl Sync {
 }
 
 #[tokio::test]
-#[ignore = "needs root: make powercut"]
+#[ignore = "needs root: `make proof WHAT=powercut`"]
 async fn one_node() -> anyhow::Result<()> {
     compare(1).await
 }
 
 #[tokio::test]
-#[ignore = "needs root: make powercut"]
+#[ignore = "needs root: `make proof WHAT=powercut`"]
 async fn three_nodes_at_once() -> anyhow::Result<()> {
     compare(3).await
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Times the console's pages over the 5 million events of `make bench-log ARGS="--keep DIR"`, while that waits for Enter.
+# Times the console's pages over the 5 million events of `make bench WHAT=log ARGS="--keep DIR"`, while that waits for Enter.
 #
 # Usage: POSTRIDER_SERVER=... POSTRIDER_API_KEY=... tests/scripts/page-times.sh
 #

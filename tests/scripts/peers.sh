@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Downloads the mail servers for `make peers` from Debian and PyPI into .tools/peers. They are unpacked and not installed, so none of
+# Downloads the mail servers for `make interop WHAT=peers` from Debian and PyPI into .tools/peers. They are unpacked and not installed, so none of
 # them starts and they do not conflict. Safe to repeat.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

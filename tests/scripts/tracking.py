@@ -1,7 +1,7 @@
 """Sends odd HTML mail through a trial that tracks, and compares what arrives with what was sent.
 
 Python's email reads both. Chromium must build the same document from both, apart from the links and the pixel, and
-every tracked link must end where the original did. dkimpy verifies the signatures. Run it with `make tracking-test`.
+every tracked link must end where the original did. dkimpy verifies the signatures. Run it with `make interop WHAT=tracking`.
 """
 
 import base64

@@ -9,7 +9,7 @@ fn dashboards_name_what_is_measured() -> anyhow::Result<()> {
     let files = xtask::observe::files();
     for (path, made) in &files {
         let written = read(path).unwrap_or_default();
-        assert!(written == *made, "{path} is out of date: run `make dashboards`");
+        assert!(written == *made, "{path} is out of date: run `make generate`");
     }
     let mut found = BTreeSet::new();
     for folder in xtask::observe::FOLDERS {
@@ -18,6 +18,6 @@ fn dashboards_name_what_is_measured() -> anyhow::Result<()> {
         }
     }
     let left: Vec<&String> = found.iter().filter(|path| !files.contains_key(*path)).collect();
-    assert!(left.is_empty(), "{left:?} are made of nothing: run `make dashboards`");
+    assert!(left.is_empty(), "{left:?} are made of nothing: run `make generate`");
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Checks the tree itself: the dependencies between packages and modules, and that the docs match the code.
 
 mod dashboards_name_what_is_measured;
+mod every_make_command_exists;
 mod every_member_has_its_paragraph;
 mod folders_are_easy_to_scan;
 mod folders_depend_one_way;

@@ -8,6 +8,6 @@ fn the_config_reference_is_the_types() -> anyhow::Result<()> {
     let generated = postrider::config::reference();
     let differs =
         written.lines().zip(generated.lines()).find(|(written, generated)| written != generated);
-    assert!(written == generated, "run `make config-reference`; first difference: {differs:#?}");
+    assert!(written == generated, "run `make generate`; first difference: {differs:#?}");
     Ok(())
 }

@@ -5,6 +5,6 @@ use crate::workspace::read;
 #[test]
 fn the_openapi_document_is_current() -> anyhow::Result<()> {
     let is_current = read(xtask::OPENAPI)? == xtask::openapi();
-    assert!(is_current, "{} is out of date: run `make openapi`", xtask::OPENAPI);
+    assert!(is_current, "{} is out of date: run `make generate`", xtask::OPENAPI);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `make dashboards` and `make openapi`: writes the catalogue of metrics, the dashboards, the alerts, their runbooks and
+//! `make generate`: writes the catalogue of metrics, the dashboards, the alerts, their runbooks and
 //! the OpenAPI document into the checkout.
 
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Generates the metrics catalogue, Grafana dashboards, Prometheus alerts and runbooks from the
-//! list of metrics. `make dashboards` writes the files, and a test fails when they are out of date.
+//! list of metrics. `make generate` writes the files, and a test fails when they are out of date.
 
 mod alerts;
 mod catalogue;

@@ -1,4 +1,4 @@
-//! How many reports one core reads and classifies in a second: `make bench-feedback`.
+//! How many reports one core reads and classifies in a second: `make bench WHAT=feedback`.
 //!
 //! Measures CPU time, so other processes on the machine have little effect.
 

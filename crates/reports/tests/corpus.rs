@@ -1,6 +1,6 @@
 //! Measures the parser and the classifier on reports and replies from outside the project.
 //!
-//! The collection is not in the repository, so these tests are ignored by default. `make corpus` runs them.
+//! The collection is not in the repository, so these tests are ignored by default. `make interop WHAT=corpus` runs them.
 //!
 //! `postrider classify mails` prints the same results for the collection's own `score.py`, which
 //! gives more detail.
@@ -88,7 +88,7 @@ fn is_right(row: &Value, found: &[Judged]) -> bool {
 }
 
 #[test]
-#[ignore = "needs a collection of bounces that is not in the repository: make corpus"]
+#[ignore = "needs a collection of bounces that is not in the repository: `make interop WHAT=corpus`"]
 fn reports_of_the_world_are_understood() {
     let classifier = Classifier::builtin().unwrap();
     let (mut all, mut wrong, mut wrongly_suppressed) = (0_u32, Vec::new(), Vec::new());
@@ -120,7 +120,7 @@ fn reports_of_the_world_are_understood() {
 }
 
 #[test]
-#[ignore = "needs a collection of bounces that is not in the repository: make corpus"]
+#[ignore = "needs a collection of bounces that is not in the repository: `make interop WHAT=corpus`"]
 fn replies_of_the_world_are_understood() {
     let classifier = Classifier::builtin().unwrap();
     let (mut right, mut all) = (0_u32, 0_u32);

@@ -87,7 +87,7 @@ fn every_sample_gives_its_figures() {
 }
 
 #[test]
-#[ignore = "needs the collection in POSTRIDER_CORPUS: make corpus"]
+#[ignore = "needs the collection in POSTRIDER_CORPUS: `make interop WHAT=corpus`"]
 #[expect(clippy::disallowed_methods, reason = "a test has no configuration to read it from")]
 fn every_report_of_the_corpus_gives_its_figures() {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/corpus");

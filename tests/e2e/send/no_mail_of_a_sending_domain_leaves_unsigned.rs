@@ -1,5 +1,5 @@
 //! Mail of a sending domain never leaves without a valid signature. This holds during key rotation,
-//! while keys are unusable, and for unusual messages. `make peers` checks 2,000 unusual messages
+//! while keys are unusable, and for unusual messages. `make interop WHAT=peers` checks 2,000 unusual messages
 //! with dkimpy.
 
 use std::io::Write as _;

@@ -86,7 +86,7 @@ async fn sloppy_reports_are_read(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// The control: the same sessions with a real Postfix. Its receiver reads the same text, apart
 /// from the white space that Postfix adds to long lines.
 #[tokio::test]
-#[ignore = "needs Debian's Postfix and root; run by `make clients`"]
+#[ignore = "needs Debian's Postfix and root; run by `make interop WHAT=clients`"]
 async fn postfix_delivers_the_same_sessions() -> anyhow::Result<()> {
     let records = tempfile::tempdir()?;
     let mut cluster = cluster(records.path()).await?;

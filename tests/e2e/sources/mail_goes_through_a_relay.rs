@@ -1,6 +1,6 @@
 //! Mail goes through a relay, with a login over verified TLS. A refused login or account bounces nothing, and is named.
 //!
-//! The relay is this cluster's own submission port, where the mail becomes that of a second tenant. `make peers` has
+//! The relay is this cluster's own submission port, where the mail becomes that of a second tenant. `make interop WHAT=peers` has
 //! the same with Postfix.
 
 use api::v1::EventKind;
