@@ -27,8 +27,11 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Choose where mail leaves from", &["relay", "source", "pool"]),
 ];
 
-/// Examples, separated by empty lines. A command's help shows those that begin with its name.
-pub const EXAMPLES: &str = include_str!("examples.txt");
+/// The examples. A command's help shows those that begin with its name.
+pub fn examples() -> impl Iterator<Item = &'static str> {
+    let listed = include_str!("examples.txt").trim_end().split("\n\n");
+    listed.chain(tenant::TOGGLES.iter().map(|toggle| toggle.example))
+}
 
 /// A command with its flags.
 #[derive(Debug, Subcommand)]

@@ -17,7 +17,7 @@ pub mod untrusted_certificate;
 mod verify;
 
 pub use client::{ApiClient, Output, ServerArgs, endpoint};
-pub use command::{Command, EXAMPLES, GROUPS};
+pub use command::{Command, GROUPS, examples};
 
 // The demo and the playground print and compare as the commands do.
 pub use client::log::stats::{By, page as statistics_page};

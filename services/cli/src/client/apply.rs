@@ -1,14 +1,15 @@
 //! `postrider apply`: changes the installation to what a file says.
 
+mod call;
 mod domain;
 mod file;
 mod guard;
 mod limits;
+mod settings;
 mod sources;
 mod step;
-mod tenant;
+mod tenants;
 mod tls;
-mod tracking;
 mod warm_ups;
 mod webhook;
 
@@ -17,13 +18,12 @@ use std::process::ExitCode;
 
 use clap::Args;
 use model::{Clock as _, SystemClock};
-use serde_json::json;
 use tonic::Status;
 use tonic_types::StatusExt as _;
 
-use self::file::{File, Installation};
-use self::sources::SourceStep;
-use self::step::{Known, Step};
+use self::file::File;
+use self::step::{Sign, Step};
+use self::tenants::Known;
 use crate::client::{ApiClient, CommonArgs, Output};
 use crate::print::{print, print_stderr, refused};
 
@@ -64,7 +64,8 @@ async fn apply(file: &File, client: &ApiClient, args: &ApplyArgs) -> anyhow::Res
     let now = SystemClock.now();
     let (late, steps): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.is_too_late(now));
     leave_out(&late, "expired, and not created:");
-    let (removed, mut changes): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(Step::removes);
+    let (removed, mut changes): (Vec<Step>, Vec<Step>) =
+        steps.into_iter().partition(|step| step.sign == Sign::Remove);
     if args.prune {
         changes.extend(removed);
     } else {
@@ -81,24 +82,16 @@ async fn apply(file: &File, client: &ApiClient, args: &ApplyArgs) -> anyhow::Res
 async fn difference(file: &File, client: &ApiClient) -> Result<Vec<Step>, Status> {
     let relays = file.sources.relays();
     let (known, sources, limits, tls, guard) = tokio::try_join!(
-        ask(client, &file.tenants),
+        Known::ask(client, &file.tenants),
         file.sources.difference(client),
         file.limits.difference(client, &relays),
         file.tls.difference(client),
         file.guard.difference(client)
     )?;
-    let (sources, pools): (Vec<_>, Vec<_>) =
-        sources.into_iter().partition(|step| matches!(step, SourceStep::SetSource(..)));
-    // A relay must exist before its limits. Pools follow, so that mail reaches a new relay only within its limits.
-    let mut steps = Vec::from_iter(sources.into_iter().map(Step::Sources));
-    steps.extend(limits.into_iter().map(Step::Limits));
-    steps.extend(pools.into_iter().map(Step::Sources));
-    // A new tenant's first message needs its pool, and a policy of the guard needs its tenant.
-    if file.is_about_tenants() {
-        steps.extend(step::difference(&file.tenants, &known));
-    }
-    steps.extend(tls.into_iter().map(Step::Tls));
-    steps.extend(guard.into_iter().map(Step::Guard));
+    let tenants =
+        if file.is_about_tenants() { known.difference(&file.tenants) } else { Vec::new() };
+    let mut steps = Vec::from_iter([sources, limits, tenants, tls, guard].into_iter().flatten());
+    steps.sort_by_key(|step| step.call.turn());
     Ok(steps)
 }
 
@@ -106,9 +99,14 @@ async fn difference(file: &File, client: &ApiClient) -> Result<Vec<Step>, Status
 async fn make(changes: Vec<Step>, client: &ApiClient, output: Output) -> anyhow::Result<()> {
     for change in changes {
         let line = change.text();
-        match change.make(client).await {
-            Ok(None) => {}
-            Ok(Some(created)) => print_secret(created, output)?,
+        let Step { words, mut fields, call, .. } = change;
+        match call.make(client).await {
+            Ok(secret) if secret.is_empty() => {}
+            Ok(secret) => {
+                fields["secret"] = secret.as_str().into();
+                output
+                    .line(format!("secret of {words}, shown only this once: {secret}"), fields)?;
+            }
             Err(status) if is_configured(&status) => {
                 print_stderr(format!("stays, because it is in the configuration: {line}"));
             }
@@ -127,15 +125,6 @@ fn is_configured(status: &Status) -> bool {
     info.is_some_and(|info| info.reason == "TENANT_CONFIGURED")
 }
 
-async fn ask(client: &ApiClient, wanted: &Installation) -> Result<Known, Status> {
-    Ok(Known {
-        tenants: client.tenants().await?,
-        domains: client.domains("").await?,
-        keys: client.keys("").await?,
-        webhooks: webhook::known(client, wanted).await?,
-    })
-}
-
 /// Prints which steps are skipped, and why.
 fn leave_out(steps: &[Step], why: &str) {
     if !steps.is_empty() {
@@ -148,35 +137,12 @@ fn leave_out(steps: &[Step], why: &str) {
 
 fn show(changes: &[Step], output: Output) -> anyhow::Result<()> {
     for change in changes {
-        match output {
-            Output::Text => print(change.text())?,
-            Output::Json => print(change.json())?,
-        }
+        output.line(change.text(), change.json())?;
     }
     if changes.is_empty() && output == Output::Text {
         print("nothing to change")?;
     }
     Ok(())
-}
-
-/// The secret of a new API key or webhook.
-struct Secret {
-    /// What it belongs to: in words, and as a key in JSON.
-    of: (&'static str, &'static str),
-    tenant: String,
-    name: String,
-    secret: String,
-}
-
-/// Prints a new secret. It cannot be shown again.
-fn print_secret(created: Secret, output: Output) -> anyhow::Result<()> {
-    let Secret { of: (owner, key), tenant, name, secret } = created;
-    match output {
-        Output::Text => print(format!(
-            "secret of {owner} {name} of tenant {tenant}, shown only this once: {secret}"
-        )),
-        Output::Json => print(json!({ "tenant": tenant, key: name, "secret": secret })),
-    }
 }
 
 #[cfg(test)]

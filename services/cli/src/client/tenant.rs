@@ -16,22 +16,25 @@ use crate::print::{Cell, Column, Page, Table, print};
 
 /// A setting that is on or off, as the commands and the file of `apply` have it.
 #[derive(Debug)]
-pub(super) struct Toggle {
+pub(crate) struct Toggle {
     /// Its key in the file.
     pub(super) key: &'static str,
     /// Its name for people.
     pub(super) label: &'static str,
+    /// The example in the help of its command.
+    pub(crate) example: &'static str,
     /// Its field in the API, and the state in which that is true.
-    path: &'static str,
+    pub(super) path: &'static str,
     field: fn(&mut Tenant) -> &mut bool,
     true_if: Switch,
 }
 
-pub(super) const TOGGLES: &[&Toggle] = &[&BOUNCE_MAIL, &CONTENT, &SUBJECTS];
+pub(crate) const TOGGLES: &[&Toggle] = &[&BOUNCE_MAIL, &CONTENT, &SUBJECTS];
 
 pub(super) const BOUNCE_MAIL: Toggle = Toggle {
     key: "bounce_mail",
     label: "bounce mail",
+    example: "postrider tenant bounce-mail acme off",
     path: "without_bounce_mail",
     field: |tenant| &mut tenant.without_bounce_mail,
     true_if: Switch::Off,
@@ -39,6 +42,7 @@ pub(super) const BOUNCE_MAIL: Toggle = Toggle {
 const CONTENT: Toggle = Toggle {
     key: "keep_content",
     label: "kept content",
+    example: "postrider tenant content acme on",
     path: "keep_content",
     field: |tenant| &mut tenant.keep_content,
     true_if: Switch::On,
@@ -46,6 +50,7 @@ const CONTENT: Toggle = Toggle {
 const SUBJECTS: Toggle = Toggle {
     key: "subjects",
     label: "subjects in events",
+    example: "postrider tenant subjects acme off",
     path: "without_subjects",
     field: |tenant| &mut tenant.without_subjects,
     true_if: Switch::Off,
@@ -191,11 +196,11 @@ impl Toggle {
         if is_true == (self.true_if == Switch::On) { Switch::On } else { Switch::Off }
     }
 
-    /// The request that switches the setting of the tenant `name`.
-    pub(super) fn request(&self, name: &str, switch: Switch) -> UpdateTenantRequest {
+    /// A tenant that has only this setting.
+    pub(super) fn settings(&self, switch: Switch) -> Tenant {
         let mut settings = Tenant::default();
         *(self.field)(&mut settings) = switch == self.true_if;
-        UpdateTenantRequest::new(name, &[self.path], settings)
+        settings
     }
 }
 
@@ -275,8 +280,7 @@ async fn switch(
     toggle: &Toggle,
     args: &SwitchArgs,
 ) -> Result<Vec<Tenant>, Status> {
-    let changed = client.admin().update_tenant(toggle.request(&args.name, args.switch)).await?;
-    Ok(vec![changed.into_inner()])
+    change(client, &args.name, &[toggle.path], toggle.settings(args.switch)).await
 }
 
 async fn set_counted_tags(client: &ApiClient, args: &TagsArgs) -> Result<Vec<Tenant>, Status> {

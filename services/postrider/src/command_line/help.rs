@@ -31,7 +31,7 @@ fn groups() -> impl Iterator<Item = &'static (&'static str, &'static [&'static s
 }
 
 fn all_examples() -> impl Iterator<Item = &'static str> {
-    [cli::EXAMPLES, EXAMPLES].into_iter().flat_map(|text| text.trim_end().split("\n\n"))
+    cli::examples().chain(EXAMPLES.trim_end().split("\n\n"))
 }
 
 /// Adds the layout and the examples to `root` and all its commands.

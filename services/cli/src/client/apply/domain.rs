@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
 use api::v1::{
-    AddDomainRequest, DkimOptions, DnsRecord, RecordPurpose, RotateDkimRequest, SendingDomain,
-    SetReturnPathRequest,
+    AddDomainRequest, DkimOptions, DnsRecord, RecordPurpose, RemoveDomainRequest,
+    RotateDkimRequest, SendingDomain, SetReturnPathRequest, SetTrackingHostRequest,
 };
 use model::{DkimAlgorithm, Domain, ReturnPathLabel, Tenant};
 use serde::Deserialize;
+use serde_json::json;
 use signing::{ImportError, NewKey};
 
-use super::step::Step;
+use super::step::{Kind, Sign, Step};
 use crate::client::domain::dkim_options;
 
 #[derive(Debug, Default, Deserialize)]
@@ -30,9 +31,11 @@ struct RawDomain {
 /// A domain's settings. Settings that the file leaves out stay unchanged.
 #[derive(Debug)]
 pub(super) struct WantedDomain {
+    tenant: String,
+    pub(super) name: Domain,
     label: Option<ReturnPathLabel>,
     /// The first label of its tracking host. Empty: it has none.
-    pub(super) tracking_label: Option<String>,
+    tracking_label: Option<String>,
     keys: WantedKeys,
     dkim: DkimOptions,
 }
@@ -46,7 +49,11 @@ enum WantedKeys {
 
 impl WantedDomain {
     /// Reads a name, or a table with a name and settings. Key files are relative to `directory`.
-    pub(super) fn read(value: &toml::Value, directory: &Path) -> anyhow::Result<(Domain, Self)> {
+    pub(super) fn read(
+        tenant: &Tenant,
+        value: &toml::Value,
+        directory: &Path,
+    ) -> anyhow::Result<Self> {
         let raw = match value.as_str() {
             Some(name) => RawDomain { name: name.to_owned(), ..RawDomain::default() },
             None => value.clone().try_into()?,
@@ -74,41 +81,52 @@ impl WantedDomain {
         if let Some(label) = tracking_label.as_ref().filter(|label| !label.is_empty()) {
             label.parse::<ReturnPathLabel>().context("tracking_label")?;
         }
-        Ok((name, Self { label, tracking_label, keys, dkim }))
+        Ok(Self { tenant: tenant.to_string(), name, label, tracking_label, keys, dkim })
     }
 
-    /// The step that adds the domain.
-    pub(super) fn add(&self, tenant: &Tenant, name: &Domain) -> Step {
-        Step::AddDomain(AddDomainRequest {
-            tenant: tenant.to_string(),
-            name: name.to_string(),
-            dkim: Some(self.dkim.clone()),
-            return_path_label: self.label.as_ref().map(ToString::to_string).unwrap_or_default(),
-        })
+    fn add(&self) -> Step {
+        let (tenant, name) = (self.tenant.clone(), self.name.to_string());
+        let words = format!("domain {name} of tenant {tenant}");
+        let fields = json!({ "tenant": tenant, "domain": name });
+        let return_path_label = self.label.as_ref().map(ToString::to_string).unwrap_or_default();
+        let dkim = Some(self.dkim.clone());
+        Step::new(
+            Sign::Add,
+            words,
+            fields,
+            AddDomainRequest { tenant, name, dkim, return_path_label },
+        )
     }
 
-    /// The steps that give `own` these settings. Each step changes its revision, so only the first is bound to it.
-    pub(super) fn change(&self, own: &SendingDomain) -> Vec<Step> {
-        let label = self.label.as_ref().map(ToString::to_string);
-        let label = label.filter(|label| *label != own.return_path_label);
-        let revision = if label.is_some() { 0 } else { own.revision };
-        let set_return_path = label.map(|label| {
-            Step::SetReturnPath(SetReturnPathRequest {
-                tenant: own.tenant.clone(),
-                name: own.name.clone(),
-                label,
-                revision: own.revision,
-            })
-        });
-        let rotate = (!self.has_keys(own)).then(|| {
-            Step::RotateDkim(RotateDkimRequest {
-                tenant: own.tenant.clone(),
-                name: own.name.clone(),
-                revision,
-                dkim: Some(self.dkim.clone()),
-            })
-        });
-        set_return_path.into_iter().chain(rotate).collect()
+    fn set_return_path(&self, own: &SendingDomain) -> Option<Step> {
+        let label = Some(self.label.as_ref()?.to_string())
+            .filter(|label| *label != own.return_path_label)?;
+        let (tenant, name, revision) = (own.tenant.clone(), own.name.clone(), own.revision);
+        let words = format!("return path of domain {name} of tenant {tenant}: {label}.{name}");
+        let fields = json!({ "tenant": tenant, "domain": name, "return_path_label": label });
+        Some(Step::new(
+            Sign::Change,
+            words,
+            fields,
+            SetReturnPathRequest { tenant, name, label, revision },
+        ))
+    }
+
+    fn rotate(&self, revision: u64) -> Step {
+        let (tenant, name) = (self.tenant.clone(), self.name.to_string());
+        let words = format!("DKIM keys of domain {name} of tenant {tenant}");
+        let fields = json!({ "tenant": tenant, "domain": name, "dkim": true });
+        let dkim = Some(self.dkim.clone());
+        Step::new(Sign::Change, words, fields, RotateDkimRequest { tenant, name, revision, dkim })
+    }
+
+    fn set_tracking_host(&self, own_label: &str) -> Option<Step> {
+        let label = self.tracking_label.clone().filter(|label| label != own_label)?;
+        let (tenant, name) = (self.tenant.clone(), self.name.to_string());
+        let host = if label.is_empty() { "none".to_owned() } else { format!("{label}.{name}") };
+        let words = format!("tracking host of domain {name} of tenant {tenant}: {host}");
+        let fields = json!({ "tenant": tenant, "domain": name, "tracking_label": label });
+        Some(Step::new(Sign::Change, words, fields, SetTrackingHostRequest { tenant, name, label }))
     }
 
     /// Whether the keys that sign for `own`, or those that will once their records are found, are the wanted ones.
@@ -128,6 +146,35 @@ impl WantedDomain {
                 records.iter().any(|record| record.name == name && record.value == key.record())
             }
         })
+    }
+}
+
+impl Kind for WantedDomain {
+    type Known = SendingDomain;
+
+    fn is(&self, known: &SendingDomain) -> bool {
+        self.name.as_str() == known.name
+    }
+
+    fn set(&self, known: Option<&SendingDomain>) -> impl IntoIterator<Item = Step> {
+        let steps = match known {
+            None => [Some(self.add()), None, self.set_tracking_host("")],
+            Some(own) => {
+                let return_path = self.set_return_path(own);
+                // Each step changes the revision, so only the first is bound to it.
+                let revision = if return_path.is_some() { 0 } else { own.revision };
+                let rotate = (!self.has_keys(own)).then(|| self.rotate(revision));
+                [return_path, rotate, self.set_tracking_host(&own.tracking_label)]
+            }
+        };
+        steps.into_iter().flatten()
+    }
+
+    fn remove(known: &SendingDomain) -> Step {
+        let (tenant, name, revision) = (known.tenant.clone(), known.name.clone(), known.revision);
+        let words = format!("domain {name} of tenant {tenant}, with its DKIM keys");
+        let fields = json!({ "tenant": tenant, "domain": name });
+        Step::new(Sign::Remove, words, fields, RemoveDomainRequest { tenant, name, revision })
     }
 }
 

@@ -11,8 +11,8 @@ use serde::Deserialize;
 use super::domain::WantedDomain;
 use super::guard::{RawPolicy, WantedGuard};
 use super::limits::{RawLimits, WantedLimits};
+use super::settings::WantedSettings;
 use super::sources::{RawPool, RawRule, RawSource, WantedSources};
-use super::tenant::WantedSettings;
 use super::tls::{RawExemption, WantedExemptions};
 use super::warm_ups::RawWarmUp;
 use super::webhook::{self, WantedWebhooks};
@@ -129,9 +129,9 @@ fn tenants(raw: Vec<RawTenant>, directory: &Path) -> anyhow::Result<Installation
         let at = format!("tenants[{index}]");
         let name: Tenant = tenant.name.parse().with_context(|| format!("{at}.name"))?;
         let wanted = Wanted {
-            domains: domains(&tenant.domains, directory, &at)?,
+            domains: domains(&name, &tenant.domains, directory, &at)?,
             keys: keys(&name, &tenant.keys, &at)?,
-            webhooks: webhook::read(tenant.webhooks, directory, &at)?,
+            webhooks: webhook::read(&name, tenant.webhooks, directory, &at)?,
             settings: WantedSettings::read(tenant.settings, &at)?,
         };
         let is_new = installation.insert(name, wanted).is_none();
@@ -141,6 +141,7 @@ fn tenants(raw: Vec<RawTenant>, directory: &Path) -> anyhow::Result<Installation
 }
 
 fn domains(
+    tenant: &Tenant,
     raw: &[toml::Value],
     directory: &Path,
     at: &str,
@@ -148,8 +149,8 @@ fn domains(
     let mut domains = BTreeMap::new();
     for (index, domain) in raw.iter().enumerate() {
         let at = format!("{at}.domains[{index}]");
-        let (name, wanted) = WantedDomain::read(domain, directory).with_context(|| at.clone())?;
-        let is_new = domains.insert(name, wanted).is_none();
+        let wanted = WantedDomain::read(tenant, domain, directory).with_context(|| at.clone())?;
+        let is_new = domains.insert(wanted.name.clone(), wanted).is_none();
         ensure!(is_new, "{at}: is listed twice; list each domain once");
     }
     Ok(domains)

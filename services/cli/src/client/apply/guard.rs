@@ -5,15 +5,16 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use api::v1::{GuardPolicy, SetGuardPolicyRequest};
+use api::v1::{GuardPolicy, RemoveGuardPolicyRequest, SetGuardPolicyRequest};
 use model::{Tenant, parse_duration};
 use reputation::guard::Settings;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::Status;
 
+use super::step::{Kind, Sign, Step, diff};
 use crate::client::ApiClient;
-use crate::client::reputation::guard::{ActionArg, list, name, remove, set};
+use crate::client::reputation::guard::{ActionArg, list, name};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,13 +30,6 @@ pub(super) struct RawPolicy {
 
 /// The desired policies by tenant.
 pub(super) struct WantedGuard(Option<BTreeMap<String, GuardPolicy>>);
-
-/// One step.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum GuardStep {
-    Set(GuardPolicy),
-    Remove(String),
-}
 
 impl WantedGuard {
     pub(super) fn check(raw: Option<Vec<RawPolicy>>) -> anyhow::Result<Self> {
@@ -58,15 +52,11 @@ impl WantedGuard {
     }
 
     /// The steps to the desired policies.
-    pub(super) async fn difference(&self, client: &ApiClient) -> Result<Vec<GuardStep>, Status> {
+    pub(super) async fn difference(&self, client: &ApiClient) -> Result<Vec<Step>, Status> {
         let Some(wanted) = &self.0 else {
             return Ok(Vec::new());
         };
-        let known = list(client).await?.policies;
-        let changed = wanted.values().filter(|policy| !known.contains(policy));
-        let surplus = known.iter().filter(|known| !wanted.contains_key(&known.tenant));
-        let surplus = surplus.map(|known| GuardStep::Remove(known.tenant.clone()));
-        Ok(changed.cloned().map(GuardStep::Set).chain(surplus).collect())
+        Ok(diff(wanted.values(), &list(client).await?.policies))
     }
 }
 
@@ -94,28 +84,21 @@ fn policy(raw: RawPolicy, at: &str) -> anyhow::Result<GuardPolicy> {
     })
 }
 
-impl GuardStep {
-    pub(super) fn text(&self) -> String {
-        match self {
-            Self::Set(policy) => format!("~ {}", name(&policy.tenant)),
-            Self::Remove(tenant) => format!("- {}", name(tenant)),
-        }
+impl Kind for GuardPolicy {
+    type Known = Self;
+
+    fn is(&self, known: &Self) -> bool {
+        self.tenant == known.tenant
     }
 
-    pub(super) fn json(&self) -> Value {
-        match self {
-            Self::Set(policy) => json!({ "change": "change", "guard": policy.tenant }),
-            Self::Remove(tenant) => json!({ "change": "remove", "guard": tenant }),
-        }
+    fn set(&self, known: Option<&Self>) -> impl IntoIterator<Item = Step> {
+        let request = SetGuardPolicyRequest { policy: Some(self.clone()), merge: false };
+        let fields = json!({ "guard": self.tenant });
+        (known != Some(self)).then(|| Step::new(Sign::Change, name(&self.tenant), fields, request))
     }
 
-    pub(super) async fn make(self, client: &ApiClient) -> Result<(), Status> {
-        match self {
-            Self::Set(policy) => {
-                let (policy, merge) = (Some(policy), false);
-                set(client, SetGuardPolicyRequest { policy, merge }).await.map(drop)
-            }
-            Self::Remove(tenant) => remove(client, tenant).await,
-        }
+    fn remove(Self { tenant, .. }: &Self) -> Step {
+        let request = RemoveGuardPolicyRequest { tenant: tenant.clone() };
+        Step::new(Sign::Remove, name(tenant), json!({ "guard": tenant }), request)
     }
 }

@@ -8,9 +8,11 @@ use anyhow::{anyhow, ensure};
 use api::v1::{LimitSettings, RemoveLimitsRequest, SetLimitsRequest};
 use model::Provider;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::Status;
 
+use super::call::Call;
+use super::step::{Kind, Sign, Step, diff};
 use crate::client::ApiClient;
 use crate::client::flow::limit::{list, settings_line};
 
@@ -27,13 +29,6 @@ pub(super) struct RawLimits {
 
 /// The desired settings by provider, in the form in which the API returns them.
 pub(super) struct WantedLimits(Option<BTreeMap<String, LimitSettings>>);
-
-/// One step.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum LimitStep {
-    Set(LimitSettings),
-    Remove(String),
-}
 
 impl WantedLimits {
     pub(super) fn check(raw: Option<Vec<RawLimits>>) -> anyhow::Result<Self> {
@@ -77,56 +72,45 @@ impl WantedLimits {
         &self,
         client: &ApiClient,
         relays: &[Provider],
-    ) -> Result<Vec<LimitStep>, Status> {
+    ) -> Result<Vec<Step>, Status> {
         let Some(wanted) = &self.0 else {
             return Ok(Vec::new());
         };
-        let (known, mut steps) = (list(client, "").await?.settings, Vec::new());
-        for settings in wanted.values().filter(|settings| !known.contains(settings)) {
-            let request = SetLimitsRequest {
-                settings: Some(settings.clone()),
-                validate_only: true,
-                merge: false,
-            };
-            if !relays.iter().any(|relay| relay.as_str() == settings.provider) {
-                client.limits().set_limits(request).await?;
+        let steps = diff(wanted.values(), &list(client, "").await?.settings);
+        for step in &steps {
+            if let Call::SetLimits(request) = &step.call
+                && let Some(settings) = &request.settings
+                && !relays.iter().any(|relay| relay.as_str() == settings.provider)
+            {
+                let asking = SetLimitsRequest { validate_only: true, ..*request.clone() };
+                client.limits().set_limits(asking).await?;
             }
-            steps.push(LimitStep::Set(settings.clone()));
         }
-        let surplus = known.into_iter().filter(|known| !wanted.contains_key(&known.provider));
-        steps.extend(surplus.map(|known| LimitStep::Remove(known.provider)));
         Ok(steps)
     }
 }
 
-impl LimitStep {
-    pub(super) fn text(&self) -> String {
-        match self {
-            Self::Set(settings) => format!("~ {}", settings_line(settings)),
-            Self::Remove(provider) => format!("- limits of {provider}"),
-        }
+impl Kind for LimitSettings {
+    type Known = Self;
+
+    fn is(&self, known: &Self) -> bool {
+        self.provider == known.provider
     }
 
-    pub(super) fn json(&self) -> Value {
-        match self {
-            Self::Set(settings) => json!({ "change": "change", "limits": settings.provider }),
-            Self::Remove(provider) => json!({ "change": "remove", "limits": provider }),
-        }
+    fn set(&self, known: Option<&Self>) -> impl IntoIterator<Item = Step> {
+        let request =
+            SetLimitsRequest { settings: Some(self.clone()), validate_only: false, merge: false };
+        let fields = json!({ "limits": self.provider });
+        (known != Some(self)).then(|| Step::new(Sign::Change, settings_line(self), fields, request))
     }
 
-    pub(super) async fn make(self, client: &ApiClient) -> Result<(), Status> {
-        match self {
-            Self::Set(settings) => {
-                let request = SetLimitsRequest {
-                    settings: Some(settings),
-                    validate_only: false,
-                    merge: false,
-                };
-                client.limits().set_limits(request).await.map(drop)
-            }
-            Self::Remove(provider) => {
-                client.limits().remove_limits(RemoveLimitsRequest { provider }).await.map(drop)
-            }
-        }
+    fn remove(Self { provider, .. }: &Self) -> Step {
+        let request = RemoveLimitsRequest { provider: provider.clone() };
+        Step::new(
+            Sign::Remove,
+            format!("limits of {provider}"),
+            json!({ "limits": provider }),
+            request,
+        )
     }
 }

@@ -14,12 +14,15 @@ use api::v1::{
 use clap::ValueEnum as _;
 use model::{Provider, Way, parse_nonzero_duration};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::Status;
 
-use super::warm_ups::{self, RawWarmUp, WarmUpStep, warm_up};
+use super::call::Call;
+use super::step::{Kind, Sign, Step, diff};
+use super::warm_ups::{RawWarmUp, warm_up};
 use crate::client::sources::pool::member;
 use crate::client::sources::relay::TlsArg;
+use crate::client::sources::warm_up::list;
 use crate::client::sources::{conditions, read_password};
 use crate::client::{ApiClient, ClassArg};
 
@@ -108,42 +111,29 @@ impl WantedSources {
         sources.filter_map(host).collect()
     }
 
-    /// The steps, in an order in which every name exists while it is used.
-    pub(super) async fn difference(&self, client: &ApiClient) -> Result<Vec<SourceStep>, Status> {
+    /// The steps to the desired sources, warm-ups, pools and rules.
+    pub(super) async fn difference(&self, client: &ApiClient) -> Result<Vec<Step>, Status> {
         if self.is_empty() {
             return Ok(Vec::new());
         }
         let (mut api, mut steps) = (client.sources(), Vec::new());
         let sources = api.list_sources(ListSourcesRequest {}).await?.into_inner().sources;
         let known = api.list_pools(ListPoolsRequest {}).await?.into_inner();
-        for wanted in self.sources.iter().flatten() {
+        for step in self.sources.iter().flat_map(|wanted| diff(wanted, &sources)) {
             // Only the server can compare passwords.
-            let asking = SetSourceRequest { validate_only: true, ..wanted.clone() };
-            if api.set_source(asking).await?.into_inner().changed {
-                let exists = sources.iter().any(|known| known.name == name(wanted));
-                steps.push(SourceStep::SetSource(Change::of(exists), wanted.clone().into()));
+            if let Call::SetSource(request) = &step.call {
+                let asking = SetSourceRequest { validate_only: true, ..*request.clone() };
+                if !api.set_source(asking).await?.into_inner().changed {
+                    continue;
+                }
             }
+            steps.push(step);
         }
         if let Some(wanted) = &self.warm_ups {
-            let changes = warm_ups::difference(wanted, client).await?;
-            steps.extend(changes.into_iter().map(SourceStep::WarmUp));
+            steps.extend(diff(wanted, &list(client).await?));
         }
-        for wanted in self.pools.iter().flatten().filter(|pool| !known.pools.contains(pool)) {
-            let exists = known.pools.iter().any(|known| known.name == wanted.name);
-            steps.push(SourceStep::SetPool(Change::of(exists), wanted.clone()));
-        }
-        let rules = self.rules.clone().filter(|rules| *rules != known.rules);
-        steps.extend(rules.map(SourceStep::SetRules));
-        if let Some(wanted) = &self.pools {
-            let names = known.pools.into_iter().map(|pool| pool.name);
-            let surplus = names.filter(|known| wanted.iter().all(|pool| pool.name != *known));
-            steps.extend(surplus.map(SourceStep::RemovePool));
-        }
-        if let Some(wanted) = &self.sources {
-            let names = sources.into_iter().map(|source| source.name);
-            let surplus = names.filter(|known| wanted.iter().all(|source| name(source) != known));
-            steps.extend(surplus.map(SourceStep::RemoveSource));
-        }
+        steps.extend(self.pools.iter().flat_map(|wanted| diff(wanted, &known.pools)));
+        steps.extend(self.rules.clone().filter(|rules| *rules != known.rules).map(set_rules));
         Ok(steps)
     }
 }
@@ -218,83 +208,47 @@ fn rule(raw: RawRule) -> anyhow::Result<PoolRule> {
     Ok(api::rule_to_wire(&api::rule_from_wire(&rule)?))
 }
 
-/// Whether a step adds something, or changes it.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Change {
-    sign: char,
-    word: &'static str,
-}
+impl Kind for SetSourceRequest {
+    type Known = Source;
 
-impl Change {
-    fn of(exists: bool) -> Self {
-        let (sign, word) = if exists { ('~', "change") } else { ('+', "add") };
-        Self { sign, word }
+    fn is(&self, known: &Source) -> bool {
+        name(self) == known.name
+    }
+
+    fn set(&self, known: Option<&Source>) -> impl IntoIterator<Item = Step> {
+        [step(Sign::of(known), "source", name(self), self.clone())]
+    }
+
+    fn remove(Source { name, .. }: &Source) -> Step {
+        step(Sign::Remove, "source", name, RemoveSourceRequest { name: name.clone() })
     }
 }
 
-/// One step.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum SourceStep {
-    SetSource(Change, Box<SetSourceRequest>),
-    WarmUp(WarmUpStep),
-    SetPool(Change, Pool),
-    SetRules(Vec<PoolRule>),
-    RemovePool(String),
-    RemoveSource(String),
+impl Kind for Pool {
+    type Known = Self;
+
+    fn is(&self, known: &Self) -> bool {
+        self.name == known.name
+    }
+
+    fn set(&self, known: Option<&Self>) -> impl IntoIterator<Item = Step> {
+        let request = SetPoolRequest { pool: Some(self.clone()), revision: 0 };
+        (known != Some(self)).then(|| step(Sign::of(known), "pool", &self.name, request))
+    }
+
+    fn remove(Self { name, .. }: &Self) -> Step {
+        step(Sign::Remove, "pool", name, RemovePoolRequest { name: name.clone() })
+    }
 }
 
-impl SourceStep {
-    pub(super) fn removes(&self) -> bool {
-        matches!(
-            self,
-            Self::RemovePool(_) | Self::RemoveSource(_) | Self::WarmUp(WarmUpStep::Stop(_))
-        )
-    }
+fn step(sign: Sign, kind: &str, name: &str, call: impl Into<Call>) -> Step {
+    Step::new(sign, format!("{kind} {name}"), json!({ kind: name }), call)
+}
 
-    pub(super) fn text(&self) -> String {
-        match self {
-            Self::SetSource(change, source) => format!("{} source {}", change.sign, name(source)),
-            Self::SetPool(change, pool) => format!("{} pool {}", change.sign, pool.name),
-            Self::SetRules(rules) if rules.is_empty() => "~ pool rules: none".to_owned(),
-            Self::SetRules(rules) => {
-                let line = |rule: &PoolRule| format!("\n    {}: {}", rule.pool, conditions(rule));
-                format!("~ pool rules:{}", rules.iter().map(line).collect::<String>())
-            }
-            Self::WarmUp(step) => step.text(),
-            Self::RemovePool(name) => format!("- pool {name}"),
-            Self::RemoveSource(name) => format!("- source {name}"),
-        }
-    }
-
-    pub(super) fn json(&self) -> Value {
-        match self {
-            Self::SetSource(change, source) => {
-                json!({ "change": change.word, "source": name(source) })
-            }
-            Self::SetPool(change, pool) => json!({ "change": change.word, "pool": pool.name }),
-            Self::SetRules(rules) => json!({ "change": "change", "pool_rules": rules.len() }),
-            Self::WarmUp(step) => step.json(),
-            Self::RemovePool(name) => json!({ "change": "remove", "pool": name }),
-            Self::RemoveSource(name) => json!({ "change": "remove", "source": name }),
-        }
-    }
-
-    pub(super) async fn make(self, client: &ApiClient) -> Result<(), Status> {
-        let (mut api, revision) = (client.sources(), 0);
-        match self {
-            Self::WarmUp(step) => step.make(client).await,
-            Self::SetSource(_, request) => api.set_source(*request).await.map(drop),
-            Self::SetPool(_, pool) => {
-                let pool = Some(pool);
-                api.set_pool(SetPoolRequest { pool, revision }).await.map(drop)
-            }
-            Self::SetRules(rules) => {
-                api.set_pool_rules(SetPoolRulesRequest { rules, revision }).await.map(drop)
-            }
-            Self::RemovePool(name) => api.remove_pool(RemovePoolRequest { name }).await.map(drop),
-            Self::RemoveSource(name) => {
-                api.remove_source(RemoveSourceRequest { name }).await.map(drop)
-            }
-        }
-    }
+fn set_rules(rules: Vec<PoolRule>) -> Step {
+    let line = |rule: &PoolRule| format!("\n    {}: {}", rule.pool, conditions(rule));
+    let lines: String =
+        if rules.is_empty() { " none".into() } else { rules.iter().map(line).collect() };
+    let (words, fields) = (format!("pool rules:{lines}"), json!({ "pool_rules": rules.len() }));
+    Step::new(Sign::Change, words, fields, SetPoolRulesRequest { rules, revision: 0 })
 }

@@ -5,13 +5,15 @@
 use std::collections::BTreeMap;
 
 use anyhow::{anyhow, ensure};
-use api::v1::SetTlsExemptionRequest;
+use api::v1::{RemoveTlsExemptionRequest, SetTlsExemptionRequest, TlsExemption};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::Status;
 
+use super::call::Call;
+use super::step::{Kind, Sign, Step, diff};
 use crate::client::ApiClient;
-use crate::client::flow::tls::{list, remove};
+use crate::client::flow::tls::list;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -21,15 +23,8 @@ pub(super) struct RawExemption {
     reason: String,
 }
 
-/// The reason for each domain that is to be exempt.
-pub(super) struct WantedExemptions(Option<BTreeMap<String, String>>);
-
-/// One step.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum TlsStep {
-    Set(SetTlsExemptionRequest),
-    Remove(String),
-}
+/// The desired exemptions by domain.
+pub(super) struct WantedExemptions(Option<BTreeMap<String, SetTlsExemptionRequest>>);
 
 impl WantedExemptions {
     pub(super) fn check(raw: Option<Vec<RawExemption>>) -> anyhow::Result<Self> {
@@ -42,7 +37,8 @@ impl WantedExemptions {
             let domain = api::check_tls_exemption(&request).map_err(|error| {
                 anyhow!("tls_exemptions[{index}].{}: {}", error.field, error.problem)
             })?;
-            let is_new = wanted.insert(domain.to_string(), request.reason).is_none();
+            let request = SetTlsExemptionRequest { domain: domain.to_string(), ..request };
+            let is_new = wanted.insert(domain.to_string(), request).is_none();
             ensure!(is_new, "tls_exemptions[{index}].domain: is listed twice; list it once");
         }
         Ok(Self(Some(wanted)))
@@ -54,43 +50,31 @@ impl WantedExemptions {
     }
 
     /// The steps to the desired exemptions.
-    pub(super) async fn difference(&self, client: &ApiClient) -> Result<Vec<TlsStep>, Status> {
-        let Some(mut missing) = self.0.clone() else {
+    pub(super) async fn difference(&self, client: &ApiClient) -> Result<Vec<Step>, Status> {
+        let Some(wanted) = &self.0 else {
             return Ok(Vec::new());
         };
-        let mut steps = Vec::new();
-        for known in list(client).await?.exemptions {
-            match missing.get(&known.domain) {
-                Some(reason) if *reason == known.reason => drop(missing.remove(&known.domain)),
-                Some(_) => {}
-                None => steps.push(TlsStep::Remove(known.domain)),
-            }
-        }
-        let set = |(domain, reason)| TlsStep::Set(SetTlsExemptionRequest { domain, reason });
-        steps.extend(missing.into_iter().map(set));
-        Ok(steps)
+        Ok(diff(wanted.values(), &list(client).await?.exemptions))
     }
 }
 
-impl TlsStep {
-    pub(super) fn text(&self) -> String {
-        match self {
-            Self::Set(request) => format!("~ TLS exemption of {}", request.domain),
-            Self::Remove(domain) => format!("- TLS exemption of {domain}"),
-        }
+impl Kind for SetTlsExemptionRequest {
+    type Known = TlsExemption;
+
+    fn is(&self, known: &TlsExemption) -> bool {
+        self.domain == known.domain
     }
 
-    pub(super) fn json(&self) -> Value {
-        match self {
-            Self::Set(request) => json!({ "change": "change", "tls_exemption": request.domain }),
-            Self::Remove(domain) => json!({ "change": "remove", "tls_exemption": domain }),
-        }
+    fn set(&self, known: Option<&TlsExemption>) -> impl IntoIterator<Item = Step> {
+        let differs = known.is_none_or(|known| known.reason != self.reason);
+        differs.then(|| step(Sign::Change, &self.domain, self.clone()))
     }
 
-    pub(super) async fn make(self, client: &ApiClient) -> Result<(), Status> {
-        match self {
-            Self::Set(request) => client.tls().set_tls_exemption(request).await.map(drop),
-            Self::Remove(domain) => remove(client, domain).await,
-        }
+    fn remove(TlsExemption { domain, .. }: &TlsExemption) -> Step {
+        step(Sign::Remove, domain, RemoveTlsExemptionRequest { domain: domain.clone() })
     }
+}
+
+fn step(sign: Sign, domain: &str, call: impl Into<Call>) -> Step {
+    Step::new(sign, format!("TLS exemption of {domain}"), json!({ "tls_exemption": domain }), call)
 }

@@ -1,15 +1,14 @@
 //! The warm-ups of the file, and the steps that apply them. A warm-up that stays the same keeps its progress.
 
 use anyhow::ensure;
-use api::v1::{SetWarmUpRequest, StopWarmUpRequest};
+use api::v1::{SetWarmUpRequest, StopWarmUpRequest, WarmUp};
 use model::Source;
 use reputation::Schedule;
 use serde::Deserialize;
-use serde_json::{Value, json};
-use tonic::Status;
+use serde_json::json;
 
-use crate::client::ApiClient;
-use crate::client::sources::warm_up::list;
+use super::call::Call;
+use super::step::{Kind, Sign, Step};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,61 +34,24 @@ pub(super) fn warm_up(raw: RawWarmUp) -> anyhow::Result<SetWarmUpRequest> {
     })
 }
 
-/// One step.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum WarmUpStep {
-    Start(SetWarmUpRequest),
-    Change(SetWarmUpRequest),
-    Stop(String),
+impl Kind for SetWarmUpRequest {
+    type Known = WarmUp;
+
+    fn is(&self, known: &WarmUp) -> bool {
+        self.source == known.source
+    }
+
+    fn set(&self, known: Option<&WarmUp>) -> impl IntoIterator<Item = Step> {
+        let differs =
+            |own: &WarmUp| own.schedule != self.schedule || own.first_stage != self.first_stage;
+        known.is_none_or(differs).then(|| step(Sign::of(known), &self.source, self.clone()))
+    }
+
+    fn remove(WarmUp { source, .. }: &WarmUp) -> Step {
+        step(Sign::Remove, source, StopWarmUpRequest { source: source.clone() })
+    }
 }
 
-/// The steps from the server's warm-ups to the `wanted` ones.
-pub(super) async fn difference(
-    wanted: &[SetWarmUpRequest],
-    client: &ApiClient,
-) -> Result<Vec<WarmUpStep>, Status> {
-    let (known, mut steps) = (list(client).await?, Vec::new());
-    for wanted in wanted {
-        match known.iter().find(|known| known.source == wanted.source) {
-            None => steps.push(WarmUpStep::Start(wanted.clone())),
-            Some(known)
-                if known.schedule == wanted.schedule && known.first_stage == wanted.first_stage => {
-            }
-            Some(_) => steps.push(WarmUpStep::Change(wanted.clone())),
-        }
-    }
-    let names = known.into_iter().map(|known| known.source);
-    let surplus = names.filter(|known| wanted.iter().all(|wanted| wanted.source != *known));
-    steps.extend(surplus.map(WarmUpStep::Stop));
-    Ok(steps)
-}
-
-impl WarmUpStep {
-    fn parts(&self) -> (char, &'static str, &str) {
-        match self {
-            Self::Start(request) => ('+', "add", &request.source),
-            Self::Change(request) => ('~', "change", &request.source),
-            Self::Stop(source) => ('-', "remove", source),
-        }
-    }
-
-    pub(super) fn text(&self) -> String {
-        let (sign, _, source) = self.parts();
-        format!("{sign} warm-up of {source}")
-    }
-
-    pub(super) fn json(&self) -> Value {
-        let (_, change, source) = self.parts();
-        json!({ "change": change, "warm_up": source })
-    }
-
-    pub(super) async fn make(self, client: &ApiClient) -> Result<(), Status> {
-        let mut api = client.warm_ups();
-        match self {
-            Self::Start(request) | Self::Change(request) => {
-                api.set_warm_up(request).await.map(drop)
-            }
-            Self::Stop(source) => api.stop_warm_up(StopWarmUpRequest { source }).await.map(drop),
-        }
-    }
+fn step(sign: Sign, source: &str, call: impl Into<Call>) -> Step {
+    Step::new(sign, format!("warm-up of {source}"), json!({ "warm_up": source }), call)
 }

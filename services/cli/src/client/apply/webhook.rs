@@ -4,39 +4,23 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use api::v1::{
-    AddWebhookRequest, ChangeWebhookRequest, RemoveWebhookRequest, Webhook, WebhookSettings,
-};
-use model::KeyName;
-use serde_json::{Value, json};
+use api::v1::{AddWebhookRequest, ChangeWebhookRequest, RemoveWebhookRequest, Webhook};
+use model::{KeyName, Tenant};
+use serde_json::json;
 use tonic::{Code, Status};
 
+use super::call::Call;
 use super::file::Installation;
-use super::step::Known;
-use crate::client::api_client::ApiClient;
+use super::step::{Kind, Sign, Step};
+use crate::client::ApiClient;
 use crate::client::webhook::settings::Settings;
 
 /// The desired webhooks of a tenant, by name.
-pub(super) type WantedWebhooks = BTreeMap<String, WebhookSettings>;
-
-/// One step for a tenant.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct WebhookStep {
-    tenant: String,
-    /// The name of the webhook.
-    name: String,
-    change: Change,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-enum Change {
-    Add(WebhookSettings),
-    Replace(WebhookSettings),
-    Remove,
-}
+pub(super) type WantedWebhooks = BTreeMap<String, AddWebhookRequest>;
 
 /// Reads the tables of one tenant. Files that they name are relative to `directory`.
 pub(super) fn read(
+    tenant: &Tenant,
     tables: Vec<toml::Table>,
     directory: &Path,
     at: &str,
@@ -49,7 +33,9 @@ pub(super) fn read(
         let name: KeyName = name.parse().with_context(|| format!("{at}.name"))?;
         let settings: Settings = table.try_into().with_context(|| at.clone())?;
         let settings = settings.read(directory).with_context(|| at.clone())?;
-        let is_new = webhooks.insert(name.to_string(), settings).is_none();
+        let (tenant, name) = (tenant.to_string(), name.to_string());
+        let webhook = AddWebhookRequest { tenant, name: name.clone(), settings: Some(settings) };
+        let is_new = webhooks.insert(name, webhook).is_none();
         ensure!(is_new, "{at}.name: is listed twice; give each webhook its own");
     }
     Ok(webhooks)
@@ -72,81 +58,33 @@ pub(super) async fn known(
     }
 }
 
-/// The steps for the tenants in the file.
-pub(super) fn difference(wanted: &Installation, known: &Known) -> Vec<WebhookStep> {
-    let mut steps = Vec::new();
-    for (tenant, wanted) in wanted {
-        let mut step = |name: &str, change| {
-            steps.push(WebhookStep { tenant: tenant.to_string(), name: name.to_owned(), change })
+impl Kind for AddWebhookRequest {
+    type Known = Webhook;
+
+    fn is(&self, known: &Webhook) -> bool {
+        self.name == known.name
+    }
+
+    fn set(&self, known: Option<&Webhook>) -> impl IntoIterator<Item = Step> {
+        let Self { tenant, name, settings } = self.clone();
+        let words = format!("webhook {name} of tenant {tenant}");
+        let fields = json!({ "tenant": tenant, "webhook": name });
+        let call: Call = match known {
+            None => self.clone().into(),
+            Some(own)
+                if own.settings_sha256 == api::webhook_digest(&own.id, settings.as_ref()?) =>
+            {
+                return None;
+            }
+            Some(_) => ChangeWebhookRequest { tenant, name, settings }.into(),
         };
-        let own = || known.webhooks.iter().filter(|own| own.tenant == tenant.as_str());
-        for (name, settings) in &wanted.webhooks {
-            match own().find(|own| own.name == *name) {
-                None => step(name, Change::Add(settings.clone())),
-                Some(own) if own.settings_sha256 == api::webhook_digest(&own.id, settings) => {}
-                Some(_) => step(name, Change::Replace(settings.clone())),
-            }
-        }
-        for surplus in own().filter(|own| !wanted.webhooks.contains_key(&own.name)) {
-            step(&surplus.name, Change::Remove);
-        }
-    }
-    steps
-}
-
-impl WebhookStep {
-    pub(super) fn removes(&self) -> bool {
-        self.change == Change::Remove
+        Some(Step::new(Sign::of(known), words, fields, call))
     }
 
-    pub(super) fn text(&self) -> String {
-        let Self { tenant, name, change } = self;
-        match change {
-            Change::Add(_) => format!("+ webhook {name} of tenant {tenant}"),
-            Change::Replace(_) => format!("~ webhook {name} of tenant {tenant}"),
-            Change::Remove => {
-                format!("- webhook {name} of tenant {tenant}, with its waiting requests")
-            }
-        }
-    }
-
-    pub(super) fn json(&self) -> Value {
-        let Self { tenant, name, change } = self;
-        match change {
-            Change::Add(_) => json!({ "change": "add", "tenant": tenant, "webhook": name }),
-            Change::Replace(_) => json!({ "change": "change", "tenant": tenant, "webhook": name }),
-            Change::Remove => json!({ "change": "remove", "tenant": tenant, "webhook": name }),
-        }
-    }
-
-    /// Runs the step. Returns the secret if it created one.
-    pub(super) async fn make(self, client: &ApiClient) -> Result<Option<super::Secret>, Status> {
-        let (Self { tenant, name, change }, mut webhooks) = (self, client.webhooks());
-        match change {
-            Change::Add(settings) => {
-                let request = AddWebhookRequest {
-                    tenant: tenant.clone(),
-                    name: name.clone(),
-                    settings: Some(settings),
-                };
-                let secret = webhooks.add(request).await?.into_inner().secret;
-                let of = ("webhook", "webhook");
-                return Ok((!secret.is_empty()).then_some(super::Secret {
-                    of,
-                    tenant,
-                    name,
-                    secret,
-                }));
-            }
-            Change::Replace(settings) => {
-                webhooks
-                    .change(ChangeWebhookRequest { tenant, name, settings: Some(settings) })
-                    .await?;
-            }
-            Change::Remove => {
-                webhooks.remove(RemoveWebhookRequest { tenant, name }).await?;
-            }
-        }
-        Ok(None)
+    fn remove(known: &Webhook) -> Step {
+        let (tenant, name) = (known.tenant.clone(), known.name.clone());
+        let words = format!("webhook {name} of tenant {tenant}, with its waiting requests");
+        let fields = json!({ "tenant": tenant, "webhook": name });
+        Step::new(Sign::Remove, words, fields, RemoveWebhookRequest { tenant, name })
     }
 }

@@ -78,7 +78,7 @@ pub(crate) async fn list(client: &ApiClient) -> Result<ListTlsExemptionsResponse
     Ok(listed?.into_inner())
 }
 
-pub(crate) async fn remove(client: &ApiClient, domain: String) -> Result<(), Status> {
+async fn remove(client: &ApiClient, domain: String) -> Result<(), Status> {
     let request = RemoveTlsExemptionRequest { domain };
     client.tls().remove_tls_exemption(request).await.map(drop)
 }

@@ -135,15 +135,12 @@ pub(in crate::client) async fn list(
 }
 
 /// Sets a policy. Returns the one that is then in force.
-pub(in crate::client) async fn set(
-    client: &ApiClient,
-    request: SetGuardPolicyRequest,
-) -> Result<GuardPolicy, Status> {
+async fn set(client: &ApiClient, request: SetGuardPolicyRequest) -> Result<GuardPolicy, Status> {
     let set = client.reputation().set_guard_policy(request).await?;
     Ok(set.into_inner().in_force.unwrap_or_default())
 }
 
-pub(in crate::client) async fn remove(client: &ApiClient, tenant: String) -> Result<(), Status> {
+async fn remove(client: &ApiClient, tenant: String) -> Result<(), Status> {
     let request = RemoveGuardPolicyRequest { tenant };
     client.reputation().remove_guard_policy(request).await.map(drop)
 }

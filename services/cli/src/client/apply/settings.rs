@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::step::{Sign, Step};
 use crate::client::tenant::{BOUNCE_MAIL, Switch, TOGGLES, Toggle};
 
 /// The desired settings of a tenant. Those that the file leaves out stay unchanged.
@@ -20,18 +21,6 @@ pub(super) struct WantedSettings {
     toggles: Vec<(&'static Toggle, Switch)>,
     counted_tags: Option<Vec<String>>,
     tracking: Option<TrackingSettings>,
-}
-
-/// A change of one setting.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct SettingChange {
-    /// The name of the setting for people: "bounce mail".
-    pub(super) label: &'static str,
-    /// The end of the line for people: ": off".
-    pub(super) detail: String,
-    /// The key and the value for programs.
-    pub(super) json: (&'static str, Value),
-    pub(super) request: UpdateTenantRequest,
 }
 
 #[derive(Deserialize)]
@@ -77,59 +66,73 @@ impl WantedSettings {
         Ok(Self { quotas, toggles, counted_tags: counted_tags.map(Vec::from_iter), tracking })
     }
 
-    /// The call that adds the tenant `name` if it is not `known`, and the changes that follow.
-    pub(super) fn difference(
-        &self,
-        name: &str,
-        known: Option<&Tenant>,
-    ) -> (Option<AddTenantRequest>, Vec<SettingChange>) {
+    /// The step that adds the tenant `name` if it is not `known`, and those that change its settings.
+    pub(super) fn difference(&self, name: &str, known: Option<&Tenant>) -> Vec<Step> {
         if let Some(known) = known {
-            return (None, self.changes(known));
+            return self.changes(known);
         }
         let is_off = |(toggle, switch): &(&Toggle, Switch)| {
             toggle.key == BOUNCE_MAIL.key && *switch == Switch::Off
         };
         let (quotas, without_bounce_mail) = (self.quotas, self.toggles.iter().any(is_off));
+        let words = format!(
+            "tenant {name}{}{}",
+            quotas.map(|quotas| format!(": {}", shown(&quotas))).unwrap_or_default(),
+            if without_bounce_mail { "; bounce mail off" } else { "" }
+        );
+        let request = AddTenantRequest { name: name.to_owned(), quotas, without_bounce_mail };
+        let mut steps = vec![Step::new(Sign::Add, words, json!({ "tenant": name }), request)];
         let added =
             Tenant { name: name.to_owned(), quotas, without_bounce_mail, ..Tenant::default() };
-        (
-            Some(AddTenantRequest { name: name.to_owned(), quotas, without_bounce_mail }),
-            self.changes(&added),
-        )
+        steps.extend(self.changes(&added));
+        steps
     }
 
-    fn changes(&self, own: &Tenant) -> Vec<SettingChange> {
-        let request = |path: &str, settings| UpdateTenantRequest::new(&own.name, &[path], settings);
-        let mut changes = Vec::new();
+    fn changes(&self, own: &Tenant) -> Vec<Step> {
+        let mut steps = Vec::new();
+        let mut change =
+            |label: &str, detail: String, (key, value): (&str, Value), path, settings| {
+                // Each change makes a new revision, so only the first is bound to the one that was read.
+                let revision = if steps.is_empty() { own.revision } else { 0 };
+                let request =
+                    UpdateTenantRequest::new(&own.name, &[path], Tenant { revision, ..settings });
+                let words = format!("{label} of tenant {}{detail}", own.name);
+                steps.push(Step::new(
+                    Sign::Change,
+                    words,
+                    json!({ "tenant": own.name, key: value }),
+                    request,
+                ));
+            };
         if let Some(quotas) = self.quotas.filter(|quotas| *quotas != own.quotas.unwrap_or_default())
         {
             let others = if quotas == Quotas::default() { "" } else { ", and no others" };
-            changes.push(SettingChange {
-                label: "quotas",
-                detail: format!(": {}{others}", shown(&quotas)),
-                json: ("quotas", json!(shown(&quotas))),
-                request: request("quotas", Tenant { quotas: Some(quotas), ..Tenant::default() }),
-            });
+            let (shown, settings) =
+                (shown(&quotas), Tenant { quotas: Some(quotas), ..Tenant::default() });
+            change(
+                "quotas",
+                format!(": {shown}{others}"),
+                ("quotas", json!(shown)),
+                "quotas",
+                settings,
+            );
         }
         for (toggle, switch) in
             self.toggles.iter().filter(|(toggle, switch)| toggle.state(own) != *switch)
         {
-            changes.push(SettingChange {
-                label: toggle.label,
-                detail: format!(": {switch}"),
-                json: (toggle.key, json!(*switch == Switch::On)),
-                request: toggle.request(&own.name, *switch),
-            });
+            let field = (toggle.key, json!(*switch == Switch::On));
+            change(
+                toggle.label,
+                format!(": {switch}"),
+                field,
+                toggle.path,
+                toggle.settings(*switch),
+            );
         }
-        if let Some(counted_tags) =
-            self.counted_tags.clone().filter(|tags| *tags != own.counted_tags)
-        {
-            changes.push(SettingChange {
-                label: "counted tags",
-                detail: format!(": [{}]", counted_tags.join(", ")),
-                json: ("counted_tags", json!(counted_tags)),
-                request: request("counted_tags", Tenant { counted_tags, ..Tenant::default() }),
-            });
+        if let Some(tags) = self.counted_tags.as_ref().filter(|tags| **tags != own.counted_tags) {
+            let detail = format!(": [{}]", tags.join(", "));
+            let settings = Tenant { counted_tags: tags.clone(), ..Tenant::default() };
+            change("counted tags", detail, ("counted_tags", json!(tags)), "counted_tags", settings);
         }
         let off = api::tracking_to_wire(&model::TrackingSettings::default());
         if self
@@ -137,26 +140,15 @@ impl WantedSettings {
             .as_ref()
             .is_some_and(|wanted| wanted != own.tracking.as_ref().unwrap_or(&off))
         {
-            changes.push(SettingChange {
-                label: "tracking",
-                detail: String::new(),
-                json: ("tracking", json!(true)),
-                request: request(
-                    "tracking",
-                    Tenant { tracking: self.tracking.clone(), ..Tenant::default() },
-                ),
-            });
+            let settings = Tenant { tracking: self.tracking.clone(), ..Tenant::default() };
+            change("tracking", String::new(), ("tracking", json!(true)), "tracking", settings);
         }
-        // Each change makes a new revision, so only the first is bound to the one that was read.
-        if let Some(first) = changes.first_mut() {
-            first.request.tenant.get_or_insert_default().revision = own.revision;
-        }
-        changes
+        steps
     }
 }
 
 /// Quotas with the names of the API: "messages_per_day 100, max_recipients 5".
-pub(super) fn shown(quotas: &Quotas) -> String {
+fn shown(quotas: &Quotas) -> String {
     let all = [
         ("messages_per_second", quotas.messages_per_second.into()),
         ("messages_per_day", quotas.messages_per_day),
@@ -211,6 +203,7 @@ fn tracking(raw: &RawTracking, at: &str) -> anyhow::Result<TrackingSettings> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::call::Call;
     use super::*;
 
     fn read(text: &str) -> anyhow::Result<WantedSettings> {
@@ -218,24 +211,39 @@ mod tests {
     }
 
     fn lines(text: &str, known: Option<&Tenant>) -> Vec<String> {
-        let (_, changes) = read(text).unwrap().difference("acme", known);
-        changes.iter().map(|change| format!("{}{}", change.label, change.detail)).collect()
+        read(text).unwrap().difference("acme", known).iter().map(Step::text).collect()
     }
 
     #[test]
     fn only_settings_that_differ_are_changed() {
         let text = "quotas = {}\nbounce_mail = false\nsubjects = true\ncounted_tags = ['b', 'a']\ntracking = {}";
         let quotas = Some(Quotas { max_recipients: 5, ..Quotas::default() });
-        let known = Tenant { quotas, keep_content: true, ..Tenant::default() };
+        let known = Tenant { name: "acme".into(), quotas, keep_content: true, ..Tenant::default() };
         assert_eq!(
             lines(text, Some(&known)),
-            ["quotas: none", "bounce mail: off", "counted tags: [a, b]"]
+            [
+                "~ quotas of tenant acme: none",
+                "~ bounce mail of tenant acme: off",
+                "~ counted tags of tenant acme: [a, b]"
+            ]
         );
         assert_eq!(
             lines(text, None),
-            ["counted tags: [a, b]"],
+            ["+ tenant acme: none; bounce mail off", "~ counted tags of tenant acme: [a, b]"],
             "the others come with the new tenant"
         );
+    }
+
+    #[test]
+    fn only_the_first_change_is_bound_to_the_revision() {
+        let known = Tenant { revision: 3, ..Tenant::default() };
+        let wanted = read("subjects = false\nkeep_content = true").unwrap();
+        let revisions =
+            wanted.difference("acme", Some(&known)).into_iter().map(|step| match step.call {
+                Call::UpdateTenant(request) => request.tenant.map(|tenant| tenant.revision),
+                _ => None,
+            });
+        assert_eq!(Vec::from_iter(revisions), [Some(3), Some(0)]);
     }
 
     #[test]
