@@ -8,7 +8,7 @@ use model::{Clock as _, SystemClock};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use super::{ListOf, ScopeArgs};
+use super::{ListOf, ScopeArgs, print};
 use crate::client::{ApiClient, ServerArgs};
 use crate::print::{EXIT_REFUSED, print_stderr};
 
