@@ -64,16 +64,7 @@ impl ServerArgs {
     }
 }
 
-/// Prints why a call failed.
-pub(crate) fn report(server: &str, status: &Status) -> std::process::ExitCode {
-    super::frame::failure(server, status).print()
-}
-
 impl ApiClient {
-    pub(crate) fn new(args: &ServerArgs) -> anyhow::Result<Self> {
-        args.client()
-    }
-
     /// All webhooks of a tenant. An empty name stands for all tenants.
     pub(crate) async fn all_webhooks(&self, tenant: &str) -> Result<Vec<Webhook>, Status> {
         all_pages(async |page_token| {

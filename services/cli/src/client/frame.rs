@@ -109,7 +109,7 @@ impl Output {
 }
 
 /// The reason why a call failed. Its exit code says whether to try again: 2 no, 75 later.
-pub(super) fn failure(server: &str, status: &Status) -> Failure {
+fn failure(server: &str, status: &Status) -> Failure {
     // Temporary, so that a script keeps its mail until somebody has corrected the certificate.
     if let Some((problem, remedy)) = refused_certificate(status).map(explain) {
         let message = format!("the certificate of {server} is not trusted: {problem}");

@@ -3,16 +3,13 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use api::json::to_json;
 use api::v1::{AddTenantRequest, Quotas, RemoveTenantRequest, Tenant, UpdateTenantRequest};
 use clap::{Args, Subcommand, ValueEnum};
 use model::ByteSize;
-use serde_json::json;
 use tonic::Status;
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
-use crate::print::{Cell, Column, Page, Table, print};
+use super::{ApiClient, CommonArgs};
+use crate::print::{Cell, Column, Table};
 
 /// A setting that is on or off, as the commands and the file of `apply` have it.
 #[derive(Debug)]
@@ -152,16 +149,6 @@ struct RemoveArgs {
     common: CommonArgs,
 }
 
-#[derive(Debug, Args)]
-struct CommonArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
-}
-
 /// Parses a quota. The API uses 0 for none.
 fn count(text: &str) -> Result<u32, String> {
     match text {
@@ -228,36 +215,31 @@ impl QuotaArgs {
 
 /// Exit codes: 0 done, 2 refused or unknown, 75 try again later.
 pub(crate) async fn run(args: &TenantArgs) -> anyhow::Result<ExitCode> {
-    let common = match &args.command {
-        TenantCommand::Add(args) | TenantCommand::Quota(args) => &args.common,
-        TenantCommand::Content(args) => &args.common,
-        TenantCommand::List(common) => common,
-        TenantCommand::BounceMail(args) | TenantCommand::Subjects(args) => &args.common,
-        TenantCommand::CountedTags(args) => &args.common,
-        TenantCommand::Remove(args) => &args.common,
-    };
-    let client = ApiClient::new(&common.server)?;
-    let changed = match &args.command {
-        TenantCommand::Add(args) => add(&client, args).await,
-        TenantCommand::List(_) => client.tenants().await,
-        TenantCommand::Content(args) => switch(&client, &CONTENT, args).await,
-        TenantCommand::Quota(args) => set_quotas(&client, args).await,
-        TenantCommand::BounceMail(args) => switch(&client, &BOUNCE_MAIL, args).await,
-        TenantCommand::Subjects(args) => switch(&client, &SUBJECTS, args).await,
-        TenantCommand::CountedTags(args) => set_counted_tags(&client, args).await,
-        TenantCommand::Remove(args) => remove(&client, args).await,
-    };
-    let tenants = match changed {
-        Ok(tenants) => tenants,
-        Err(status) => return Ok(report(&common.server.server, &status)),
-    };
-    match (&args.command, common.output) {
-        (TenantCommand::Remove(args), Output::Text) => print(format!("removed {}", args.name))?,
-        (TenantCommand::Remove(args), Output::Json) => print(json!({ "removed": args.name }))?,
-        (_, Output::Text) => Page::new().table(&table(&tenants)).print()?,
-        (_, Output::Json) => tenants.iter().try_for_each(|tenant| print(to_json(tenant)?))?,
+    use TenantCommand::{Add, BounceMail, Content, CountedTags, List, Quota, Remove, Subjects};
+    match &args.command {
+        Add(args) => show(&args.common, async |client| add(client, args).await).await,
+        List(common) => show(common, async |client| client.tenants().await).await,
+        Quota(args) => {
+            let settings = Tenant { quotas: Some(args.quotas()), ..Tenant::default() };
+            set(&args.common, &args.name, &args.paths(), settings).await
+        }
+        BounceMail(args) => switch(&BOUNCE_MAIL, args).await,
+        Content(args) => switch(&CONTENT, args).await,
+        Subjects(args) => switch(&SUBJECTS, args).await,
+        CountedTags(args) => {
+            let settings = Tenant { counted_tags: args.tags.clone(), ..Tenant::default() };
+            set(&args.common, &args.name, &["counted_tags"], settings).await
+        }
+        Remove(args) => remove(args).await,
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the tenants that `call` returns.
+async fn show(
+    common: &CommonArgs,
+    call: impl AsyncFnOnce(&ApiClient) -> Result<Vec<Tenant>, Status>,
+) -> anyhow::Result<ExitCode> {
+    common.run(call, |tenants, output| output.list(&tenants, table)).await
 }
 
 async fn add(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>, Status> {
@@ -270,22 +252,17 @@ async fn add(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>, Status
     Ok(vec![added.into_inner()])
 }
 
-async fn set_quotas(client: &ApiClient, args: &QuotaArgs) -> Result<Vec<Tenant>, Status> {
-    let settings = Tenant { quotas: Some(args.quotas()), ..Tenant::default() };
-    change(client, &args.name, &args.paths(), settings).await
+async fn switch(toggle: &Toggle, args: &SwitchArgs) -> anyhow::Result<ExitCode> {
+    set(&args.common, &args.name, &[toggle.path], toggle.settings(args.switch)).await
 }
 
-async fn switch(
-    client: &ApiClient,
-    toggle: &Toggle,
-    args: &SwitchArgs,
-) -> Result<Vec<Tenant>, Status> {
-    change(client, &args.name, &[toggle.path], toggle.settings(args.switch)).await
-}
-
-async fn set_counted_tags(client: &ApiClient, args: &TagsArgs) -> Result<Vec<Tenant>, Status> {
-    let settings = Tenant { counted_tags: args.tags.clone(), ..Tenant::default() };
-    change(client, &args.name, &["counted_tags"], settings).await
+async fn set(
+    common: &CommonArgs,
+    name: &str,
+    paths: &[&str],
+    settings: Tenant,
+) -> anyhow::Result<ExitCode> {
+    show(common, async |client| change(client, name, paths, settings).await).await
 }
 
 /// Gives the fields at `paths` their values in `settings`, and returns the tenant. Without paths, it only reads it.
@@ -321,14 +298,14 @@ pub(super) fn given<const N: usize>(flags: [(&'static str, bool); N]) -> Vec<&'s
     flags.into_iter().filter_map(|(path, is_given)| is_given.then_some(path)).collect()
 }
 
-async fn remove(client: &ApiClient, args: &RemoveArgs) -> Result<Vec<Tenant>, Status> {
+async fn remove(args: &RemoveArgs) -> anyhow::Result<ExitCode> {
     let request = RemoveTenantRequest {
         name: args.name.clone(),
         with_everything: args.with_everything,
         revision: 0,
     };
-    client.admin().remove_tenant(request).await?;
-    Ok(Vec::new())
+    let call = async |client: &ApiClient| client.admin().remove_tenant(request).await;
+    args.common.run(call, |_, output| output.removed(&args.name)).await
 }
 
 /// A row for each tenant.

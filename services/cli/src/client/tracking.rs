@@ -10,10 +10,9 @@ use api::v1::{
 use clap::{Args, Subcommand, ValueEnum};
 use tonic::Status;
 
-use super::api_client::{ApiClient, report};
-use super::args::{Output, ServerArgs};
 use super::domain::findings;
 use super::tenant::{Switch, change, find, given};
+use super::{ApiClient, CommonArgs, Output};
 use crate::print::{Cell, Column, Page, Table, print};
 
 /// Flags of `tracking`.
@@ -30,7 +29,7 @@ enum TrackingCommand {
         /// A recipient.
         address: Option<String>,
         #[command(flatten)]
-        common: CommonArgs,
+        common: TenantFlags,
     },
     /// Change what is tracked. Settings that you do not give stay the same.
     Set(SetArgs),
@@ -41,9 +40,9 @@ enum TrackingCommand {
     /// Remove a recipient's opt-out.
     OptIn(RecipientArgs),
     /// Stop all tracked links of a tenant from redirecting. Needs the admin key.
-    Block(CommonArgs),
+    Block(TenantFlags),
     /// Let the links of a blocked tenant redirect again. Needs the admin key.
-    Unblock(CommonArgs),
+    Unblock(TenantFlags),
 }
 
 #[derive(Debug, Args)]
@@ -65,7 +64,7 @@ struct SetArgs {
     exempt_hosts: Option<Vec<String>>,
 
     #[command(flatten)]
-    common: CommonArgs,
+    common: TenantFlags,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -90,7 +89,7 @@ struct HostArgs {
     remove: bool,
 
     #[command(flatten)]
-    common: CommonArgs,
+    common: TenantFlags,
 }
 
 #[derive(Debug, Args)]
@@ -99,21 +98,17 @@ struct RecipientArgs {
     address: String,
 
     #[command(flatten)]
-    common: CommonArgs,
+    common: TenantFlags,
 }
 
 #[derive(Debug, Args)]
-struct CommonArgs {
+struct TenantFlags {
     /// The tenant. Needed with the admin key.
     #[arg(long, default_value = "", hide_default_value = true)]
     tenant: String,
 
     #[command(flatten)]
-    server: ServerArgs,
-
-    /// The output format.
-    #[arg(long, short, value_enum, default_value = "text")]
-    output: Output,
+    frame: CommonArgs,
 }
 
 /// What a command prints.
@@ -132,12 +127,8 @@ pub(crate) async fn run(args: &TrackingArgs) -> anyhow::Result<ExitCode> {
         Host(args) => &args.common,
         OptOut(args) | OptIn(args) => &args.common,
     };
-    let client = ApiClient::new(&common.server)?;
-    match call(&client, &args.command, common.tenant.clone()).await {
-        Ok(answer) => show(&answer, common.output)?,
-        Err(status) => return Ok(report(&common.server.server, &status)),
-    }
-    Ok(ExitCode::SUCCESS)
+    let ask = async |client: &ApiClient| call(client, &args.command, common.tenant.clone()).await;
+    common.frame.run(ask, |answer, output| show(&answer, output)).await
 }
 
 async fn call(
