@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::host::normalise;
-use crate::pace::Pace;
+use crate::query_limit::QueryLimit;
 use crate::{Settings, system};
 
 /// The number of retries per server.
@@ -110,7 +110,7 @@ pub(crate) struct Dns {
     timeout: Duration,
     /// One permit per query, which holds a socket for every server.
     permits: Semaphore,
-    pace: Pace,
+    query_limit: QueryLimit,
 }
 
 struct Server {
@@ -150,7 +150,7 @@ impl Dns {
             servers: servers.into_iter().map(asking).collect::<Result<_, NetError>>()?,
             timeout: settings.timeout,
             permits,
-            pace: Pace::new(),
+            query_limit: QueryLimit::new(),
         })
     }
 
@@ -214,7 +214,7 @@ impl Dns {
     /// Runs a query to all servers, within the limits on sockets and on unanswered queries.
     pub(crate) async fn in_turn<T>(&self, query: impl Future<Output = T>) -> T {
         let _permit = self.permits.acquire().await;
-        self.pace.run(query).await
+        self.query_limit.run(query).await
     }
 
     /// Queries every server, and returns the answer with the highest weight.

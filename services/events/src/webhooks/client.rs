@@ -25,8 +25,8 @@ use signing::Sealer;
 use tokio::time::Instant;
 use url::Url;
 
+use super::address_filter::AddressFilter;
 use super::body::Body;
-use super::guard::Guard;
 use super::time;
 use crate::Deps;
 use crate::config::WebhooksConfig;
@@ -52,7 +52,7 @@ pub(super) struct ClientSettings {
 #[derive(Clone)]
 pub(super) struct Client {
     http: reqwest::Client,
-    guard: Guard,
+    filter: AddressFilter,
     settings: Arc<ClientSettings>,
 }
 
@@ -89,17 +89,17 @@ impl ClientSettings {
     }
 }
 
-/// The public certificate authorities, and those in `ca_file`.
+/// The authorities of every TLS client, and those in `ca_file`.
 fn authorities(ca_file: Option<&Path>) -> anyhow::Result<rustls::RootCertStore> {
-    let public = webpki_roots::TLS_SERVER_ROOTS;
-    let mut roots = rustls::RootCertStore::from_iter(public.iter().cloned());
+    let mut roots = runtime::authorities();
+    let before = roots.len();
     if let Some(file) = ca_file {
         let context = || format!("read events.webhooks.ca_file: {}", file.display());
         for certificate in CertificateDer::pem_file_iter(file).with_context(context)? {
             roots.add(certificate.with_context(context)?).with_context(context)?;
         }
         anyhow::ensure!(
-            roots.len() > public.len(),
+            roots.len() > before,
             "events.webhooks.ca_file: {} has no certificate; give a PEM file with BEGIN CERTIFICATE",
             file.display()
         );
@@ -109,10 +109,10 @@ fn authorities(ca_file: Option<&Path>) -> anyhow::Result<rustls::RootCertStore> 
 
 impl Client {
     pub(super) fn new(settings: &Arc<ClientSettings>) -> reqwest::Result<Self> {
-        let guard = Guard::new(settings.dialable.clone());
+        let filter = AddressFilter::new(settings.dialable.clone());
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(settings.tls.clone())
-            .dns_resolver(guard.clone())
+            .dns_resolver(filter.clone())
             .redirect(redirect::Policy::none())
             .no_proxy()
             .timeout(settings.timeout)
@@ -120,7 +120,7 @@ impl Client {
             .user_agent(concat!("Postrider/", env!("CARGO_PKG_VERSION")))
             .build()?;
         let settings = Arc::clone(settings);
-        Ok(Self { http, guard, settings })
+        Ok(Self { http, filter, settings })
     }
 
     /// Makes one attempt.
@@ -162,7 +162,7 @@ impl Client {
         now: Timestamp,
     ) -> anyhow::Result<Response> {
         let url = Url::parse(&webhook.shown.url)?;
-        self.guard.check(&url).map_err(anyhow::Error::msg)?;
+        self.filter.check(&url).map_err(anyhow::Error::msg)?;
         let secrets = self.settings.secrets(webhook)?;
         let mut post = self.http.post(url);
         for (name, value) in &secrets.headers {
