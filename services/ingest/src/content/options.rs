@@ -12,21 +12,14 @@ use mail_parser::DateTime;
 use model::Timestamp;
 
 use super::compose::{decoded, unfolded};
-use super::raw::{fields, is, repaired_header, value};
+use super::raw::{OPTION_PREFIX, fields, is, is_option, repaired_header, value};
 
-const PREFIX: &str = "X-Postrider-";
 /// The maximum bytes of all such fields together.
 const MAX_OPTION_BYTES: usize = 64 << 10;
 /// Fields that Postrider writes itself. A forwarded message can have them, and they set no option.
 const OWN_OUTPUT: [&str; 3] = ["token", "client", "unread"];
 /// A message with more Received fields is in a loop (RFC 5321 section 6.3).
 const MAX_HOPS: usize = 100;
-
-/// Whether a header field, or its name, begins with `X-Postrider-`.
-pub(crate) fn is_option(field: &[u8]) -> bool {
-    let begin = field.get(..PREFIX.len());
-    begin.is_some_and(|begin| begin.eq_ignore_ascii_case(PREFIX.as_bytes()))
-}
 
 /// Sets the options that the header of the message names. The error names each invalid field.
 pub(crate) fn with_options(mut request: SubmitRequest) -> Result<SubmitRequest, Refusal> {
@@ -42,7 +35,7 @@ pub(crate) fn with_options(mut request: SubmitRequest) -> Result<SubmitRequest, 
     };
     let mut seen = HashSet::new();
     for HeaderField { name, value } in options {
-        let option = name[PREFIX.len()..].to_ascii_lowercase();
+        let option = name[OPTION_PREFIX.len()..].to_ascii_lowercase();
         if OWN_OUTPUT.contains(&&*option) {
             continue;
         }

@@ -21,8 +21,9 @@ pub(crate) use smtp::mime::{LINE_LIMIT, with_crlf};
 use self::author::Author;
 use self::charset::Charset;
 pub(crate) use self::header::repaired_header;
-use super::options::is_option;
 
+/// The beginning of the names of the fields that set options.
+pub(crate) const OPTION_PREFIX: &str = "X-Postrider-";
 /// The maximum bytes of a header section. Large providers accept half of this, or less.
 pub(crate) const HEADER_LIMIT: usize = 1 << 20;
 /// The most bytes without a space that fit on one line after a field's name.
@@ -200,6 +201,12 @@ pub(crate) fn fields(mut header: &[u8]) -> impl Iterator<Item = &[u8]> {
 pub(crate) fn is(field: &[u8], name: &str) -> bool {
     let actual = field.split(|byte| *byte == b':').next();
     actual.is_some_and(|actual| actual.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+/// Whether a header field, or its name, begins with `X-Postrider-`.
+pub(crate) fn is_option(field: &[u8]) -> bool {
+    let begin = field.get(..OPTION_PREFIX.len());
+    begin.is_some_and(|begin| begin.eq_ignore_ascii_case(OPTION_PREFIX.as_bytes()))
 }
 
 /// The value of `field`, including its folded lines.

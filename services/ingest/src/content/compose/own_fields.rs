@@ -16,8 +16,7 @@ use super::addresses::{address_field, named};
 use super::encoded_words::decoded;
 use super::names::{phrase, unquoted};
 use super::{check_length, check_line, unfolded};
-use crate::content::options::is_option;
-use crate::content::raw::is_blank;
+use crate::content::raw::{is_blank, is_option};
 
 /// Fields that are refused, each with the reason and the remedy.
 const RESERVED: [(&[&str], &str); 5] = [
