@@ -13,6 +13,17 @@ fn every_member_has_its_paragraph() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_tree_in_the_readme_has_every_service() -> anyhow::Result<()> {
+    let text = read("README.md")?;
+    for member in members()? {
+        if let Some(name) = member.folder.strip_prefix("services/") {
+            assert!(text.contains(&format!("\n  {name}/ ")), "the tree in README.md lacks {name}");
+        }
+    }
+    Ok(())
+}
+
 /// The folders that headings of the third level name: "### `crates/queue`".
 fn sections(text: &str) -> BTreeSet<&str> {
     text.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`')).collect()

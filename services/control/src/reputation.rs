@@ -1,6 +1,6 @@
 //! The gRPC service `Reputation`: shows how senders stand, and sets the policies of the guard (ADR 61).
 //!
-//! Counts nothing itself: the guard in feedback stores its results in JetStream, so this needs no message log.
+//! Counts nothing itself: the guard (`follow/guard.rs`) stores its results in JetStream, so this needs no message log.
 
 pub(crate) mod blocklists;
 mod checks;

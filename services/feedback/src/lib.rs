@@ -11,7 +11,6 @@
 //!
 //! It also sums up [`dmarc`] reports, and checks sources and domains against [`blocklists`].
 //!
-//!
 //! Invariants: it never relays and never sends mail. A forged return path is refused at RCPT,
 //! before anything is stored.
 

@@ -285,9 +285,8 @@ pub(super) async fn find(client: &ApiClient, name: &str) -> Result<Vec<Tenant>, 
     let mut tenants = client.tenants().await?;
     tenants.retain(|tenant| name.is_empty() || tenant.name == name);
     if tenants.is_empty() && !name.is_empty() {
-        let problem = format!(
-            "--tenant: this key has access to no tenant {name}; see: postrider tenant list"
-        );
+        let problem =
+            format!("tenant: this key has access to no tenant {name}; see: postrider tenant list");
         return Err(Status::not_found(problem));
     }
     Ok(tenants)

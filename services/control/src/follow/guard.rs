@@ -6,8 +6,8 @@
 //! Invariant: each batch of events counts once, wherever a process is killed. A tenant's record has the cursor that its
 //! counts reach to, and is replaced only at the revision that was read. The position is stored after all of them.
 
+mod counted;
 mod hold;
-mod outcome;
 mod pause;
 mod tally;
 
@@ -29,7 +29,7 @@ use reputation::guard::{
 use runtime::Tasks;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::outcome::{Counted, is_released, step};
+use self::counted::{Counted, is_released, step};
 use self::pause::Pauses;
 use self::tally::Tally;
 

@@ -1,4 +1,4 @@
-//! The guard's records, as ingest reads and changes them.
+//! The guard's records, as the API reads and changes them.
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use queue::{ChangeError, Cursor};
 use records::Directory;
 use reputation::guard::{Finding, GuardRecord, Policy, TenantResults, results_key};
 
-use super::outcome::Counted;
+use super::counted::Counted;
 
 pub(super) struct Tally {
     tenant: Tenant,
