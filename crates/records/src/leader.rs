@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use model::{Clock, Timestamp};
-use queue::{BucketName, ChangeError};
+use queue::BucketName;
 use runtime::{Shutdown, Tasks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -126,8 +126,6 @@ impl Candidate {
                     continue;
                 }
                 Ok(false) => (ends_at, has_warned) = (began, false),
-                // The watch will soon show who has written it.
-                Err(error) if matches!(error.downcast_ref(), Some(ChangeError::Outdated)) => {}
                 Err(_) if has_warned => {}
                 Err(error) => {
                     has_warned = true;
@@ -148,17 +146,17 @@ impl Candidate {
 
     /// Stores the lease of this process. Returns `false` if another process has it.
     async fn claim(&self) -> anyhow::Result<bool> {
-        let (now, stored) = (self.clock.now(), self.leases.get(self.service));
-        let revision = stored.as_ref().map(|record| record.revision);
-        if stored
-            .and_then(|record| record.value.ok())
-            .is_some_and(|lease| lease.excludes(self.id, now))
-        {
+        let now = self.clock.now();
+        let cached = self.leases.get(self.service).and_then(|record| record.value.ok());
+        if cached.is_some_and(|lease| lease.excludes(self.id, now)) {
             return Ok(false);
         }
-        let lease = Lease { holder: self.id, until: now + LEASE };
-        self.leases.put(self.service, &lease, revision).await?;
-        Ok(true)
+        // The bucket decides, not the cache: a nats-server may have lost the revision that the cache has.
+        let take = |stored: Option<&Lease>| match stored {
+            Some(lease) if lease.excludes(self.id, now) => Err(()),
+            Some(_) | None => Ok(Lease { holder: self.id, until: now + LEASE }),
+        };
+        Ok(self.leases.update(self.service, take).await?.is_ok())
     }
 
     async fn release(&self) -> anyhow::Result<()> {

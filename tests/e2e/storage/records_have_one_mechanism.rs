@@ -1,13 +1,15 @@
 //! A process has one vital watch for each bucket. No write loses another, or replaces a record that it cannot read.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use model::{Clock, SystemClock};
 use postrider::local::Service;
 use queue::{BucketName, ChangeError, Queue};
-use records::{Directory, Kind, Records};
+use records::{Directory, Kind, Leader, Records};
 use runtime::{Shutdown, Tasks};
 use tests::{Cluster, PATIENCE, Setup, eventually};
 use tokio::time::timeout;
@@ -75,6 +77,25 @@ async fn a_watch_that_fails_ends_the_services() -> anyhow::Result<()> {
     queue.bucket(Count::BUCKET).put("a", "panic".into(), None).await?;
     timeout(PATIENCE, services.requested()).await.context("the services go on")?;
     assert!(background.failure().is_some());
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_leader_renews_a_lease_that_the_server_has_lost() -> anyhow::Result<()> {
+    let (cluster, queue) = empty_queue().await?;
+    let (watches, tasks) = (Tasks::new(Shutdown::default()), Tasks::new(Shutdown::default()));
+    let (records, bucket) = (records_in(&queue, &watches), queue.bucket(BucketName::Leaders));
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let leader = Leader::start(&records, "test", &clock, &tasks).await;
+    timeout(PATIENCE, leader.during(async {})).await.context("nobody leads")?;
+
+    // No watch reports a lost write.
+    watches.shutdown().request();
+    watches.finish(PATIENCE).await?;
+    bucket.remove("test", None).await?;
+    eventually("the lease is stored again", PATIENCE, async || Ok(bucket.read("test").await?))
+        .await?;
+    tasks.shutdown().request();
     cluster.finish().await
 }
 
