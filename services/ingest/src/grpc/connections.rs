@@ -211,7 +211,9 @@ pub(crate) async fn serve(
 ) {
     let connections = Arc::new(Connections::new(max_connections(memory)));
     for number in 0.. {
+        // A shutdown during the start leaves the records incomplete, so no client that has waited may be served.
         let accepted = tokio::select! {
+            biased;
             () = tasks.shutdown().requested() => return,
             accepted = listener.accept() => accepted,
         };
@@ -332,6 +334,19 @@ mod tests {
         let peer = connections.enter(number).unwrap();
         peer.belongs_to(&tenant.parse().unwrap());
         peer
+    }
+
+    #[tokio::test]
+    async fn a_client_that_has_waited_for_the_start_is_not_served_after_the_shutdown() {
+        for _ in 0..20 {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let _client = tokio::net::TcpStream::connect(address).await.unwrap();
+            let tasks = Tasks::new(Shutdown::default());
+            tasks.shutdown().request();
+            serve(listener, None, Router::new(), 1 << 20, &tasks).await;
+            assert_eq!(tasks.finish(Duration::MAX).now_or_never(), Some(Ok(())));
+        }
     }
 
     #[test]
