@@ -5,6 +5,7 @@
 //! Invariant: erasures apply when a batch is [decoded](Batch::decode), not when it arrives. So decode it last, right
 //! before its events are stored or shown.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,7 +129,7 @@ impl Feed {
     }
 
     /// Passes events to `apply` until `stop`, and gives it the time `drain` to finish. All processes with the same `name`
-    /// share the batches. A batch comes again until `apply` returns `true`.
+    /// share the batches. A batch comes again until `apply` returns `true`, also after a panic.
     pub async fn share<F, Applied>(
         &self,
         name: &str,
@@ -142,7 +143,8 @@ impl Feed {
         let stop = stop.shared();
         let reading = async {
             loop {
-                let decode_and_apply = |payloads: Vec<Bytes>| apply(self.view.decode(payloads));
+                let decode_and_apply =
+                    |payloads: Vec<Bytes>| is_applied(name, apply(self.view.decode(payloads)));
                 if let Err(error) = self.reader.project(name, stop.clone(), decode_and_apply).await
                 {
                     tracing::warn!(%error, name, "projection of events interrupted, resuming");
@@ -211,9 +213,32 @@ impl View {
     }
 }
 
+/// Counts a panic as a failure. Otherwise the same batch would end each process in turn, and stop all mail.
+async fn is_applied(name: &str, applying: impl Future<Output = bool>) -> bool {
+    let Ok(is_applied) = AssertUnwindSafe(applying).catch_unwind().await else {
+        tracing::error!(
+            reader = name,
+            "reader of events panicked, trying these events again later"
+        );
+        return false;
+    };
+    is_applied
+}
+
 fn decode(payload: Bytes) -> Vec<Event> {
     api::decode_batch(payload).unwrap_or_else(|error| {
         tracing::error!(%error, "batch of events is not readable, skipping it");
         Vec::new()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn events_that_make_a_reader_panic_are_not_applied() {
+        assert!(is_applied("reader", async { true }).await);
+        assert!(!is_applied("reader", async { panic!("no") }).await);
+    }
 }

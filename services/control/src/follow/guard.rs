@@ -119,7 +119,12 @@ impl Guard {
                 tokio::select! {
                     biased;
                     () = &mut review => break,
-                    batch = batches.try_next() => self.count(&mut lead, &batch?.context("read events")?),
+                    batch = batches.try_next() => {
+                        let batch = batch?.context("read events")?;
+                        // The next leader would read the same batch, so a panic would end every ingest in turn.
+                        let counting = async { self.count(&mut lead, &batch) };
+                        runtime::contain("count events", counting).await;
+                    }
                 }
             }
             if Instant::now() >= sweep_at {
