@@ -23,6 +23,13 @@ async fn a_patch_changes_only_what_it_names() -> anyhow::Result<()> {
     for (body, expected) in [
         (json!({ "quotas": { "max_recipients": 0 } }), json!([9, 0, true])),
         (json!({ "withoutSubjects": false }), json!([9, 0, false])),
+        (json!({ "quotas": {}, "without_subjects": true }), json!([9, 0, true])),
+        (json!({ "quotas": null }), json!([0, 0, true])),
+        (
+            json!({ "quotas": { "maxRecipients": 5 }, "without_subjects": null }),
+            json!([0, 5, false]),
+        ),
+        (json!({ "tenant": { "quotas": { "messagesPerDay": "7" } } }), json!([7, 5, false])),
         (json!({ "update_mask": "quotas", "without_subjects": true }), json!([0, 0, false])),
     ] {
         assert_eq!(settings(&admin.call(PATCH, &body).await?), expected, "{body}");
@@ -32,6 +39,7 @@ async fn a_patch_changes_only_what_it_names() -> anyhow::Result<()> {
     for (caller, body, reason) in [
         (&admin, first, "OUTDATED"),
         (&admin, json!({}), "INVALID_FIELD"),
+        (&admin, json!({ "tracking": {} }), "INVALID_FIELD"),
         (&admin, json!({ "update_mask": "quota" }), "INVALID_FIELD"),
         (&acme, json!({ "tracking": tracking, "links_are_blocked": false }), "ADMIN_KEY_NEEDED"),
         (&acme, json!({ "tracking": tracking, "counted_tags": [] }), "API_KEY_SCOPE"),

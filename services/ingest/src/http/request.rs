@@ -81,6 +81,9 @@ impl Head {
     /// Builds message number `index` of the call.
     fn message(&self, body: &[u8], index: usize) -> Result<DynamicMessage, JsonError> {
         let mut object = parse(body)?;
+        if self.endpoint.method == Method::PATCH {
+            inline_tenant(&mut object)?;
+        }
         for (name, value) in self.query()? {
             set(&mut object, &name, value, "the query")?;
         }
@@ -251,8 +254,19 @@ fn well_formed(json: &[u8]) -> Vec<u8> {
     mended
 }
 
+/// Moves the fields of an object `tenant` to the top level, where the path puts the name. The standard mapping of
+/// protobuf writes a request so.
+fn inline_tenant(object: &mut Object) -> Result<(), JsonError> {
+    let Some(Value::Object(tenant)) = object.get_mut("tenant") else {
+        return Ok(());
+    };
+    let fields = std::mem::take(tenant);
+    object.remove("tenant");
+    fields.into_iter().try_for_each(|(name, value)| set(object, &name, value, "the object tenant"))
+}
+
 /// Gives a PATCH without a mask the fields that it has, as in a JSON merge patch (RFC 7396). An object stands for the
-/// fields in it, and an empty one for all of them.
+/// fields in it. So an empty one changes nothing: clients send it when they leave out `undefined`, 0 or `false`.
 fn add_mask(object: &mut Object) {
     const MASK: &str = "update_mask";
     object.retain(|name, value| {
@@ -263,9 +277,7 @@ fn add_mask(object: &mut Object) {
     }
     let paths = object.iter().flat_map(|(name, value)| match value {
         // The name is repeated, so its length is limited.
-        Value::Object(inner) if !inner.is_empty() => {
-            inner.keys().map(|field| format!("{name:.64}.{field}")).collect()
-        }
+        Value::Object(inner) => inner.keys().map(|field| format!("{name:.64}.{field}")).collect(),
         _ => vec![name.clone()],
     });
     let mask = paths.collect::<Vec<_>>().join(",");
