@@ -107,6 +107,27 @@ impl Queue {
         Ok(())
     }
 
+    /// Awaits `loading`, which reads from the streams. Creates those that a server loses meanwhile, because a process
+    /// that is still starting does not watch them yet.
+    pub async fn set_up_during<T>(&self, loading: impl Future<Output = T>) -> T {
+        const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+        let mending = async {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                if self.missing().await.is_ok_and(|missing| !missing.is_empty()) {
+                    tracing::error!("a nats-server has lost its data, creating the streams again");
+                    if let Err(error) = self.set_up().await {
+                        tracing::warn!(%error, "streams not created yet, trying again");
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            loaded = loading => loaded,
+            never = Box::pin(mending) => never,
+        }
+    }
+
     /// How far the queue's clock is ahead of this machine's.
     pub async fn clock_difference(&self) -> Result<jiff::SignedDuration, QueueError> {
         time::difference(&self.client, EVENTS).await

@@ -53,7 +53,7 @@ impl Records {
     /// All records of a kind, once they are loaded. They stay up to date. After the shutdown, some may be missing.
     pub async fn follow<K: Kind>(&self) -> Directory<K> {
         let directory = self.directory::<K>();
-        self.0.shutdown.token().run_until_cancelled(directory.loaded()).await;
+        self.load(directory.loaded()).await;
         directory
     }
 
@@ -66,13 +66,13 @@ impl Records {
 
     /// The cancelled jobs, as [`follow`](Self::follow) returns records.
     pub async fn cancellations(&self) -> Cancellations {
-        let Shared { queue, tasks, shutdown, cancellations, .. } = &*self.0;
+        let Shared { queue, tasks, cancellations, .. } = &*self.0;
         let cancellations = cancellations.get_or_init(|| {
             let (cancellations, following) = queue.cancellations();
             tasks.keep("cancellations", following);
             cancellations
         });
-        shutdown.token().run_until_cancelled(cancellations.loaded()).await;
+        self.load(cancellations.loaded()).await;
         cancellations.clone()
     }
 
@@ -86,6 +86,11 @@ impl Records {
             () = bucket.follow(move |update| dispatch.apply(update)) => {}
         }
         directory
+    }
+
+    async fn load(&self, loaded: impl Future<Output = ()>) {
+        let Shared { queue, shutdown, .. } = &*self.0;
+        shutdown.token().run_until_cancelled(queue.set_up_during(loaded)).await;
     }
 
     fn directory<K: Kind>(&self) -> Directory<K> {

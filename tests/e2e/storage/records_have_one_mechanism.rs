@@ -69,10 +69,24 @@ async fn all_services_share_one_watch_for_each_bucket() -> anyhow::Result<()> {
     cluster.finish().await
 }
 
+/// The nats-server has lost its data after the process has set the queue up, and before it has loaded its records.
+#[tokio::test]
+async fn a_start_does_not_wait_for_a_bucket_that_nobody_creates() -> anyhow::Result<()> {
+    let cluster = Setup::new(PROGRAM).saying_anything().start().await?;
+    let queue = Queue::connect(broker::settings(cluster.nats_url()?)).await?;
+    assert!(queue.missing().await?.contains("KV_webhooks"));
+    let tasks = Tasks::new(Shutdown::default());
+    let counts: Directory<Count> = timeout(PATIENCE, records_in(&queue, &tasks).follow()).await?;
+    counts.set("test", &Count(1)).await?;
+    tasks.shutdown().request();
+    cluster.finish().await
+}
+
 #[tokio::test]
 async fn a_watch_that_fails_ends_the_services() -> anyhow::Result<()> {
     let (cluster, queue) = empty_queue().await?;
-    let (background, services) = (Tasks::new(Shutdown::default()), Shutdown::default());
+    let services = Shutdown::default();
+    let background = Tasks::outliving(&services);
     Records::new(&queue, &background, &services).follow::<Count>().await;
     queue.bucket(Count::BUCKET).put("a", "panic".into(), None).await?;
     timeout(PATIENCE, services.requested()).await.context("the services go on")?;

@@ -20,7 +20,7 @@ pub(crate) async fn follow(queue: &Queue, tasks: &Tasks, shutdown: &Shutdown) ->
     let mut loading = loaded.subscribe();
     tokio::select! {
         // Fails only if the sender were gone, and this function holds it.
-        _ = loading.wait_for(|loaded| *loaded) => {}
+        () = queue.set_up_during(async { drop(loading.wait_for(|loaded| *loaded).await) }) => {}
         () = shutdown.requested() => {}
     }
     tracing::debug!(suppressions = known.count(), "suppression list loaded");
