@@ -152,7 +152,11 @@ impl Admin for AdminService {
             .map_or(("", 0), |tenant| (tenant.name.as_str(), tenant.revision));
         let name = caller.one_tenant(name)?;
         let changes = settings::check(request, key.as_deref(), &self.features)?;
-        self.tenants.change(&name, &changes, revision).await.map(Response::new)
+        let mut tenant = self.tenants.change(&name, &changes, revision).await?;
+        if key.is_some_and(|key| !key.scopes.contains(&model::Scope::Read)) {
+            (tenant.quotas, tenant.keys, tenant.domains) = Default::default();
+        }
+        Ok(Response::new(tenant))
     }
 
     async fn remove_tenant(

@@ -70,6 +70,7 @@ async fn tenants_are_isolated() -> anyhow::Result<()> {
 
     nobody_sees_others(&acme, &globex).await?;
     no_key_outgrows_its_creator(&cluster.anonymous()?, &acme).await?;
+    a_change_shows_no_more_than_a_key_may_read(&cluster.anonymous()?, &acme).await?;
     cluster.finish().await
 }
 
@@ -191,6 +192,23 @@ async fn nobody_sees_others(acme: &Api, globex: &Api) -> anyhow::Result<()> {
     let stolen = globex.admin().create_key(key("stolen", Scope::Send, WEBSITE)).await;
     let code = stolen.map_err(|status| status.code()).map(drop);
     assert_eq!(code, Err(Code::InvalidArgument));
+    Ok(())
+}
+
+async fn a_change_shows_no_more_than_a_key_may_read(
+    anybody: &Api,
+    acme: &Api,
+) -> anyhow::Result<()> {
+    let secret = "a key that may only manage webhooks";
+    acme.admin().create_key(key("hooks", Scope::Webhooks, secret)).await?;
+    for (caller, may_read) in [(acme, true), (&anybody.clone().with_key(secret)?, false)] {
+        let change =
+            UpdateTenantRequest::new("acme", &["counted_tags"], api::v1::Tenant::default());
+        let tenant = caller.admin().update_tenant(change).await?.into_inner();
+        let is_shown =
+            [tenant.quotas.is_some(), !tenant.keys.is_empty(), !tenant.domains.is_empty()];
+        assert_eq!(is_shown, [may_read; 3], "{tenant:?}");
+    }
     Ok(())
 }
 
