@@ -1,14 +1,18 @@
 //! The certificate authorities that TLS clients trust.
 
+use std::sync::LazyLock;
+
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 
 /// Mozilla's authorities and this machine's. Mozilla's are built in, so a container needs no list. The machine's add
 /// those of a company; `SSL_CERT_FILE` and `SSL_CERT_DIR` say where they are.
 ///
-/// Reads files, and skips what it cannot read.
+/// Reads the files once for each process, and skips what it cannot read.
 pub fn authorities() -> RootCertStore {
-    built_in_and(rustls_native_certs::load_native_certs().certs)
+    static ROOTS: LazyLock<RootCertStore> =
+        LazyLock::new(|| built_in_and(rustls_native_certs::load_native_certs().certs));
+    ROOTS.clone()
 }
 
 fn built_in_and(of_machine: Vec<CertificateDer<'static>>) -> RootCertStore {
