@@ -156,7 +156,7 @@ fn observe(queue: &Queue, sites: Sites, health: ServiceHealth, metrics: Metrics,
         Readiness::ready_if(queue.is_connected(), problem)
     };
     let until = tasks.shutdown().clone();
-    tasks.spawn("measure sites", site_counts::follow(metrics, sites, until));
+    tasks.keep_draining("measure sites", site_counts::follow(metrics, sites, until));
     let until = tasks.shutdown().clone();
     tasks.keep_draining("report readiness", health.follow(check, until));
 }

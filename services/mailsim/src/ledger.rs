@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_one_line_of_plain_json() {
-        expect_test::expect![[r#"{"time":"1970-01-01T00:00:00Z","provider":"gmail","session":"s","client":null,"ehlo_name":"","sender":"","recipient":"a@b.example","message_id":"1@example.com","size":3,"sha256":"ab","tls":null,"require_tls":false,"code":250,"reply":"250 2.0.0 ok","outcome":"accepted"}"#]]
+        expect_test::expect![[r#"{"time":"1970-01-01T00:00:00Z","provider":"gmail","session":"s","client":"127.0.0.1","ehlo_name":"","sender":"","recipient":"a@b.example","message_id":"1@example.com","size":3,"sha256":"ab","tls":null,"require_tls":false,"code":250,"reply":"250 2.0.0 ok","outcome":"accepted"}"#]]
             .assert_eq(&serde_json::to_string(&entry("a@b.example")).unwrap());
     }
 }

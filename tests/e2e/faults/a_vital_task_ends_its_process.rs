@@ -7,7 +7,7 @@ use crate::PROGRAM;
 
 /// A service, and one of its tasks. Each of the sets of tasks that a process has is here.
 const TASKS: [(&str, &str); 10] = [
-    ("ingest", "follow directory"),
+    ("ingest", "directory"),
     ("ingest", "guard"),
     ("ingest", "smtp listener"),
     ("ingest", "record events"),

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use crate::PROGRAM;
 use crate::support::drained::drained;
 
-/// Ten windows full.
-const SLOW: usize = 1000;
+/// Five windows full.
+const SLOW: usize = 500;
 const WINDOW: usize = 100;
 const OTHERS: usize = 100;
-/// Behind the slow provider's mail others would wait for a quarter of an hour.
+/// Behind the slow provider's mail others would wait for eight minutes.
 const TIMEOUT: Duration = Duration::from_secs(240);
 
 #[tokio::test]

@@ -75,7 +75,10 @@ async fn hold_through(fault: Fault) -> anyhow::Result<()> {
     let api = cluster.api(0)?;
     let mut events = api.events().await?;
     let mut books = Books::default();
-    let letters = (0..MESSAGES).map(|number| letter(&format!("customer@d{number}.gmail.example")));
+    // The domains spread the mail over the lanes. Looking one up costs more than sending a message.
+    let domains = sized(100, MESSAGES);
+    let letters = (0..MESSAGES)
+        .map(|number| letter(&format!("customer{number}@d{}.gmail.example", number % domains)));
     submit_all(&api, letters, |answer| books.accepted(answer)).await?;
     // The workers start after the submissions, which a busy machine accepts more slowly than the limit sends.
     cluster.start_workers(2).await?;

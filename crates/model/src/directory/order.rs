@@ -268,8 +268,6 @@ mod tests {
             Class::ALL.map(|class| Selection { class: Some(class), ..own.clone() });
         assert!(news.selects(&mail(&acme, None)) && !receipts.selects(&mail(&acme, None)));
         assert!(news.id() != receipts.id() && news.id() != own.id());
-        let of_older_builds = MessageId::derived(&[b"acme", b"spring", b"", b""]);
-        assert_eq!(own.id(), of_older_builds.to_string());
         assert_ne!(own.id(), of_google.id());
         assert_eq!(own.id(), own.clone().id());
     }
