@@ -136,6 +136,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   message_log/the_log_equals_the_ledger \
   operate/top_answers_at_once \
   operate/waiting_mail_is_counted \
+  send/a_reply_affects_only_its_message \
   send/outbound_smtp_smuggling_fails \
   smtp_in/a_slow_smtp_client_delays_no_other \
   smtp_in/inbound_smtp_smuggling_fails \
@@ -143,6 +144,7 @@ PROOF_FILES = $(patsubst %,tests/e2e/%.rs, \
   sources/mail_leaves_from_its_pool \
   storage/a_backlog_costs_little \
   storage/large_bodies_leave_the_store \
+  submit/no_client_exhausts_memory \
   webhooks/no_webhook_is_lost)
 TESTS ?= $(patsubst %.rs,%::,$(notdir $(PROOF_FILES)))
 

@@ -24,7 +24,7 @@ async fn erasing_escapes_no_guard() -> anyhow::Result<()> {
     cluster.stack()?.start_feedback().await?;
     cluster.stack()?.add_domain(0, "acme.example").await?;
     start_events(&mut cluster, "events").await?;
-    cluster.logged("feedback", "guard leading").await?;
+    cluster.logged("ingest", "guard leading").await?;
     let key = create_key(&cluster, "legal --tenant acme --scope read --scope erase").await?;
     let (api, http) = (cluster.api(0)?, Http::new(&cluster.url()?, &key)?);
 

@@ -13,7 +13,7 @@ use api::v1::{BounceClass, Event, EventKind, SubmitRequest};
 use futures_util::StreamExt as _;
 use mailsim::config::{RawProvider, Tls};
 use mailsim::ledger::{Entry, Outcome};
-use tests::{Setup, deliver_all, letter, provider};
+use tests::{Setup, deliver_all, letter, provider, sized};
 use tokio::time::timeout;
 
 use crate::PROGRAM;
@@ -38,9 +38,13 @@ struct Case {
 }
 
 fn cases() -> Vec<Case> {
-    let said = REPLIES.lines().flat_map(|reply| WAYS.map(|way| format!("{way}{reply}")));
-    let all: Vec<String> = said.chain(["hang".into(), "cut".into(), "cut 3".into()]).collect();
     let of = |(at, command): (usize, &'static str)| {
+        // In `make test`, the ways take turns. `make proof` and the SMTP client's own tests try each with every reply.
+        let said = REPLIES.lines().enumerate().flat_map(|(line, reply)| {
+            let ways = WAYS.iter().cycle().skip(line + at).take(sized(1, WAYS.len()));
+            ways.map(move |way| format!("{way}{reply}"))
+        });
+        let all: Vec<String> = said.chain(["hang".into(), "cut".into(), "cut 3".into()]).collect();
         let case = move |(number, what): (usize, &String)| Case {
             command,
             what: what.clone(),

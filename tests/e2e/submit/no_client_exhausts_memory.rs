@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use ingest::config::{ListenerTls, RawNetwork};
-use tests::{Api, Assault, Cluster, Setup, letter, meter, number};
+use tests::{Api, Assault, Cluster, Setup, letter, meter, number, sized};
 use tokio::time::Instant;
 
 use crate::PROGRAM;
@@ -16,8 +16,8 @@ const SHORT: u64 = 10;
 const CONNECTIONS: usize = 3;
 /// `ingest.memory`, in MiB.
 const MEMORY: f64 = 512.0;
-/// Seconds that the attack may cost others.
-const DELAY: f64 = 0.25;
+/// Seconds that the attack may cost others: on a busy machine, and in `make proof`.
+const DELAY: [f64; 2] = [5.0, 0.25];
 /// Between one call and the next.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -35,7 +35,7 @@ async fn no_client_exhausts_memory() -> anyhow::Result<()> {
     println!("p95 {waited:.3} s under attack, {usual:.3} s beside it; ingest took {peak:.0} MiB");
     ensure!(peak < MEMORY, "ingest took {peak:.0} MiB");
     ensure!(
-        waited < usual + DELAY,
+        waited < usual + sized(DELAY[0], DELAY[1]),
         "others waited {waited:.3} s, and {usual:.3} s where nobody attacks"
     );
     attacked.finish().await?;

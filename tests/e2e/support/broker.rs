@@ -44,7 +44,8 @@ pub(crate) async fn streams(url: &str) -> anyhow::Result<BTreeMap<String, Info>>
 /// The streams that hold anything, and how many messages. The suppression list has a record from the beginning.
 pub(crate) async fn occupied(url: &str) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut streams = streams(url).await?;
-    streams.remove("SUPPRESSIONS");
+    // These have entries from the start.
+    streams.retain(|name, _| !["SUPPRESSIONS", "KV_guard", "KV_leaders"].contains(&name.as_str()));
     let counts = streams.into_iter().map(|(name, info)| (name, info.state.messages));
     Ok(counts.filter(|(_, messages)| *messages > 0).collect())
 }
