@@ -61,8 +61,9 @@ impl Window {
         if counts.messages() > 0 {
             self.make_room(sent_at);
         }
-        let mut periods = self.periods.iter_mut();
-        if let Some((_, sum)) = periods.rfind(|(start, _)| *start <= sent_at) {
+        // The time of a delivery can come from the message log, which has dropped its nanoseconds.
+        let has_begun = |start: &Timestamp| start.as_microsecond() <= sent_at.as_microsecond();
+        if let Some((_, sum)) = self.periods.iter_mut().rfind(|(start, _)| has_begun(start)) {
             *sum += counts;
         }
     }
