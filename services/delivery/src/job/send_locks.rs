@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use model::Job;
 use parking_lot::{Mutex, MutexGuard};
 use redis_state::History;
@@ -20,7 +21,7 @@ use crate::judge::Disposition;
 const LOCKED_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The delay before a failed request is repeated. Redis may only have been slow.
 const REDIS_RETRY_DELAY: Duration = Duration::from_millis(1200);
-/// The timeout with [`Retry::Never`]. It is short, because the job already has its token.
+/// The timeout with [`Retry::Never`] while Redis is down. It is short, because the job already has its token.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
 /// A lock is not relied on during the last 1/`MARGIN` of its TTL.
 const MARGIN: u32 = 3;
@@ -31,7 +32,7 @@ pub(crate) struct SendLocks {
     history: History,
     /// The lifetime of a lock. A job waits this long if its worker dies before sending it.
     ttl: Duration,
-    /// Whether the last call of `try_lock_twice` failed. The next call then does not retry.
+    /// Whether the last request for a lock has failed. The next one then waits less, and is not repeated.
     redis_is_down: AtomicBool,
 }
 
@@ -149,33 +150,42 @@ impl SendLocks {
 
     /// Whether Redis granted the lock. `None` if it did not answer.
     async fn try_lock(&self, job: &Job, retry: Retry) -> Option<bool> {
-        match retry {
-            Retry::Never => {
-                let locking = self.history.acquire_send_lock(job.id, self.ttl);
-                tokio::time::timeout(SHORT_TIMEOUT, locking).await.ok()?.ok()
+        let request = || self.history.acquire_send_lock(job.id, self.ttl).map(Result::ok);
+        let answer = match (retry, self.redis_is_down.load(Ordering::Relaxed)) {
+            (Retry::Never, true) => {
+                tokio::time::timeout(SHORT_TIMEOUT, request()).await.ok().flatten()
             }
-            Retry::Once => self.try_lock_twice(job).await,
-        }
-    }
-
-    /// Requests the lock. Retries once after an error, unless Redis is known to be down.
-    async fn try_lock_twice(&self, job: &Job) -> Option<bool> {
-        let mut answer = self.history.acquire_send_lock(job.id, self.ttl).await;
-        if let Err(error) = &answer
-            && !self.redis_is_down.load(Ordering::Relaxed)
-        {
-            tracing::debug!(job = %job.id, %error, "send lock not obtained, trying again");
-            tokio::time::sleep(REDIS_RETRY_DELAY).await;
-            answer = self.history.acquire_send_lock(job.id, self.ttl).await;
-        }
-        self.redis_is_down.store(answer.is_err(), Ordering::Relaxed);
-        answer.ok()
+            // A busy Redis is not down: its late answer can prevent a duplicate.
+            (Retry::Never, false) | (Retry::Once, true) => request().await,
+            (Retry::Once, false) => match request().await {
+                None => {
+                    tracing::debug!(job = %job.id, "send lock not obtained, trying again");
+                    tokio::time::sleep(REDIS_RETRY_DELAY).await;
+                    request().await
+                }
+                answer => answer,
+            },
+        };
+        self.redis_is_down.store(answer.is_none(), Ordering::Relaxed);
+        answer
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_redis_that_has_not_failed_gets_its_full_time_to_answer() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, settings) =
+            (format!("redis://{}", silent.local_addr().unwrap()), redis_state::Settings::default());
+        let (deadline, began) = (settings.deadline, Instant::now());
+        let locks =
+            SendLocks::new(History::connect(&url, settings).unwrap(), Duration::from_secs(30));
+        assert_eq!(locks.try_lock(&crate::judge::tests::job(), Retry::Never).await, None);
+        assert!(began.elapsed() >= deadline && locks.redis_is_down.into_inner());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_denied_lock_stays_invalid() {
