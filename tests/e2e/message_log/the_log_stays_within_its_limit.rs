@@ -30,6 +30,8 @@ async fn the_log_stays_within_its_limit() -> anyhow::Result<()> {
     let setup = Setup::new(PROGRAM).tenant("globex").administered();
     let setup = setup.with_postgres().allowing("event left out of the message log");
     let setup = setup.allowing("content of a message not kept");
+    // The flood can be faster than the removal of old data.
+    let setup = setup.allowing("message log is at message_log.max_bytes, waiting for space");
     let setup = setup.configured(|config| config.message_log.max_bytes = LIMIT.to_string());
     let mut cluster = setup.start_with(1).await?;
     let stream = jetstream::new(async_nats::connect(cluster.nats_url()?).await?);
