@@ -70,7 +70,7 @@ async fn tenants_are_isolated() -> anyhow::Result<()> {
 
     nobody_sees_others(&acme, &globex).await?;
     no_key_outgrows_its_creator(&cluster.anonymous()?, &acme).await?;
-    a_change_shows_no_more_than_a_key_may_read(&cluster.anonymous()?, &acme).await?;
+    a_change_shows_no_more_than_a_key_may_read(&admin, &acme).await?;
     cluster.finish().await
 }
 
@@ -195,13 +195,11 @@ async fn nobody_sees_others(acme: &Api, globex: &Api) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn a_change_shows_no_more_than_a_key_may_read(
-    anybody: &Api,
-    acme: &Api,
-) -> anyhow::Result<()> {
+async fn a_change_shows_no_more_than_a_key_may_read(admin: &Api, acme: &Api) -> anyhow::Result<()> {
     let secret = "a key that may only manage webhooks";
-    acme.admin().create_key(key("hooks", Scope::Webhooks, secret)).await?;
-    for (caller, may_read) in [(acme, true), (&anybody.clone().with_key(secret)?, false)] {
+    let hooks = CreateKeyRequest { tenant: "acme".into(), ..key("hooks", Scope::Webhooks, secret) };
+    admin.admin().create_key(hooks).await?;
+    for (caller, may_read) in [(admin, true), (&acme.clone().with_key(secret)?, false)] {
         let change =
             UpdateTenantRequest::new("acme", &["counted_tags"], api::v1::Tenant::default());
         let tenant = caller.admin().update_tenant(change).await?.into_inner();
