@@ -15,7 +15,7 @@ for tool in docker podman buildah; do
     elif ! problem=$("$tool" info 2>&1 >/dev/null); then
         problems+=("$tool does not work here: ${problem%%$'\n'*}")
     else
-        echo "building $image with $tool, which takes ten minutes or more" >&2
+        echo "building $image with $tool, which takes half an hour or more on two cores" >&2
         exec "$tool" build ${PLATFORM:+--platform "$PLATFORM"} --file deploy/Dockerfile --build-arg "POSTRIDER_COMMIT=$commit" --tag "$image" .
     fi
 done

@@ -21,7 +21,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
+    timeout-minutes: 90
     # The builder of deploy/Dockerfile. A binary built on the runner would need a newer C library than the image has.
     container: rust:1.95-bookworm
     steps:
