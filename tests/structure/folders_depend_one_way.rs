@@ -39,7 +39,7 @@ const DELIVERY: Arrows = &[
     ("metrics",    "job sources"),
     ("policy",     "config connect sources metrics"),
     ("site",       "config job sources"),
-    ("settle",     "judge job metrics site"),
+    ("settle",     "judge job metrics"),
     ("session",    "judge job message connect site settle limiter"),
     ("sites",      "judge config job sources metrics connect site session limiter"),
     ("pull",       "judge config job sources policy settle sites"),

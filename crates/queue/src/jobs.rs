@@ -2,3 +2,4 @@
 
 pub(crate) mod publish;
 pub(crate) mod pull;
+pub(crate) mod recall;

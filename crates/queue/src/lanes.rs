@@ -4,3 +4,4 @@ pub(crate) mod lane;
 pub(crate) mod map;
 pub(crate) mod own;
 mod owners;
+pub(crate) mod waitlist;

@@ -6,7 +6,7 @@
 //! [`Queue`] connects, with [`Settings`], and hands out everything else:
 //!
 //! - `lanes`: which lane a job waits in, and which worker pulls it.
-//! - `jobs`: publishes jobs ([`Publisher`]) and pulls them ([`Puller`]).
+//! - `jobs`: publishes jobs ([`Publisher`]), pulls them ([`Puller`]), and recalls postponed ones ([`Waitlists`]).
 //! - `stores`: the streams and buckets for events, bodies, records, suppressions, reports and webhooks.
 //! - `inspect`: counts and finds waiting mail without pulling it.
 //! - `cluster`: lets the processes of an installation find and query each other.
@@ -44,13 +44,16 @@ pub use inspect::census::{Census, Place, Scope};
 pub use inspect::selected::IsSelected;
 pub use jobs::publish::Publisher;
 pub use jobs::publish::scheduled_batch::{Batching, ScheduledBatch};
+pub use jobs::publish::schedules::Due;
 pub use jobs::publish::waiting::PendingSchedule;
 pub use jobs::pull::job_lease::JobLease;
 pub use jobs::pull::job_leases::{JobLeases, LeaseHandle};
 pub use jobs::pull::{Pulled, PulledMessage, Puller};
+pub use jobs::recall::{Recall, Recalled, WaitlistReader, Waitlists};
 pub use lanes::lane::{Lane, Stage};
 pub use lanes::map::LaneMap;
 pub use lanes::own::{LaneName, LaneNameError, OwnLanes};
+pub use lanes::waitlist::{Tag, Waitlist};
 pub use nats::dial::{AddressError, check_monitor, check_servers};
 pub use queue::Queue;
 pub use settings::{Settings, SyncPolicy};

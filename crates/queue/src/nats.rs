@@ -5,6 +5,7 @@ pub(crate) mod commit;
 pub(crate) mod connection;
 pub(crate) mod dial;
 pub(crate) mod group;
+pub(crate) mod listing;
 pub(crate) mod recreated;
 pub(crate) mod time;
 pub(crate) mod timeout;

@@ -5,6 +5,7 @@ pub(crate) mod duplicates;
 pub(crate) mod first_portion;
 pub(crate) mod orders;
 pub(crate) mod poison;
+pub(crate) mod recalled;
 pub(crate) mod screen;
 pub(crate) mod send_locks;
 pub(crate) mod window;
@@ -16,6 +17,7 @@ use queue::{JobLease, Stage};
 
 use self::custody::Custody;
 use self::duplicates::InProgress;
+use self::recalled::Recalled;
 use self::window::Occupancy;
 
 /// A job and its lease.
@@ -36,6 +38,8 @@ pub(crate) struct ActiveJob {
     pub(crate) was_moved: bool,
     /// Whether it has had its turn under the limit of its sending domain.
     pub(crate) has_domain_token: bool,
+    /// Set while it waits for the cause for which it was recalled. It is not postponed meanwhile.
+    pub(crate) recalled: Option<Recalled>,
     pub(crate) times: Times,
     /// The job's share of a window. Dropping it frees the share.
     pub(crate) occupancy: Occupancy,

@@ -2,4 +2,5 @@
 
 pub(crate) mod intake;
 pub(crate) mod owned_lanes;
+mod recall;
 mod stream;

@@ -43,7 +43,6 @@ use crate::session::sender::Sender;
 use crate::session::standings::Standings;
 use crate::settle::failures::FailureRecorder;
 use crate::settle::{MAX_OVERFLOW_WRITES, REDIS_FLUSH_TIMEOUT, Settler};
-use crate::site::postponing::MinDelays;
 use crate::sites::Sites;
 use crate::sources::Sources;
 
@@ -195,7 +194,7 @@ async fn assemble(
         failures: FailureRecorder::new(&queue, &blobs, &connector.options.hello),
         history: history.clone(),
         clock: Arc::clone(&clock),
-        min_delays: min_delays(queue.ack_wait()),
+        ack_wait: queue.ack_wait(),
         overflow_permits: Semaphore::new(MAX_OVERFLOW_WRITES),
         tally: Tally::new(&metrics, config.named_providers()),
         traces,
@@ -302,11 +301,6 @@ fn limiter(
 fn judge(config: &Config) -> anyhow::Result<Judge> {
     let classifier = Classifier::builtin().context("read the built-in classification rules")?;
     Ok(Judge { classifier, backoff: config.backoff.clone() })
-}
-
-/// The minimum delays of jobs that were not attempted.
-fn min_delays(ack_wait: Duration) -> MinDelays {
-    MinDelays { sending: ack_wait / 3, silent: ack_wait * 2 }
 }
 
 /// Runs the periodic work of the sites every second, until shutdown.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Body, Class, Clock, Event, EventKind, Job, JobId, Timestamp};
-use queue::{Batching, Blobs, EventRecorder, JobLease, Publisher, QueueError};
+use queue::{Batching, Blobs, Due, EventRecorder, JobLease, Publisher, QueueError, Waitlist};
 use rand::RngExt as _;
 use redis_state::History;
 use runtime::Shutdown;
@@ -28,7 +28,6 @@ use self::traffic::Traffic;
 use crate::job::ActiveJob;
 use crate::judge::Judgement;
 use crate::metrics::Tally;
-use crate::site::postponing::MinDelays;
 
 /// The first delay before a schedule is published again. It doubles up to [`MAX_RETRY_DELAY`], so
 /// that retries do not overload a full queue.
@@ -43,6 +42,8 @@ pub(crate) const REDIS_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many jobs from overflow lanes a worker postpones at a time. The jobs behind them wait for a
 /// campaign anyway. More writes would slow the queue for all other mail (ADR 11).
 pub(crate) const MAX_OVERFLOW_WRITES: usize = 96;
+/// A job that is not recalled for this long comes back by itself, in case its ticket was lost (ADR 73).
+const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(6 * 3600);
 /// A transactional job is postponed for at most this share of its remaining lifetime, so that it
 /// can still be attempted.
 const MAX_LIFETIME_SHARE: RangeInclusive<f64> = 0.8..=0.95;
@@ -76,9 +77,8 @@ pub(crate) struct Settler {
     pub(crate) failures: FailureRecorder,
     pub(crate) history: History,
     pub(crate) clock: Arc<dyn Clock>,
-    /// The minimum delays of jobs that were not attempted. The longer one is twice `ack_wait`, so
-    /// that an unconfirmed schedule does not fire before it is stored again.
-    pub(crate) min_delays: MinDelays,
+    /// The time after which the queue delivers a job again if its lease is not renewed.
+    pub(crate) ack_wait: Duration,
     /// Limits how many jobs from overflow lanes are postponed at a time.
     pub(crate) overflow_permits: Semaphore,
     pub(crate) tally: Tally,
@@ -169,9 +169,9 @@ impl Settler {
         if Blobs::is_large(&active.job.body) {
             Box::pin(self.release_large_body(&active.job, completion)).await;
         }
-        let ActiveJob { job, lease, in_progress, occupancy, .. } = active;
+        let ActiveJob { job, lease, in_progress, occupancy, recalled, .. } = active;
         // From here on, a duplicate finds the completion record.
-        drop((occupancy, in_progress));
+        drop((occupancy, in_progress, recalled));
         let body = match &job.body {
             Body::Inline(_) if lease.is_last() => return lease.settle(),
             Body::Inline(_) => None,
@@ -197,7 +197,7 @@ impl Settler {
         let batching = active.custody().batching();
         let ActiveJob { mut job, lease, .. } = active;
         job.attempt = event.attempt;
-        if !self.schedule(&mut job, &lease, at, batching, None).await {
+        if !self.schedule(&mut job, &lease, at.into(), batching, None).await {
             return Ok(());
         }
         active.in_progress.mark_scheduled();
@@ -209,6 +209,16 @@ impl Settler {
 
     /// Puts the job back into the queue for `delay`. It was not attempted.
     pub(crate) async fn postpone(&self, active: ActiveJob, delay: Duration) {
+        self.put_back(active, delay, None).await;
+    }
+
+    /// Puts the job back into the queue until it is recalled from `waitlist`, or expires. It was not attempted.
+    pub(crate) async fn postpone_until_recalled(&self, active: ActiveJob, waitlist: Waitlist) {
+        let delay = LONGEST_POSTPONEMENT.min(self.remaining_lifetime(&active.job));
+        self.put_back(active, delay, Some(waitlist)).await;
+    }
+
+    async fn put_back(&self, active: ActiveJob, delay: Duration, waitlist: Option<Waitlist>) {
         if !active.lease.is_valid() {
             return tracing::info!(job = %active.job.id, "job lease lost, leaving the job to redelivery");
         }
@@ -222,8 +232,8 @@ impl Settler {
             }
             Class::Bulk => delay,
         };
-        let at = self.after(delay.max(self.min_delays.sending));
-        if !self.schedule(&mut job, &lease, at, batching, permits).await {
+        let due = Due { at: self.after(delay.max(self.min_delay())), waitlist };
+        if !self.schedule(&mut job, &lease, due, batching, permits).await {
             return;
         }
         active.in_progress.mark_scheduled();
@@ -246,7 +256,7 @@ impl Settler {
         &self,
         job: &mut Job,
         lease: &JobLease,
-        mut at: Timestamp,
+        mut due: Due,
         mut batching: Batching,
         permits: Option<&Semaphore>,
     ) -> bool {
@@ -255,7 +265,7 @@ impl Settler {
             let mut permit = None;
             if let Some(permits) = permits {
                 permit = permits.acquire().await.ok();
-                at = at.max(self.after(self.min_delays.sending));
+                due.at = due.at.max(self.after(self.min_delay()));
             }
             if !lease.is_valid() {
                 tracing::info!(job = %job.id, "job lease lost, leaving the job to redelivery");
@@ -264,7 +274,7 @@ impl Settler {
             self.blobs.offload(job).await;
             let payload = api::encode_job(job).into();
             let (publisher, class, to) = (&self.publisher, job.class, job.destination());
-            let stored = publisher.schedule(class, to, job.id, at, payload, batching);
+            let stored = publisher.schedule(class, to, job.id, due, payload, batching);
             let error = match stored.await {
                 Ok(()) => return true,
                 // The job may be scheduled already. Its redelivery counts as a possible duplicate.
@@ -278,7 +288,7 @@ impl Settler {
             tracing::warn!(job = %job.id, %error, "schedule not stored, publishing again");
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_RETRY_DELAY);
-            at = at.max(self.after(self.min_delays.silent));
+            due.at = due.at.max(self.after(2 * self.ack_wait));
             batching = Batching::Single;
         }
     }
@@ -303,6 +313,11 @@ impl Settler {
         if let Err(error) = self.blobs.remove(name).await {
             tracing::debug!(%job, %error, "body not removed");
         }
+    }
+
+    /// The shortest time after which a postponed job comes back by itself.
+    fn min_delay(&self) -> Duration {
+        self.ack_wait / 3
     }
 
     /// How much of the job's lifetime is left.

@@ -2,14 +2,15 @@
 //!
 //! Domains with the same set of MX hosts share a site and its connections, if their mail is sent in the same way and
 //! from the same pool. All domains share the site of a pool that has only relays. The
-//! limits of the provider apply to all of its sites together. A site exists while it has jobs, connections or
-//! postponed jobs. So when postponed jobs return, the site still knows how slow it was.
+//! limits of the provider apply to all of its sites together. A site exists while it has jobs or connections, or
+//! is known to be slow.
 
+mod backlog;
 mod circuit_breaker;
 pub(crate) mod claim;
 mod fair_queue;
 pub(crate) mod misnamed;
-pub(crate) mod postponing;
+mod postponing;
 pub(crate) mod session_count;
 mod source_choice;
 mod worker_waits;
@@ -26,10 +27,9 @@ use tokio::time::Instant;
 
 use self::claim::SiteSource;
 use self::fair_queue::FairQueue;
-use self::postponing::{MinDelays, Postponing};
+use self::postponing::{Causes, Postponing};
 use self::session_count::{ConnectLimit, SessionState, Sessions};
 use self::source_choice::SourceChoice;
-use self::worker_waits::Bottleneck;
 use crate::config::Transport;
 use crate::job::ActiveJob;
 use crate::job::window::Stay;
@@ -42,6 +42,9 @@ pub(crate) struct Site {
     /// The sources of `pool`, in its order.
     pub(crate) sources: Vec<SiteSource>,
     pub(crate) transport: Transport,
+    causes: Causes,
+    /// More waiting jobs than this are a backlog.
+    small_backlog: usize,
     state: Mutex<State>,
     arrived: Notify,
     /// Held by the session that waits for any of several sources.
@@ -69,12 +72,15 @@ impl Site {
         placement: Placement,
         sources: Vec<SiteSource>,
         transport: Transport,
+        small_backlog: usize,
     ) -> Self {
         let Placement { route, pool, .. } = placement;
         let choice = SourceChoice::new(
             sources.iter().map(|one| (one.weight, one.limits().messages_per_connection())),
         );
         Self {
+            causes: Causes::of(route.site(), &sources, transport),
+            small_backlog,
             route,
             pool,
             sources,
@@ -171,64 +177,6 @@ impl Site {
         self.take(|active| active.occupancy.stay() == Stay::Unbounded)
     }
 
-    /// Measures the send rate. Returns the base delay if the site is slow, unless it has only jobs
-    /// that cannot be postponed. Call it once a second.
-    pub(crate) fn measure_delay(&self) -> Option<Duration> {
-        let mut state = self.lock();
-        let (taken, oldest, now) = (state.taken, state.waiting.oldest(), Instant::now());
-        state.postponing.measure(taken, now);
-        if state.sessions.measure_bottleneck(now) == Bottleneck::Worker {
-            state.postponing.start_over(now);
-        }
-        let waiting = state.waiting.len();
-        let needed = state.postponing.update_delay(oldest, waiting, now);
-        let has_none_to_postpone = waiting > 0 && state.waiting.postponable() == 0;
-        needed.filter(|_| !has_none_to_postpone)
-    }
-
-    /// Notes whether the site's rate is still growing fast.
-    pub(crate) fn set_growing(&self, is_growing: bool) {
-        self.lock().postponing.is_growing = is_growing;
-    }
-
-    /// The base delay for new jobs, if the site is known to be slow.
-    pub(crate) fn known_delay(&self) -> Option<Duration> {
-        self.lock().postponing.known_delay(Instant::now())
-    }
-
-    /// Sets how many jobs the site keeps: as many as it sends `within` that time, or until
-    /// postponed jobs return. The number is limited to `min..=max`, and then to the jobs of average
-    /// size that fit into `bytes`. One job always fits.
-    pub(crate) fn set_share(&self, min: usize, max: usize, bytes: u64, within: Duration) {
-        let mut state = self.lock();
-        let capacity = state.postponing.capacity_until_return(within, Instant::now());
-        let size = state.waiting.memory().checked_div(state.waiting.len() as u64);
-        let fit = size.and_then(|size| bytes.checked_div(size));
-        let fit = fit.map_or(usize::MAX, |fit| fit.max(1) as usize);
-        state.share = capacity.max(min).min(max).min(fit);
-    }
-
-    /// Whether the site will send all waiting jobs `within` that time. Always false while it has
-    /// postponed jobs, because it then gets more than it sends.
-    pub(crate) fn catches_up(&self, within: Duration) -> bool {
-        let (state, now) = (self.lock(), Instant::now());
-        !state.postponing.has_pending_returns(now)
-            && state.waiting.len() <= state.postponing.capacity_until_return(within, now)
-    }
-
-    /// Removes the jobs above the site's share, and returns each with its delay.
-    pub(crate) fn shed(&self, base: Duration, min_delays: MinDelays) -> Vec<(ActiveJob, Duration)> {
-        let (mut state, now) = (self.lock(), Instant::now());
-        let (share, min_delay) = (state.share, min_delays.of(&state.postponing));
-        let shed = state.waiting.shed(share);
-        // The oldest job returns first.
-        let timed = shed.into_iter().map(|active| {
-            let time = state.postponing.next_delay(active.job.class, base, min_delay, now);
-            (active, time)
-        });
-        timed.collect()
-    }
-
     /// Whether another session than the caller's serves this site.
     pub(crate) fn has_other_sessions(&self) -> bool {
         self.lock().sessions.has_others()
@@ -303,6 +251,11 @@ impl Site {
         self.lock().sessions.are_all_stalled(Instant::now())
     }
 
+    /// Whether the site itself takes no mail: it cannot be reached, or does not answer.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.lock().sessions.are_failing(Instant::now())
+    }
+
     /// What prevents more connections.
     pub(crate) fn connect_limit(&self) -> Option<ConnectLimit> {
         let sessions = &self.lock().sessions;
@@ -320,7 +273,7 @@ impl Site {
     pub(crate) fn is_unused(&self) -> bool {
         let (state, now) = (self.lock(), Instant::now());
         let is_idle = state.waiting.len() == 0 && state.sessions.is_unused(now);
-        is_idle && !state.postponing.has_pending_returns(now)
+        is_idle && !state.postponing.is_slow(now)
     }
 }
 
@@ -348,7 +301,8 @@ impl Turn<'_> {
     /// The next job. `None` if all waiting jobs were removed in the meantime.
     pub(crate) fn take(self) -> Option<ActiveJob> {
         let mut state = self.site.lock();
-        let active = state.waiting.pop()?;
+        let mut active = state.waiting.pop()?;
+        active.recalled = None;
         state.taken += 1;
         Some(active)
     }

@@ -1,12 +1,12 @@
 //! All sites of a worker: opens their sessions, postpones their jobs, and removes sites without work.
 
+mod backlogs;
 mod limits;
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
@@ -16,6 +16,7 @@ use throttle::Bottleneck;
 use crate::config::{Config, Transport, TransportTable};
 use crate::connect::waits::Waits;
 use crate::job::ActiveJob;
+use crate::job::recalled::{Recalls, Room};
 use crate::job::window::{Stay, Window};
 use crate::judge::Judge;
 use crate::metrics::Tally;
@@ -24,7 +25,6 @@ use crate::session::{self, open};
 use crate::site::Site;
 use crate::site::claim::SiteSource;
 use crate::site::misnamed::MisnamedProviders;
-use crate::site::postponing::MinDelays;
 use crate::site::session_count::SessionState;
 use crate::sources::outlet::Outlet;
 use crate::sources::pools::{ActivePool, Placement, Pools};
@@ -34,9 +34,10 @@ pub(crate) const SLOW_SHARE: usize = 3;
 /// Slow sites do not keep jobs in 1/`PASSING_SHARE` of the slow window. This part is for jobs that are being postponed, and
 /// for jobs that have just come.
 const PASSING_SHARE: usize = 4;
-/// A slow site that will catch up soon keeps all of its jobs, as long as the slow window has some room left: 1/`SPARE_SHARE`
-/// of what slow sites may keep.
-const SPARE_SHARE: usize = 8;
+/// Recalled jobs that do not move have 1/`RECALLED_SHARE` of what slow sites may keep.
+const RECALLED_SHARE: usize = 3;
+/// The recalled jobs for one cause have at most 1/`CAUSE_SHARE` of the whole window.
+const CAUSE_SHARE: usize = 10;
 /// A slow site keeps at least 1/`SITE_SHARE` of the whole window, unless there are many slow sites.
 const SITE_SHARE: usize = 40;
 /// If as many jobs as 1/`BACKLOG_SHARE` of the whole window wait for a site, further jobs for it may go to the slow window at once.
@@ -60,6 +61,7 @@ pub(crate) struct Sites {
     max_kept_bytes: u64,
     /// The slow window.
     slow: Window,
+    recalls: Arc<Recalls>,
     sender: Arc<Sender>,
     tasks: Tasks,
 }
@@ -68,15 +70,22 @@ impl Sites {
     pub(crate) fn new(config: &Config, sender: Arc<Sender>, tasks: Tasks) -> Self {
         let slow_bytes = config.window_bytes.0 / SLOW_SHARE as u64;
         let slow_jobs = config.window / SLOW_SHARE;
+        let max_kept_jobs = slow_jobs - slow_jobs / PASSING_SHARE;
+        let room = Room {
+            all: max_kept_jobs / RECALLED_SHARE,
+            still: config.window / SITE_SHARE,
+            moving: config.window / CAUSE_SHARE,
+        };
         Self {
             by_key: Arc::default(),
             pools_revision: Arc::default(),
             transport: Arc::new(config.transport.clone()),
             misnamed: Arc::new(MisnamedProviders::among(config.named_providers())),
             window: config.window,
-            max_kept_jobs: slow_jobs - slow_jobs / PASSING_SHARE,
+            max_kept_jobs,
             max_kept_bytes: slow_bytes - slow_bytes / PASSING_SHARE as u64,
             slow: Window::new(slow_jobs, slow_bytes, Stay::Bounded),
+            recalls: Arc::new(Recalls::new(room)),
             sender,
             tasks,
         }
@@ -92,9 +101,14 @@ impl Sites {
         self.slow.clone()
     }
 
+    /// The demand for postponed jobs.
+    pub(crate) fn recalls(&self) -> &Arc<Recalls> {
+        &self.recalls
+    }
+
     /// Queues a job for the site of `placement`, and opens one more connection if the site needs it. At shutdown the job goes
     /// back to the queue.
-    pub(crate) fn push(&self, placement: Placement, active: ActiveJob) {
+    pub(crate) fn push(&self, placement: Placement, mut active: ActiveJob) {
         let Placement { route, pool, published } = &placement;
         self.misnamed.check(active.job.destination(), route.provider());
         if let Some(domain) = self.limited_domain(route.provider(), &active) {
@@ -109,22 +123,22 @@ impl Sites {
         let site = by_key
             .entry((route.site().clone(), transport, Arc::clone(pool)))
             .or_insert_with(|| Arc::new(self.site(placement, transport)));
-        let delay = site.known_delay();
-        self.choose_window(site, &active, delay);
+        active.recalled = active.recalled.take().filter(|recalled| site.keeps(recalled));
+        self.choose_window(site, &active);
         site.push_back(active);
-        if let Some(base) = delay {
-            self.postpone_above_share(site, base);
+        if site.is_slow() {
+            self.postpone_above_share(site);
         }
         if site.try_add_session() {
             self.open_session(Arc::clone(site));
         }
     }
 
-    /// Moves a job to the slow window if its site has a `delay` or a backlog. This frees the window
+    /// Moves a job to the slow window if its site is slow or has a backlog. This frees the window
     /// of its stream for other sites.
-    fn choose_window(&self, site: &Site, active: &ActiveJob, delay: Option<Duration>) {
+    fn choose_window(&self, site: &Site, active: &ActiveJob) {
         let has_room = || !active.overflowed && self.has_room();
-        if delay.is_some() {
+        if site.is_slow() {
             active.occupancy.move_to(&self.slow);
         } else if is_backlog(site.waiting(), self.window, has_room) {
             active.occupancy.try_move_to(&self.slow);
@@ -182,7 +196,7 @@ impl Sites {
         let (now, mut misplaced) = (self.sender.clock.now(), Vec::new());
         for site in self.all() {
             let (pool, is_down) = (&site.pool, site.pool.is_down());
-            let is_stopped = is_down || self.is_capped(&site);
+            let is_stopped = is_down || self.is_capped(&site) || site.is_failing();
             if pool.revision != pools.revision || is_down && pool.is_fallback() {
                 misplaced.extend(site.take_all());
             } else if is_stopped || pool.has_fallback() {
@@ -208,70 +222,10 @@ impl Sites {
         }
     }
 
-    /// Decides how many jobs each slow site keeps, and postpones the others. To be called once a second.
-    ///
-    /// Slow sites share evenly what they may keep, so that their jobs fit into the slow window and leave the windows of
-    /// the streams to other sites. If there are more slow sites than jobs that may be kept, some keep none.
-    pub(crate) fn postpone_backlogs(&self) {
-        let slow = self.measure_delays();
-        let part = self.max_kept_jobs / slow.len().max(1);
-        let bytes = self.max_kept_bytes / slow.len().max(1) as u64;
-        for (number, (site, base)) in slow.into_iter().enumerate() {
-            let part = if number < self.max_kept_jobs { part.max(1) } else { 0 };
-            site.set_growing(self.is_growing(&site));
-            site.set_share(self.min_share().min(part), part, bytes, self.catch_up_time());
-            let postponed = self.postpone_above_share(&site, base);
-            if postponed > 0 {
-                tracing::info!(provider = %site.provider(), jobs = postponed, ?base, "site is slow, jobs postponed");
-            }
-        }
-    }
-
-    /// The slow sites, each with the approximate time for which its jobs have to be postponed.
-    fn measure_delays(&self) -> Vec<(Arc<Site>, Duration)> {
-        let by_key = self.lock();
-        let slow =
-            by_key.values().filter_map(|site| Some((Arc::clone(site), site.measure_delay()?)));
-        slow.collect()
-    }
-
-    /// Postpones the jobs that a slow site does not keep, and returns how many these were. Postpones none if the site would
-    /// send all of its jobs before the first one came back, and other sites have enough room (ADR 11).
-    fn postpone_above_share(&self, site: &Site, base: Duration) -> usize {
-        let (jobs, bytes) =
-            (self.max_kept_jobs / SPARE_SHARE, self.max_kept_bytes / SPARE_SHARE as u64);
-        if self.slow.has_more_than(jobs, bytes) && site.catches_up(self.catch_up_time()) {
-            return 0;
-        }
-        let shed = site.shed(base, self.min_delays());
-        let postponed = shed.len();
-        for (active, time) in shed {
-            self.postpone(active, time);
-        }
-        postponed
-    }
-
-    /// Postpones a job in the background.
-    fn postpone(&self, active: ActiveJob, delay: Duration) {
-        let settler = Arc::clone(&self.sender.settler);
-        let postponing = async move { settler.postpone(active, delay).await };
-        self.tasks.spawn("postpone", postponing);
-    }
-
-    fn min_delays(&self) -> MinDelays {
-        self.sender.settler.min_delays
-    }
-
-    /// A site that can send its backlog within this time postpones nothing, as long as other sites
-    /// have room.
-    fn catch_up_time(&self) -> Duration {
-        self.min_delays().silent
-    }
-
     /// Returns the waiting jobs of slow sites that came from their providers' own lanes. Called when lanes move: the next
     /// owner of such a lane fills a new window with jobs for the same provider, and the old jobs would add to these.
     pub(crate) fn give_back_provider_lane_jobs(&self) {
-        for site in self.lock().values().filter(|site| site.known_delay().is_some()) {
+        for site in self.lock().values().filter(|site| site.is_slow()) {
             for active in site.take_provider_lane_jobs() {
                 self.tasks.spawn("give back", active.give_back());
             }
@@ -304,7 +258,7 @@ impl Sites {
         };
         let sources = placement.pool.members.iter().map(source).collect();
         self.tally().expect_mail_for(provider);
-        Site::new(placement, sources, transport)
+        Site::new(placement, sources, transport, self.min_share())
     }
 
     fn open_session(&self, site: Arc<Site>) {

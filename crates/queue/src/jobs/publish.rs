@@ -6,6 +6,7 @@ pub(crate) mod overdue;
 pub(crate) mod ready_batch;
 pub(crate) mod scheduled_batch;
 pub(crate) mod schedules;
+pub(crate) mod tickets;
 pub(crate) mod waiting;
 
 use std::collections::HashMap;

@@ -26,10 +26,13 @@ use self::acks::{Delivery, PulledStream};
 use self::consumer::WORKERS;
 use super::publish::jobs_per_message::JobsPerMessage;
 use super::publish::ready_batch::{self, Requeuer};
+use super::publish::tickets::{RECALLED, waitlist_in};
 use super::publish::{REPEATED, scheduled_batch};
 use crate::nats::connection::Connection;
 use crate::nats::time::timestamp;
-use crate::{JobLease, JobLeases, Lane, Publisher, QueueError, ScheduledBatch, Settings, Stage};
+use crate::{
+    JobLease, JobLeases, Lane, Publisher, QueueError, Recall, ScheduledBatch, Settings, Stage,
+};
 
 /// How long a pull waits for jobs. A new lease counts from the start of its pull, so this also
 /// limits its initial age.
@@ -75,6 +78,8 @@ pub struct Pulled {
     pub stage: Stage,
     /// Whether it came through an overflow lane: a repeated call may have put the same job into its domain's lane.
     pub overflowed: bool,
+    /// Set if it was recalled from a waitlist.
+    pub recall: Option<Recall>,
     /// Its lease.
     pub lease: JobLease,
 }
@@ -85,7 +90,12 @@ impl Pulled {
     pub(crate) fn share(self, jobs: &[(JobId, Bytes)], requeuer: Requeuer) -> Vec<Self> {
         let own = jobs.iter().map(|(_, job)| Bytes::copy_from_slice(job));
         let jobs = self.lease.share(own.collect(), requeuer).into_iter();
-        let jobs = jobs.map(|(payload, lease)| Self { payload, lease, ..self });
+        let jobs = jobs.map(|(payload, lease)| Self {
+            payload,
+            lease,
+            recall: self.recall.clone(),
+            ..self
+        });
         jobs.collect()
     }
 }
@@ -255,6 +265,7 @@ impl Puller {
         };
         let headers = message.headers.as_ref();
         let is_repeated = headers.is_some_and(|headers| headers.get(REPEATED).is_some());
+        let waitlist = headers.and_then(|headers| waitlist_in(headers, RECALLED));
         let pulled = Pulled {
             payload: message.payload.clone(),
             redelivered: delivered > 1 || is_repeated,
@@ -262,6 +273,7 @@ impl Puller {
             stored_at,
             stage: self.stage,
             overflowed: self.lane.is_overflow(),
+            recall: waitlist.map(|waitlist| Recall { stream: self.stream().into(), waitlist }),
             lease,
         };
         Ok(Some(self.contents(&message, pulled)))

@@ -11,12 +11,13 @@ use std::fmt;
 
 use model::{Class, Domain, JobId};
 
-use crate::LaneName;
+use crate::{LaneName, Waitlist};
 
-/// The subject prefixes of ready jobs, schedules, batch indexes and due jobs.
+/// The subject prefixes of ready jobs, schedules, batch indexes, tickets and due jobs.
 const READY: &str = "q";
 pub(crate) const SCHEDULED: &str = "ds";
 pub(crate) const INDEX: &str = "dl";
+pub(crate) const TICKET: &str = "dw";
 const DUE: &str = "dr";
 
 /// Whether a job is ready to be sent or waits for its time.
@@ -118,7 +119,9 @@ impl Lane {
         let jobs = self.jobs(class, stage);
         match stage {
             Stage::Ready => vec![jobs],
-            Stage::Deferred => vec![self.schedules(class), self.indexes(class), jobs],
+            Stage::Deferred => {
+                vec![self.schedules(class), self.indexes(class), self.tickets(class), jobs]
+            }
         }
     }
 
@@ -130,6 +133,16 @@ impl Lane {
     /// The subject filter for batch indexes.
     pub(crate) fn indexes(&self, class: Class) -> String {
         format!("{INDEX}.{}.>", self.scope(class))
+    }
+
+    /// The subject filter for the tickets of all waitlists.
+    pub(crate) fn tickets(&self, class: Class) -> String {
+        format!("{TICKET}.{}.>", self.scope(class))
+    }
+
+    /// The subject of a waitlist's tickets: `dw.<class>.<lane>.<cause>.<tenant>`.
+    pub(crate) fn ticket_subject(&self, class: Class, waitlist: Waitlist) -> String {
+        format!("{TICKET}.{}.{waitlist}", self.scope(class))
     }
 
     /// The subject of ready jobs: `q.<class>.<lane>.<domain>`.

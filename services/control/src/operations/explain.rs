@@ -34,6 +34,8 @@ pub(super) struct Case<'a> {
     pub(super) due_at: Option<Timestamp>,
     /// The reason that the worker has stored with that schedule.
     pub(super) postponed_for: Option<Postponement>,
+    /// Whether a worker recalls it as soon as it can be sent, whatever `due_at` says.
+    pub(super) is_on_waitlist: bool,
     pub(super) expires_at: Option<Timestamp>,
     pub(super) provider: Option<&'a ProviderTraffic>,
     /// All mail for that provider, wherever it waits.
@@ -128,7 +130,7 @@ impl Case<'_> {
         if let Some(order) = &self.suspension {
             return self.suspended(order);
         }
-        let is_due = self.due_at.is_none_or(|due_at| due_at <= self.now);
+        let is_due = self.planned_return().is_none_or(|due_at| due_at <= self.now);
         if let Some(reason) = self.postponed_for.filter(|_| !is_due) {
             let (waits_for, remedy) = postponed(reason);
             return Wait { expected_at: self.due_at, ..wait(Cause::Turn, waits_for, remedy) };
@@ -144,6 +146,7 @@ impl Case<'_> {
                 self.turn(self.sent_by(held.waiting))
             }
             Some(held) => self.turn(self.sent_by(held.waiting.max(backlog))),
+            None if self.is_on_waitlist && self.has_workers => self.turn(self.sent_by(backlog)),
             // When it returns to a worker, it may be postponed again.
             None if !is_due && is_postponed => self.turn(self.sent_by(backlog).max(self.due_at)),
             None if !is_due && last.kind == EventKind::Accepted => Wait {
@@ -180,6 +183,11 @@ impl Case<'_> {
         }
     }
 
+    /// The time before which the job does not return to a worker.
+    fn planned_return(&self) -> Option<Timestamp> {
+        self.due_at.filter(|_| !self.is_on_waitlist)
+    }
+
     fn suspended(&self, order: &Order) -> Wait {
         let is_own = order.issuer == Issuer::Tenant || !self.is_tenant;
         let (waits_for, remedy) = match is_own {
@@ -198,7 +206,7 @@ impl Case<'_> {
             ),
         };
         // The job may be scheduled for a later time.
-        let sent_at = self.due_at.map_or(order.until, |due| due.max(order.until));
+        let sent_at = self.planned_return().map_or(order.until, |due| due.max(order.until));
         let outlives = self.expires_at.is_none_or(|expires_at| sent_at < expires_at);
         Wait {
             cause: Cause::Suspended,

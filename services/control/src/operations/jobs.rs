@@ -155,6 +155,7 @@ impl Jobs {
             last: &last,
             suspension: suspension.map(Arc::clone),
             held,
+            is_on_waitlist: pending.as_ref().is_some_and(|pending| pending.is_on_waitlist),
             due_at: pending.and_then(|pending| pending.due_at),
             postponed_for: job.as_ref().and_then(|job| job.postponed_for),
             expires_at: expires_at.or(job.map(|job| job.expires_at)),

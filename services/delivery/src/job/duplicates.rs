@@ -43,9 +43,11 @@ pub(crate) struct Wait {
 
 impl JobState {
     /// Whether the job can still reach an outcome. A job that lost its lease while it waited
-    /// cannot, and must not block its duplicate.
+    /// cannot, and must not block its duplicate. Neither can one that is postponed: it may be recalled before
+    /// its acknowledgement is confirmed.
     fn is_live(&self) -> bool {
-        self.is_sending.load(Ordering::Relaxed) || self.lease.is_valid()
+        self.is_sending.load(Ordering::Relaxed)
+            || self.lease.is_valid() && !self.is_scheduled.load(Ordering::Relaxed)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Sending domains that a provider limits.
 //!
 //! Their jobs wait here for a token of the domain, before they go to their site. So they occupy no connection, and
-//! delay no other mail. Only a few seconds' worth of jobs wait in memory. The others return to the queue.
+//! delay no other mail. Only a few seconds' worth of jobs wait in memory. The others return to the queue, until
+//! they are recalled (ADR 73).
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -17,11 +18,8 @@ use tokio::time::Instant;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 /// All domains together keep this many times the share of one.
 const SHARES: usize = 4;
-/// Postponed jobs return at this multiple of the domain's rate, and at least at [`MIN_RETURN_RATE`] a second, so that
-/// the rate can grow.
-const RETURN_RATE_FACTOR: f64 = 1.5;
-const MIN_RETURN_RATE: f64 = 50.0;
-const MAX_DELAY: Duration = Duration::from_secs(2 * 3600);
+/// The longest that a job waits for a token at a time.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a domain is watched after its last refusal, or after its limit has ended.
 const WATCHED_FOR: Duration = Duration::from_secs(600);
 
@@ -69,8 +67,8 @@ pub(crate) struct LimitedDomain {
 
 struct State {
     waiting: usize,
-    /// When the next postponed job returns.
-    next_return: Instant,
+    /// Has one more reference for each job that waits for a token, including recalled ones.
+    asking: Arc<()>,
     watched_until: Instant,
 }
 
@@ -96,7 +94,7 @@ impl LimitedDomains {
     pub(crate) fn watch(&self, scope: Scope) {
         let (mut watched, now) = (self.watched.write(), Instant::now());
         let domain = watched.entry(scope).or_insert_with_key(|scope| {
-            let state = State { waiting: 0, next_return: now, watched_until: now };
+            let state = State { waiting: 0, asking: Arc::default(), watched_until: now };
             Arc::new(LimitedDomain { scope: scope.clone(), state: Mutex::new(state) })
         });
         domain.state.lock().watched_until = now + WATCHED_FOR;
@@ -112,37 +110,30 @@ impl LimitedDomains {
         self.get(provider, job).filter(|domain| self.rate(domain).is_some())
     }
 
-    /// Waits for a token of `domain` for mail of `class`. The error says for how long to postpone the job instead:
+    /// Waits for a token of `domain` for mail of `class`. Returns `false` if the job must be postponed:
     /// more than the domain's `share` of jobs wait, or the wait took too long.
-    pub(crate) async fn admit(
-        &self,
-        domain: &LimitedDomain,
-        class: Class,
-        share: usize,
-    ) -> Result<(), Duration> {
+    pub(crate) async fn admit(&self, domain: &LimitedDomain, class: Class, share: usize) -> bool {
         let rate = self.rate(domain).unwrap_or(f64::INFINITY);
         let room = ((rate * KEPT_FOR.as_secs_f64()) as usize).min(share).max(1);
         let place = Place::take(self, domain, SHARES * share);
         // Transactional mail has room beside a campaign.
         let room = if class == Class::Bulk { room } else { 2 * room };
-        if place.own < room && place.fits {
-            let (limits, waiter): (_, Arc<dyn Waiter>) =
-                (Limits::of_domain(), Arc::new(OneJob(class)));
-            let token = self.throttle.token(domain.scope.clone(), &limits, &waiter);
-            if tokio::time::timeout(2 * KEPT_FOR, token).await.is_ok() {
-                return Ok(());
-            }
-        }
-        Err(domain.next_delay(class, rate))
+        place.own < room && place.fits && self.token(domain, class).await
     }
 
-    /// The domains whose mail waits in this worker or was postponed by it, each with its limit.
+    /// Waits for a token of `domain`, however many jobs wait. Returns `false` if that takes too long.
+    pub(crate) async fn token(&self, domain: &LimitedDomain, class: Class) -> bool {
+        let _asking = Arc::clone(&domain.state.lock().asking);
+        let (limits, waiter): (_, Arc<dyn Waiter>) = (Limits::of_domain(), Arc::new(OneJob(class)));
+        let token = self.throttle.token(domain.scope.clone(), &limits, &waiter);
+        tokio::time::timeout(TOKEN_TIMEOUT, token).await.is_ok()
+    }
+
+    /// The domains whose mail waits in this worker, each with its limit.
     pub(crate) fn bottlenecks(&self) -> Vec<(Scope, Bottleneck)> {
         let watched = self.watched.read();
-        let has_mail = |domain: &&Arc<LimitedDomain>| {
-            let state = domain.state.lock();
-            state.waiting > 0 || state.next_return > Instant::now()
-        };
+        let has_mail =
+            |domain: &&Arc<LimitedDomain>| Arc::strong_count(&domain.state.lock().asking) > 1;
         let bottleneck = |domain: &Arc<LimitedDomain>| {
             let rate = || self.rate(domain).map(Bottleneck::LearnedRate);
             let bottleneck = self.throttle.bottleneck(domain.scope.clone()).or_else(rate)?;
@@ -167,23 +158,14 @@ impl LimitedDomains {
 }
 
 impl LimitedDomain {
+    pub(crate) fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
     fn tenant(&self) -> Option<Tenant> {
         match &self.scope {
             Scope::Domain { tenant, .. } => Some(tenant.clone()),
             Scope::Path(_) => None,
-        }
-    }
-
-    /// The delay of the next postponed job. Transactional jobs do not queue behind a campaign.
-    fn next_delay(&self, class: Class, rate: f64) -> Duration {
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        let interval = 1.0 / (rate * RETURN_RATE_FACTOR).max(MIN_RETURN_RATE);
-        let turn = state.next_return.max(now + KEPT_FOR);
-        state.next_return = (turn + Duration::from_secs_f64(interval)).min(now + MAX_DELAY);
-        match class {
-            Class::Transactional => (turn - now).min(6 * KEPT_FOR),
-            Class::Bulk if turn - now < MAX_DELAY.mul_f64(0.99) => turn - now,
-            Class::Bulk => MAX_DELAY.mul_f64(rand::random_range(0.5..1.0)),
         }
     }
 }

@@ -210,7 +210,8 @@ impl Intake {
     async fn read(&self, pulled: Pulled, occupancy: Occupancy) -> Option<ActiveJob> {
         let connected = *self.connections.borrow();
         let initial_custody = Custody::of(&pulled, connected + MAX_CLOCK_SKEW);
-        let Pulled { payload, stored_at, stage, overflowed, lease, .. } = pulled;
+        let Pulled { payload, stored_at, stage, overflowed, recall, lease, .. } = pulled;
+        let recalled = recall.map(|recall| self.sites.recalls().arrived(&recall));
         let job = match api::decode_job(payload) {
             Ok(job) => Job { postponed_for: None, ..job },
             Err(error) => {
@@ -234,6 +235,7 @@ impl Intake {
             overflowed,
             was_moved: false,
             has_domain_token: false,
+            recalled,
             times: Times::new(stored_at, self.clock.now()),
             occupancy,
         })

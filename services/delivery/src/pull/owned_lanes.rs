@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use model::Class;
-use queue::{JobLeases, Lane, Members, Puller, Queue};
+use queue::{JobLeases, Lane, Members, Puller, Queue, Stage};
 use runtime::{Shutdown, Tasks};
 
 use super::intake::Intake;
-use super::stream;
+use super::{recall, stream};
 use crate::config::Config;
 use crate::job::window::{Stay, Window};
 use crate::sites::SLOW_SHARE;
@@ -109,6 +109,7 @@ impl OwnedLanes {
         self.pulling = self.tasks.shutdown().child();
         self.intake.sites.give_back_provider_lane_jobs();
         self.pull(self.pullers(&lanes));
+        self.recall(&lanes);
         let names: Vec<&str> = lanes.iter().map(Lane::key).collect();
         let names = names.join(" ");
         tracing::info!(workers = workers.len(), lanes = names, "lanes assigned to this worker");
@@ -131,6 +132,24 @@ impl OwnedLanes {
             }
         }
         pullers
+    }
+
+    /// Recalls the postponed jobs of `lanes` until the lanes change.
+    fn recall(&self, lanes: &[Lane]) {
+        for lane in lanes.iter().filter(|lane| lane.stages().contains(&Stage::Deferred)) {
+            for class in Class::ALL {
+                let waitlists = self.intake.publisher.waitlists(lane, class);
+                let recalling = recall::run(waitlists, Arc::clone(self.intake.sites.recalls()));
+                let end = self.pulling.clone();
+                self.tasks.spawn_vital("recall", async move {
+                    tokio::select! {
+                        () = recalling => {}
+                        () = end.requested() => {}
+                    }
+                    Ok(())
+                });
+            }
+        }
     }
 
     /// Runs each puller with an equal share of the window until the lanes change.

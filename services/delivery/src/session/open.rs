@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::{EventKind, Timestamp};
 use tokio::time::timeout;
 
 use super::admit::{admit, wait_for_slot};
@@ -15,9 +15,9 @@ use crate::connect::dial::SourceFault;
 use crate::connect::{Blame, Connection, NotConnected};
 use crate::job::ActiveJob;
 use crate::judge::{AttemptResult, Judgement};
-use crate::site::Site;
 use crate::site::claim::{Claim, SiteSource};
 use crate::site::session_count::SessionState;
+use crate::site::{Site, Turn};
 
 /// If connecting takes longer than this, the site may start other sessions.
 const SLOW_CONNECT: Duration = Duration::from_secs(5);
@@ -164,12 +164,28 @@ async fn is_about_source(
 
 /// Records a failed connection. If the site has other sessions, the waiting jobs are left to them.
 /// Otherwise each waiting job is settled with a failed attempt.
+///
+/// Of a backlog, only one job is deferred. The others wait for the next probe, and not for their own retries: so they
+/// cost nothing while the site is down, and leave as soon as it is back (ADR 73).
 fn give_up(sender: &Sender, site: &Site, failure: &NotConnected) {
     site.not_connected();
     if site.has_other_sessions() {
         return;
     }
     site.pause_connecting();
+    if site.has_backlog()
+        && let Some(active) = site.turn().and_then(Turn::take)
+    {
+        site.not_sent();
+        let judgement = judge_failure(sender, site, &active, failure);
+        let is_deferred = judgement.event.next_attempt_at.is_some();
+        // A job at the end of its lifetime says nothing about the others.
+        let is_expired = judgement.event.kind == EventKind::Expired;
+        sender.settle(active, Box::new(judgement));
+        if is_deferred || is_expired {
+            return;
+        }
+    }
     for active in site.take_all() {
         let judgement = judge_failure(sender, site, &active, failure);
         sender.settle(active, Box::new(judgement));

@@ -9,8 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause is 4 s. A job waits longer before it is postponed, so a site that recovers
-/// gets its waiting jobs at once. One connection in four seconds is cheap for both sides.
+/// The longest pause is 4 s. One connection in four seconds is cheap for both sides.
 const MAX_DOUBLINGS: u32 = 2;
 
 /// Whether new connections to a site are blocked, and until when.

@@ -56,7 +56,7 @@ impl Waiting for ActiveJob {
     }
 
     fn is_postponable(&self) -> bool {
-        self.occupancy.stay() == Stay::Bounded
+        self.occupancy.stay() == Stay::Bounded && self.recalled.is_none()
     }
 
     fn was_scheduled(&self) -> bool {

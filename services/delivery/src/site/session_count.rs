@@ -167,6 +167,12 @@ impl Sessions {
         self.connected > 0 && self.stalled >= self.connected && !self.has_delivered_recently(now)
     }
 
+    /// Whether the site itself takes no mail: it cannot be reached, or does not answer.
+    pub(crate) fn are_failing(&self, now: Instant) -> bool {
+        let cannot_connect = self.circuit_breaker.is_remembered(now) || self.slow_to_connect > 0;
+        self.connected == 0 && cannot_connect || self.are_all_stalled(now)
+    }
+
     /// What prevents more connections, if `max` are allowed.
     pub(crate) fn connect_limit(&self, max: u32, now: Instant) -> Option<ConnectLimit> {
         if self.circuit_breaker.is_open(now) || self.reachability == Reachability::Failing {

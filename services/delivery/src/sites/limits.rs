@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use model::Provider;
+use queue::Tag;
 use throttle::Bottleneck;
 
 use super::Sites;
@@ -63,24 +64,24 @@ impl Sites {
         placement: Placement,
         mut active: ActiveJob,
     ) {
+        let cause = Tag::of(domain.scope());
+        active.recalled = active.recalled.take().filter(|recalled| recalled.cause() == cause);
         active.occupancy.try_move_to(&self.slow);
         let this = self.clone();
         self.tasks.spawn("wait for a sending domain", async move {
-            let (class, share) = (active.job.class, this.min_share());
-            let admitted = tokio::select! {
-                admitted = this.limiter().domains.admit(&domain, class, share) => admitted,
+            let is_admitted = tokio::select! {
+                is_admitted = this.wait_for_domain(&domain, &placement, &active) => is_admitted,
                 () = this.tasks.shutdown().requested() => return active.give_back().await,
             };
+            active.recalled = None;
             // The job must not leave from a source that its pool has lost during the wait.
             let is_misplaced =
                 placement.pool.revision < this.pools_revision.load(Ordering::Relaxed);
             let orders = this.sender.screen.orders.current();
-            match orders
-                .suspended_for(&active.job, placement.route.provider())
-                .or(admitted.err())
-                .or(is_misplaced.then_some(Duration::ZERO))
-            {
-                Some(delay) => this.postpone(active, delay),
+            match orders.suspended_for(&active.job, placement.route.provider()) {
+                Some(time) => this.postpone(active, time),
+                None if !is_admitted => this.postpone_until_recalled(active, cause),
+                None if is_misplaced => this.postpone(active, Duration::ZERO),
                 None => {
                     active.has_domain_token = true;
                     this.push(placement, active);
@@ -89,15 +90,29 @@ impl Sites {
         });
     }
 
+    /// Returns whether the job got a token. A recalled job waits as long as it is needed, so that it does not circle.
+    async fn wait_for_domain(
+        &self,
+        domain: &LimitedDomain,
+        placement: &Placement,
+        active: &ActiveJob,
+    ) -> bool {
+        let (domains, job, screen) = (&self.limiter().domains, &*active.job, &self.sender.screen);
+        let Some(recalled) = &active.recalled else {
+            return domains.admit(domain, job.class, self.min_share()).await;
+        };
+        while !domains.token(domain, job.class).await {
+            let suspended = screen.orders.current().suspended_for(job, placement.route.provider());
+            if suspended.is_some() || screen.screen(job).is_some() || recalled.release_if_excess() {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Whether all working sources of the site have used up a cap. That can last for a day.
     pub(super) fn is_capped(&self, site: &Site) -> bool {
         let mut working = site.sources.iter().filter(|source| source.outlet.works());
         working.all(|source| matches!(self.bottleneck(source), Some(Bottleneck::Cap(..))))
-    }
-
-    /// Whether the site is slow only because its rate is still growing.
-    pub(super) fn is_growing(&self, site: &Site) -> bool {
-        let mut bottlenecks = site.sources.iter().map(|source| self.bottleneck(source));
-        bottlenecks.any(|bottleneck| matches!(bottleneck, Some(Bottleneck::GrowingRate(_))))
     }
 }

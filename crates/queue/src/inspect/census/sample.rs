@@ -49,9 +49,9 @@ impl<G> Sample<G> {
         state: &State,
         floor: u64,
     ) -> Result<Self, QueueError> {
-        // An even number, because scheduled batches alternate with their indexes.
-        let pairs = (PAGE_BYTES * state.messages / state.bytes.max(1) / 2).clamp(1, 32);
-        let page_size = PageSize { messages: 2 * pairs as usize, bytes: MAX_PAGE_BYTES };
+        // A multiple of six, because scheduled batches alternate with their indexes, and often with a ticket too.
+        let sixes = (PAGE_BYTES * state.messages / state.bytes.max(1) / 6).clamp(1, 11);
+        let page_size = PageSize { messages: 6 * sixes as usize, bytes: MAX_PAGE_BYTES };
         let end = Stratum { from: state.last_sequence + 1, remaining: 0, page: Vec::new() };
         let (mut strata, mut next) = (vec![end], (0, state.first_sequence));
         for _ in 0..PAGES {

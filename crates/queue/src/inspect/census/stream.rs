@@ -4,13 +4,12 @@ use std::collections::HashMap;
 
 use async_nats::jetstream::stream::State;
 use model::Class;
-use serde::Deserialize;
-use serde_json::json;
 
 use super::sample::Sample;
 use super::{Place, Reader, Scope, Summary, is_schedule};
 use crate::jobs::pull::consumer;
 use crate::nats::browse::{PageSize, browse};
+use crate::nats::listing::Listing;
 use crate::nats::recreated::creation_time;
 use crate::{Lane, QueueError, Stage};
 
@@ -97,7 +96,7 @@ impl<G> JobStream<G> {
 
     /// Reads the new messages, and drops those that have left. Returns `false` if the budget ends first.
     async fn catch_up(&mut self, reader: &Reader<G>, state: &State) -> Result<bool, QueueError> {
-        let listing = Listing::of(reader, &self.name).await?;
+        let listing = Listing::of(&reader.jetstream, &self.name, ">").await?;
         self.read_to = self.read_to.max(state.first_sequence.saturating_sub(1));
         while self.read_to < listing.last_seq && reader.has_budget() {
             let from = self.read_to + 1;
@@ -157,27 +156,5 @@ impl<G> JobStream<G> {
 
     pub(super) fn is_sampled(&self) -> bool {
         self.sample.is_some()
-    }
-}
-
-/// The number of messages on each subject, and the last sequence at that moment.
-#[derive(Deserialize)]
-struct Listing {
-    last_seq: u64,
-    #[serde(default)]
-    subjects: HashMap<String, u64>,
-}
-
-impl Listing {
-    /// The client library would request a second page, and nats-server would sort all subjects again.
-    async fn of<G>(reader: &Reader<G>, stream: &str) -> Result<Self, QueueError> {
-        #[derive(Deserialize)]
-        struct Info {
-            state: Listing,
-        }
-        let request = json!({ "subjects_filter": ">" });
-        let to = format!("STREAM.INFO.{stream}");
-        let info: Result<Info, _> = reader.jetstream.request(to, &request).await;
-        Ok(info.map_err(QueueError::from_request)?.state)
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::ready_batch::Requeuer;
 use crate::nats::browse::{PageSize, browse};
 use crate::nats::group::{BatchLimits, Item};
-use crate::{Lane, Pulled, QueueError};
+use crate::{Lane, Pulled, QueueError, Waitlist};
 
 /// Under load, a commit waits briefly for more jobs, because a deferral is not urgent.
 pub(crate) const BATCH_LIMITS: BatchLimits =
@@ -59,6 +59,8 @@ pub(crate) struct WaitingJob {
     pub(crate) at: Timestamp,
     pub(crate) payload: Bytes,
     pub(crate) batching: Batching,
+    /// Set if it may be recalled before its time.
+    pub(crate) waitlist: Option<Waitlist>,
 }
 
 impl Item for WaitingJob {
@@ -67,13 +69,13 @@ impl Item for WaitingJob {
     }
 }
 
-/// Groups jobs into batches by domain and due time, and returns their positions in `jobs`. A job
+/// Groups jobs into batches by domain, waitlist and due time, and returns their positions in `jobs`. A job
 /// that matches no other, or does not allow batching, forms a batch of one.
 pub(crate) fn group_by_schedule(jobs: &[WaitingJob], now: Timestamp) -> Vec<Vec<usize>> {
     let mut positions: Vec<usize> = (0..jobs.len()).collect();
     positions.sort_by_key(|position| {
         let job = &jobs[*position];
-        (job.batching == Batching::Allowed, &job.to, job.at)
+        (job.batching == Batching::Allowed, &job.to, job.waitlist, job.at)
     });
     let mut batches: Vec<Vec<usize>> = Vec::new();
     let mut bytes = 0;
@@ -84,6 +86,7 @@ pub(crate) fn group_by_schedule(jobs: &[WaitingJob], now: Timestamp) -> Vec<Vec<
             Some(batch)
                 if jobs[batch[0]].batching == Batching::Allowed
                     && jobs[batch[0]].to == job.to
+                    && jobs[batch[0]].waitlist == job.waitlist
                     && batch.len() < MAX_JOBS
                     && bytes <= MAX_BYTES
                     && between(jobs[batch[0]].at, job.at) <= spread(now, jobs[batch[0]].at) =>
@@ -290,6 +293,7 @@ mod tests {
             at: Timestamp::from_millisecond(due_ms).unwrap(),
             payload: vec![b'x'; bytes].into(),
             batching: Batching::Allowed,
+            waitlist: None,
         }
     }
 
@@ -324,6 +328,10 @@ mod tests {
         let mut elsewhere = job(10_000, 1);
         elsewhere.to = "outlook.com".parse().unwrap();
         assert_eq!(sizes(&[job(10_000, 1), elsewhere, job(10_000, 1)]), [2, 1]);
+        let mut postponed = job(10_000, 1);
+        postponed.waitlist = Some(Waitlist::new(crate::Tag::of(&1), &"acme".parse().unwrap()));
+        let mixed = [postponed.clone(), job(10_000, 1), postponed];
+        assert_eq!(sizes(&mixed), [1, 2], "a recall must not bring a deferred job back");
         let day = 24 * 3600 * 1000;
         assert_eq!(sizes(&[job(day, 1), job(day + 2001, 1)]), [1, 1]);
     }

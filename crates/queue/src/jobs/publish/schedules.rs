@@ -12,9 +12,10 @@ use bytes::Bytes;
 use model::{Class, Clock as _, Domain, JobId, Sabotage, SystemClock, Timestamp};
 
 use super::scheduled_batch::{self, Batching, WaitingJob};
+use super::tickets::Tickets;
 use crate::nats::commit::{self, Entry};
 use crate::nats::group::Committed;
-use crate::{Lane, Publisher, Pulled, QueueError, ScheduledBatch, Stage};
+use crate::{Lane, Publisher, Pulled, QueueError, ScheduledBatch, Stage, Waitlist};
 
 /// How long to check whether an unconfirmed commit was stored.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,8 +25,23 @@ const IMPOSSIBLE_SEQUENCE: u64 = 1 << 53;
 /// The redelivery delay of a batch whose index could not be removed.
 const UNPACK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// When a scheduled job becomes due.
+#[derive(Debug, Clone, Copy)]
+pub struct Due {
+    /// At this time.
+    pub at: Timestamp,
+    /// Or earlier, when it is recalled from this waitlist (ADR 73).
+    pub waitlist: Option<Waitlist>,
+}
+
+impl From<Timestamp> for Due {
+    fn from(at: Timestamp) -> Self {
+        Self { at, waitlist: None }
+    }
+}
+
 impl Publisher {
-    /// Schedules a job for `at`. A later schedule of the job replaces an earlier one.
+    /// Schedules a job. A later schedule of the job replaces an earlier one.
     ///
     /// Carries no `Nats-Msg-Id`: JetStream would answer a repeated id as a duplicate and store nothing, and the
     /// acknowledgement of the job that follows would lose the mail.
@@ -34,7 +50,7 @@ impl Publisher {
         class: Class,
         to: &Domain,
         job: JobId,
-        at: Timestamp,
+        due: impl Into<Due>,
         payload: Bytes,
         batching: Batching,
     ) -> Result<(), QueueError> {
@@ -43,7 +59,8 @@ impl Publisher {
             false => batching,
         };
         let lane = self.lanes.lane(to, job);
-        let job = WaitingJob { id: job, to: to.clone(), at, payload, batching };
+        let Due { at, waitlist } = due.into();
+        let job = WaitingJob { id: job, to: to.clone(), at, payload, batching, waitlist };
         self.store_waiting(lane, class, job).await
     }
 
@@ -75,24 +92,26 @@ impl Publisher {
     ) -> Vec<Committed> {
         // nats-server fires schedules by real time, so use the system clock.
         let mut batches = scheduled_batch::group_by_schedule(&jobs, SystemClock.now());
-        // Put batches last. Then the last entry is an index, and shows whether all were stored.
+        // Put batches last. Then they end with an index, which shows whether all schedules were stored.
         batches.sort_by_key(|positions| positions.len() > 1);
         let has_batches = batches.last().is_some_and(|positions| positions.len() > 1);
-        let entries: Vec<Entry> = batches
-            .iter()
-            .flat_map(|positions| match &positions[..] {
-                [only] => vec![schedule(lane, class, &jobs[*only])],
-                _ => {
-                    let jobs: Vec<_> = positions.iter().map(|position| &jobs[*position]).collect();
-                    batch_schedule(lane, class, &jobs)
-                }
-            })
-            .collect();
-        let stored = match entries.last() {
-            Some(index) if has_batches => {
-                self.store_batches(lane, class, &entries, &index.subject).await
+        let (mut entries, mut tickets) = (Vec::new(), Tickets::default());
+        for positions in &batches {
+            let jobs: Vec<_> = positions.iter().map(|position| &jobs[*position]).collect();
+            let mut own = match &jobs[..] {
+                [only] => vec![schedule(lane, class, only)],
+                _ => batch_schedule(lane, class, &jobs),
+            };
+            if let (Some(job), Some(schedule)) = (jobs.first(), own.first_mut()) {
+                tickets.list(job.waitlist, schedule, jobs.len());
             }
-            Some(_) | None => self.store_singles(&entries).await,
+            entries.extend(own);
+        }
+        let index = entries.last().filter(|_| has_batches).map(|index| index.subject.clone());
+        entries.extend(tickets.into_entries(lane, class));
+        let stored = match index {
+            Some(index) => self.store_batches(lane, class, &entries, &index).await,
+            None => self.store_singles(&entries).await,
         };
         vec![stored; jobs.len()]
     }
@@ -105,7 +124,7 @@ impl Publisher {
         if outcomes.iter().all(is_stored) { Committed::Stored } else { Committed::RetryAlone }
     }
 
-    /// Stores `entries`, which end with the batch index on the subject `index`.
+    /// Stores `entries`. Only tickets follow the batch index on the subject `index`.
     ///
     /// If the commit is not confirmed, checks whether this index exists.
     ///
@@ -128,7 +147,12 @@ impl Publisher {
             last(&stream, index).await
         };
         match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
-            Ok(Ok(Some(_))) => Committed::Stored,
+            Ok(Ok(Some(_))) => {
+                // The tickets may be missing. A ticket that is stored twice does no harm.
+                let tickets = entries.rsplit(|entry| entry.subject == index).next();
+                commit::store(&self.jetstream, tickets.unwrap_or_default()).await;
+                Committed::Stored
+            }
             Ok(Ok(None)) => Committed::RetryAlone,
             Ok(Err(_)) | Err(_) => {
                 tracing::warn!(
@@ -167,12 +191,15 @@ impl Publisher {
         job: &WaitingJob,
     ) -> Result<(), QueueError> {
         let _permit = self.single_publish_permits.acquire().await;
-        let stored = self.publish(schedule(lane, class, job)).await?;
-        if stored.duplicate && !Sabotage::ScheduleWithId.is_on() {
-            Err(QueueError::ScheduleNotStored)
-        } else {
-            Ok(())
+        let (mut schedule, mut tickets) = (schedule(lane, class, job), Tickets::default());
+        tickets.list(job.waitlist, &mut schedule, 1);
+        if self.publish(schedule).await?.duplicate && !Sabotage::ScheduleWithId.is_on() {
+            return Err(QueueError::ScheduleNotStored);
         }
+        for ticket in tickets.into_entries(lane, class) {
+            self.publish(ticket).await?;
+        }
+        Ok(())
     }
 
     /// Unpacks the jobs of a due batch, each with its own lease. Returns none if another worker may have the batch.

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::overdue::due_at;
 use super::scheduled_batch::{self, StoredBatch};
 use super::schedules::{last, schedule_headers};
+use super::tickets::WAITLIST;
 use crate::nats::commit::Entry;
 use crate::{Lane, Publisher, QueueError, Stage};
 
@@ -30,6 +31,14 @@ pub struct PendingSchedule {
     pub payload: Bytes,
     /// When the schedule fires.
     pub due_at: Option<Timestamp>,
+    /// Whether the job is recalled as soon as it can be sent. `due_at` is then only the latest time.
+    pub is_on_waitlist: bool,
+}
+
+impl PendingSchedule {
+    fn new(payload: Bytes, headers: &HeaderMap) -> Self {
+        Self { payload, due_at: due_at(headers), is_on_waitlist: headers.get(WAITLIST).is_some() }
+    }
 }
 
 /// Whether a job waits in the lane that was searched.
@@ -107,9 +116,7 @@ struct JobLocation<'a> {
 impl JobLocation<'_> {
     async fn pending(&self) -> Result<Option<PendingSchedule>, QueueError> {
         match self.last(&self.schedule_subject(self.job)).await? {
-            Some(own) => {
-                Ok(Some(PendingSchedule { due_at: due_at(&own.headers), payload: own.payload }))
-            }
+            Some(own) => Ok(Some(PendingSchedule::new(own.payload, &own.headers))),
             None => self.pending_in_batch().await,
         }
     }
@@ -120,8 +127,7 @@ impl JobLocation<'_> {
         let Some(batch) = self.batch(since).await? else {
             return Ok(None);
         };
-        let (payload, due_at) = (batch.payload(self.job), due_at(&batch.headers));
-        Ok(payload.map(|payload| PendingSchedule { payload, due_at }))
+        Ok(batch.payload(self.job).map(|payload| PendingSchedule::new(payload, &batch.headers)))
     }
 
     /// The batch that the job waits in, according to indexes read at `since` or later.
@@ -239,7 +245,7 @@ impl JobLocation<'_> {
 pub(crate) fn schedule_headers_of(message: &StreamMessage) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let batch = HeaderName::from_static(scheduled_batch::HEADER);
-    for name in [NATS_SCHEDULE, NATS_SCHEDULE_TARGET, batch] {
+    for name in [NATS_SCHEDULE, NATS_SCHEDULE_TARGET, batch, HeaderName::from_static(WAITLIST)] {
         if let Some(value) = message.headers.get(name.clone()) {
             headers.insert(name, value.clone());
         }

@@ -51,6 +51,7 @@ fn case<'a>(status: &'a JobStatus, last: &'a Event) -> Case<'a> {
         suspension: None,
         held: None,
         due_at: None,
+        is_on_waitlist: false,
         postponed_for: None,
         expires_at: None,
         provider: None,
@@ -129,6 +130,21 @@ fn a_message_behind_a_limit_says_which() {
     let words = &explained.waits_for;
     assert!(words.contains("rate limit for google is 5/min"), "{explained:?}");
     assert!(explained.remedy.contains("limit set google --rate"), "{explained:?}");
+}
+
+#[test]
+fn the_timer_of_a_waitlist_is_no_forecast() {
+    let (status, last) = (JobStatus::default(), last(None, None));
+    let backlog = TopRow { waiting: 600, sent: 60, ..TopRow::default() };
+    let waiting = |backlog, has_workers| {
+        let (due_at, is_on_waitlist) = (Some(at(59)), true);
+        let (cause, expected, _) =
+            explain(&Case { due_at, is_on_waitlist, backlog, has_workers, ..case(&status, &last) });
+        (cause, expected)
+    };
+    assert_eq!(waiting(Some(&backlog), true), (Cause::Turn, Some(11)));
+    assert_eq!(waiting(None, true), (Cause::Turn, None));
+    assert_eq!(waiting(None, false), (Cause::NoWorker, None));
 }
 
 #[test]

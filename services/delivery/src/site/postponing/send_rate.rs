@@ -14,7 +14,7 @@ const DECAY_PER_SECOND: f64 = 0.8;
 const NEGLIGIBLE: f64 = 0.001;
 
 /// A site is slow already if its backlog will take longer than this multiple of [`SLOW_AFTER`].
-pub(super) const FORECAST_FACTOR: u32 = 2;
+const FORECAST_FACTOR: u32 = 2;
 /// The weight after about two seconds of measurements. A forecast needs more than this.
 const MIN_FORECAST_WEIGHT: f64 = 0.35;
 
@@ -26,8 +26,8 @@ pub(super) struct SendRate {
     /// towards zero in the first seconds.
     weight: f64,
     /// The total number of jobs taken for sending, at the last measurement.
-    pub(super) taken: u64,
-    pub(super) measured_at: Option<Instant>,
+    taken: u64,
+    measured_at: Option<Instant>,
 }
 
 impl SendRate {
